@@ -1,6 +1,6 @@
 """The bodies and the answers of `kraft.api`. Bytes are text in base64.
 
-Generated from api/http/route_tables/ by `scripts/check --fix`: do not edit.
+Generated from the routes in api/http/ by `scripts/check --fix`: do not edit.
 """
 
 from collections.abc import Mapping, Sequence

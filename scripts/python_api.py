@@ -26,7 +26,7 @@ from api.http.routing.path_templates import PATH_PARTS
 from api.http.routing.route import Route, by_media_type
 
 PACKAGE: Final = Path(__file__).resolve().parent.parent / "kraft_log"
-GENERATED: Final = "Generated from api/http/route_tables/ by `scripts/check --fix`: do not edit."
+GENERATED: Final = "Generated from the routes in api/http/ by `scripts/check --fix`: do not edit."
 TYPES_HEAD: Final = f'''"""The bodies and the answers of `kraft.api`. Bytes are text in base64.
 
 {GENERATED}

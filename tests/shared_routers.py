@@ -4,7 +4,6 @@ A router depends only on its routes, and tests start many hundreds of nodes with
 each node would be the largest part of a node's start.
 """
 
-import inspect
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
@@ -14,20 +13,13 @@ from api.http.routing.route import ROUTES, new_router
 _routers = {}
 
 
-def _key_of(route):
-    """Each node has `Route` objects of its own, and its own wrappers around some handlers."""
-    return route.method, route.path, inspect.unwrap(route.handler)
-
-
 def _shared_router(app, routes):
-    routes_by_key = {_key_of(route): route for route in routes}
-    all_keys = tuple(routes_by_key)
-    if all_keys not in _routers:
-        router = new_router(app, routes)
-        _routers[all_keys] = router, {served: _key_of(route) for served, route in app[ROUTES].items()}
-    router, keys_by_served = _routers[all_keys]
+    handlers = tuple(route.handler for route in routes)
+    if handlers not in _routers:
+        _routers[handlers] = new_router(app, routes), dict(app[ROUTES])
+    router, known = _routers[handlers]
     app[ROUTES].clear()
-    app[ROUTES].update({served: routes_by_key[key] for served, key in keys_by_served.items()})
+    app[ROUTES].update(known)
     return router
 
 

@@ -10,6 +10,8 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from api.http.access.needs import DESCRIBE_TOPIC, READ_TOPIC, SEE_TOPICS, WRITE_TOPIC, Place, on_topic
+from api.http.access.quotas import READS, WRITES
 from api.http.access.rights import client_rights
 from api.http.protocol import json_guard
 from api.http.protocol.answers import Answer
@@ -25,6 +27,7 @@ from api.http.protocol.media import (
     PLAIN_V1,
     PLAIN_V2,
     PROTOBUF_V2,
+    V2_MEDIA_TYPES,
     WITH_SCHEMA_V2,
     content_type,
     media_type_error,
@@ -33,20 +36,37 @@ from api.http.protocol.media import (
 from api.http.protocol.replies import body_reply, json_reply
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.isolation import IsolationQuery
-from api.http.reads.leader_reads import fetch_batches
+from api.http.reads.leader_reads import ABOUT_FETCH, fetch_batches
 from api.http.reads.partition_records import ReadQuery, fetch_query_of
 from api.http.reads.record_rendering import (
+    BinaryFetchedRecordV2,
+    JsonFetchedRecordV2,
+    PackedFetchedRecord,
     SchemaDataType,
 )
 from api.http.reads.record_shapes import DecodedShapeV2, PackedShape, Shape, ShapeV2
 from api.http.reads.schema_decoding import RecordDecoder
-from api.http.routing.context import context_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import Details, route
 from api.http.routing.declared_input import query_of
-from api.http.routing.paths import find_partition, find_topic, is_forwarded, leader_headers, redirect_to_leader
+from api.http.routing.paths import (
+    ABOUT_LEADER,
+    find_partition,
+    is_forwarded,
+    leader_headers,
+    redirect_to_leader,
+)
+from api.http.routing.route import SecondCopy
 from api.http.topics.partitions import offsets_body
+from api.http.writes.idempotence import ABOUT_HEADERS
 from api.http.writes.one_record import named_partition
 from api.http.writes.records_v2 import (
     STORED,
+    BinaryRecords,
+    JsonRecords,
+    OffsetsV2,
+    PackedRecords,
+    SchemaRecords,
     binary_content,
     binary_decoder,
     fields_in_steps,
@@ -60,13 +80,15 @@ from api.http.writes.records_v2 import (
 from api.http.writes.request_writes import Produce, ProduceQuery, check_count, open_produce, produce_route, write
 from api.http.writes.schema_encoding import SchemaChoice, encode_v2, stored_bytes
 from api.http.writes.v2_answers import SchemaIds, offsets_reply
-from metadata.access.acls import ResourceType
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
 from wire.record_batch import RecordFields
 
 _DATA_TYPES: Final[dict[str, SchemaDataType]] = {AVRO_V2: "AVRO", JSON_SCHEMA_V2: "JSONSCHEMA", PROTOBUF_V2: "PROTOBUF"}
 _encode: Final = msgspec.json.Encoder().encode
 _encode_msgpack: Final = msgspec.msgpack.Encoder().encode
+TOPIC_V2: Final = "/topics/{topic}"
+PARTITION_V2: Final = TOPIC_V2 + "/partitions/{partition}"
 
 
 class ReplicaV2(Answer):
@@ -95,24 +117,36 @@ class PartitionOffsetsV2(Answer):
     """The offset after the last record that can be read."""
 
 
-async def list_topics(request: web.Request) -> web.Response:
-    rights, names = client_rights(), context_of(request).node.image.topic_ids
-    return json_reply(sorted(name for name in names if rights.may_see(ResourceType.TOPIC, name)))
+@route("GET", "/topics", "listTopicsV2", needs=SEE_TOPICS, media_types=V2_MEDIA_TYPES)
+async def list_topics(context: Context) -> list[str]:
+    """List the names of the topics."""
+    rights, names = client_rights(), context.node.image.topic_ids
+    return sorted(name for name in names if rights.may_see(ResourceType.TOPIC, name))
 
 
-async def get_topic(request: web.Request) -> web.Response:
-    topic = await find_topic(context_of(request), request)
+@route(
+    "GET",
+    TOPIC_V2,
+    "getTopicV2",
+    needs=(*DESCRIBE_TOPIC, on_topic(Operation.DESCRIBE_CONFIGS, Place.ANSWER)),
+    media_types=V2_MEDIA_TYPES,
+)
+async def get_topic(topic: Topic) -> TopicV2:
+    """Describe a topic with its settings and partitions."""
     configs = topic.configs if client_rights().may_see(ResourceType.TOPIC, topic.name) else {}
-    return json_reply(TopicV2(name=topic.name, configs=configs, partitions=_partitions(topic)))
+    return TopicV2(name=topic.name, configs=configs, partitions=_partitions(topic))
 
 
-async def list_partitions(request: web.Request) -> web.Response:
-    return json_reply(_partitions(await find_topic(context_of(request), request)))
+@route("GET", TOPIC_V2 + "/partitions", "listPartitionsV2", needs=DESCRIBE_TOPIC, media_types=V2_MEDIA_TYPES)
+async def list_partitions(topic: Topic) -> list[PartitionV2]:
+    """List the partitions of a topic."""
+    return _partitions(topic)
 
 
-async def get_partition(request: web.Request) -> web.Response:
-    topic = await find_topic(context_of(request), request)
-    return json_reply(_partition(topic, find_partition(request, topic)))
+@route("GET", PARTITION_V2, "getPartitionV2", needs=DESCRIBE_TOPIC, media_types=V2_MEDIA_TYPES)
+async def get_partition(topic: Topic, partition: int) -> PartitionV2:
+    """Describe a partition."""
+    return _partition(topic, partition)
 
 
 def _partitions(topic: Topic) -> list[PartitionV2]:
@@ -128,20 +162,80 @@ def _partition(topic: Topic, index: int) -> PartitionV2:
     return PartitionV2(partition=index, leader=partition.leader, replicas=replicas)
 
 
-async def get_offsets(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    partition = find_partition(request, topic)
-    found, leader = await offsets_body(request, topic, partition, None, query_of(request, IsolationQuery).isolation)
+@route(
+    "GET",
+    PARTITION_V2 + "/offsets",
+    "getPartitionOffsetsV2",
+    needs=DESCRIBE_TOPIC,
+    media_types=V2_MEDIA_TYPES,
+    answers={200: PartitionOffsetsV2},
+    answer_headers=ABOUT_LEADER,
+)
+async def get_offsets(
+    request: web.Request, context: Context, topic: Topic, partition: int, query: IsolationQuery
+) -> web.Response:
+    """Return the first and the next offset of a partition."""
+    found, leader = await offsets_body(request, topic, partition, None, query.isolation)
     answer = PartitionOffsetsV2(beginning_offset=found["earliest_offset"], end_offset=found["latest_offset"])
     return json_reply(answer, headers=leader_headers(context, leader))
 
 
-@produce_route
-async def post_records(request: web.Request) -> web.StreamResponse:
+_PRODUCE: Final[Details] = {
+    "query": ProduceQuery,
+    "headers": ABOUT_HEADERS,
+    "body": {
+        **dict.fromkeys((JSON_V2, JSON, PLAIN_V2, PLAIN_V1), JsonRecords),
+        BINARY_V2: BinaryRecords,
+        **dict.fromkeys(WITH_SCHEMA_V2, SchemaRecords),
+        MSGPACK: PackedRecords,
+    },
+    "example": {"records": [{"key": "k", "value": {"n": 1}}]},
+    "answers": {200: OffsetsV2},
+    "answer_headers": ABOUT_LEADER,
+    "errors": {412: "the partition does not end at `expected_offset`"},
+    "quota": WRITES,
+}
+"""What the routes for a topic and for a partition have in common."""
+
+
+@route(
+    "POST",
+    TOPIC_V2,
+    "produceRecordsV2",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    wrapper=produce_route,
+    media_types=V2_MEDIA_TYPES,
+    **_PRODUCE,
+)
+async def post_to_topic(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+    """Write records to a topic.
+
+    If only some of them fail, the answer is 200, and each of these has an `error_code`.
+    """
+    return await _post_records(request, context, topic)
+
+
+@route(
+    "POST",
+    PARTITION_V2,
+    "produceRecordsToPartitionV2",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    wrapper=produce_route,
+    media_types=V2_MEDIA_TYPES,
+    **_PRODUCE,
+)
+async def post_to_partition(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+    """Write records to a partition.
+
+    If only some of them fail, the answer is 200, and each of these has an `error_code`.
+    """
+    return await _post_records(request, context, topic)
+
+
+async def _post_records(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
     """Write the records of a v2 body to the topic, or to the partition that the path names."""
-    context = context_of(request)
-    topic = await find_topic(context, request)
     partition = find_partition(request, topic) if "partition" in request.match_info else None
     produce = open_produce(context, request, topic, query_of(request, ProduceQuery))
     if produce.wants_redirect and partition is not None:
@@ -204,11 +298,32 @@ async def _records(produce: Produce, form: str, body: bytes) -> tuple[list[Recor
     raise media_type_error(form, JSON_V2, BINARY_V2, *WITH_SCHEMA_V2, JSON, MSGPACK)
 
 
-async def get_records(request: web.Request) -> web.StreamResponse:
-    """Answer with a list of the partition's records from `offset` on, as Pandaproxy does."""
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    partition = find_partition(request, topic)
+@route(
+    "GET",
+    PARTITION_V2 + "/records",
+    "fetchRecordsV2",
+    needs=READ_TOPIC,
+    query=ReadQuery,
+    answers={
+        200: {
+            JSON_V2: list[JsonFetchedRecordV2],
+            BINARY_V2: list[BinaryFetchedRecordV2],
+            **dict.fromkeys(WITH_SCHEMA_V2, list[JsonFetchedRecordV2]),
+            MSGPACK: list[PackedFetchedRecord],
+        }
+    },
+    answer_headers=ABOUT_FETCH,
+    errors={
+        416: "the partition does not have the offset: `earliest_offset` and `latest_offset` are its bounds",
+        422: f"the next record is not JSON: read it with `Accept: {BINARY_V2}`, or continue at `next_offset`",
+    },
+    quota=READS,
+)
+async def get_records(request: web.Request, context: Context, topic: Topic, partition: int) -> web.StreamResponse:
+    """Read records of a partition.
+
+    Continue at the offset in the header `Stream-Next-Offset`.
+    """
     media_type = negotiate(request, JSON_V2, BINARY_V2, MSGPACK, *WITH_SCHEMA_V2)
     query = query_of(request, ReadQuery)
     wanted = fetch_query_of(query, context.settings)

@@ -1,6 +1,6 @@
 """A method for each route, which builds its call.
 
-Generated from api/http/route_tables/ by `scripts/check --fix`: do not edit.
+Generated from the routes in api/http/ by `scripts/check --fix`: do not edit.
 """
 
 from __future__ import annotations

@@ -66,7 +66,7 @@ def routes() -> str:
                 *_docstring(method),
                 f"Route: `{request}`." + (f" Types: {links}." if links else ""),
             ]
-    return page("Python methods for routes", "api/http/route_tables/", blocks)
+    return page("Python methods for routes", "the routes in api/http/", blocks)
 
 
 def types() -> str:
@@ -91,7 +91,7 @@ def types() -> str:
     for name, (paragraphs, fields) in sorted(found.items()):
         rows = [(f"`{key}`", shown(kind), meaning) for key, kind, meaning in fields]
         blocks += [f"## `{name}`", *paragraphs, table(("key", "type", "meaning"), rows)]
-    return page("Python types for routes", "api/http/route_tables/", blocks)
+    return page("Python types for routes", "the routes in api/http/", blocks)
 
 
 @functools.cache

@@ -16,6 +16,7 @@ from broker.schemas.answers import ANSWERS
 from broker.schemas.calls import COORDINATOR_CALLS
 from broker.schemas.coordinator import METHODS
 from tests.api.http.real_groups import C, group_cluster
+from tests.api.http.route_requests import may_match_one_path
 from tests.ports import free_ports
 from tests.waiting import until
 
@@ -47,7 +48,7 @@ run_node(sys.argv[2:])
 UNUSED = (
     *("cramjam", "cryptography.x509", "jwt", "obstore", "re2", "avro", "fastavro", "google.*"),
     *("api.http.atomic.atomic_*", "api.http.consumers.consumer_*"),
-    *("api.http.route_tables.records", "api.http.streams.stream", "api.http.openapi.*", "api.http.console.*"),
+    *("api.http.writes.records", "api.http.streams.stream", "api.http.openapi.*", "api.http.console.*"),
     *("api.http.shares.*", "api.http.copying.*", "api.kafka.groups.*", "api.kafka.shares.*", "api.kafka.admin.*"),
     *("broker.groups.coordinator", "broker.groups.*.group", "broker.groups.consumer.*", "broker.groups.assigning.*"),
     *("broker.schemas.coordinator", "broker.schemas.shard", "schemas.formats.*"),
@@ -85,21 +86,6 @@ def test_a_backup_does_not_import_the_code_of_logs():
 
 def test_the_registry_serves_each_call_that_its_coordinator_answers():
     assert {*ANSWERS, *METHODS} == set(COORDINATOR_CALLS)
-
-
-def may_match_one_path(first: str, second: str) -> bool:
-    parts = first.split("/"), second.split("/")
-    return len(parts[0]) == len(parts[1]) and all(
-        _may_be_equal(ours, theirs) for ours, theirs in zip(*parts, strict=True)
-    )
-
-
-def _may_be_equal(ours: str, theirs: str) -> bool:
-    """Each is a name, or a parameter that a suffix such as `:alter` may follow."""
-    if "{" in ours and "{" in theirs:
-        return ours.partition("}")[2].endswith(theirs.partition("}")[2]) or ours.endswith("}")
-    pattern, name = (ours, theirs) if "{" in ours else (theirs, ours)
-    return name.endswith(pattern.partition("}")[2]) if "{" in pattern else name == pattern
 
 
 def test_no_route_takes_a_request_that_is_meant_for_a_later_stage():

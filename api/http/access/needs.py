@@ -1,4 +1,4 @@
-"""The rights that routes require of their clients. Each route in `api/http/route_tables` declares its `needs`."""
+"""The rights that routes require of their clients. Each route declares them in `needs`."""
 
 from enum import Enum, auto
 from typing import Final, NamedTuple, TypeAlias
@@ -48,51 +48,53 @@ Needs: TypeAlias = tuple[Need, ...]
 NOTHING: Final[Needs] = ()
 
 
-def cluster(operation: Operation) -> Need:
+def on_cluster(operation: Operation) -> Need:
     return Need(operation, ResourceType.CLUSTER)
 
 
-def topic(operation: Operation, place: Place = Place.PATH) -> Need:
+def on_topic(operation: Operation, place: Place = Place.PATH) -> Need:
     return Need(operation, ResourceType.TOPIC, place)
 
 
-def group(operation: Operation, place: Place = Place.PATH) -> Need:
+def on_group(operation: Operation, place: Place = Place.PATH) -> Need:
     return Need(operation, ResourceType.GROUP, place)
 
 
-READ_TOPIC: Final = (topic(Operation.READ),)
-WRITE_TOPIC: Final = (topic(Operation.WRITE),)
-ALTER_TOPIC: Final = (topic(Operation.ALTER),)
-DELETE_TOPIC: Final = (topic(Operation.DELETE),)
-DESCRIBE_TOPIC: Final = (topic(Operation.DESCRIBE),)
-DESCRIBE_TOPIC_CONFIGS: Final = (topic(Operation.DESCRIBE_CONFIGS),)
-ALTER_TOPIC_CONFIGS: Final = (topic(Operation.ALTER_CONFIGS),)
+READ_TOPIC: Final = (on_topic(Operation.READ),)
+WRITE_TOPIC: Final = (on_topic(Operation.WRITE),)
+ALTER_TOPIC: Final = (on_topic(Operation.ALTER),)
+DELETE_TOPIC: Final = (on_topic(Operation.DELETE),)
+DESCRIBE_TOPIC: Final = (on_topic(Operation.DESCRIBE),)
+DESCRIBE_TOPIC_CONFIGS: Final = (on_topic(Operation.DESCRIBE_CONFIGS),)
+ALTER_TOPIC_CONFIGS: Final = (on_topic(Operation.ALTER_CONFIGS),)
 CREATE_TOPIC: Final = (Need(Operation.CREATE, ResourceType.TOPIC, Place.BODY, or_on_cluster=Operation.CREATE),)
 WRITE_ANY_TOPIC: Final = (
     Need(Operation.WRITE, ResourceType.TOPIC, Place.ANY, or_on_cluster=Operation.IDEMPOTENT_WRITE),
 )
 WRITE_ATOMICALLY: Final = (
-    topic(Operation.WRITE, Place.BODY),
+    on_topic(Operation.WRITE, Place.BODY),
     Need(Operation.READ, ResourceType.GROUP, Place.OFFSETS),
-    topic(Operation.READ, Place.OFFSETS),
+    on_topic(Operation.READ, Place.OFFSETS),
 )
-DESCRIBE_SUBJECT: Final = (topic(Operation.DESCRIBE, Place.SUBJECT),)
-REGISTER_SCHEMA: Final = (topic(Operation.WRITE, Place.SUBJECT),)
-ALTER_SUBJECT: Final = (topic(Operation.ALTER_CONFIGS, Place.SUBJECT),)
-DESCRIBE_SCHEMA: Final = (topic(Operation.DESCRIBE, Place.SCHEMA),)
-SEE_TOPICS: Final = (topic(Operation.DESCRIBE, Place.ANSWER),)
-SEE_TOPIC_CONFIGS: Final = (topic(Operation.DESCRIBE_CONFIGS, Place.ANSWER),)
+DESCRIBE_SUBJECT: Final = (on_topic(Operation.DESCRIBE, Place.SUBJECT),)
+REGISTER_SCHEMA: Final = (on_topic(Operation.WRITE, Place.SUBJECT),)
+ALTER_SUBJECT: Final = (on_topic(Operation.ALTER_CONFIGS, Place.SUBJECT),)
+DESCRIBE_SCHEMA: Final = (on_topic(Operation.DESCRIBE, Place.SCHEMA),)
+SEE_TOPICS: Final = (on_topic(Operation.DESCRIBE, Place.ANSWER),)
+SEE_TOPIC_CONFIGS: Final = (on_topic(Operation.DESCRIBE_CONFIGS, Place.ANSWER),)
 SEE_GROUPS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, Place.ANSWER, or_on_cluster=Operation.DESCRIBE),)
 
-DESCRIBE_GROUP: Final = (group(Operation.DESCRIBE),)
+DESCRIBE_GROUP: Final = (on_group(Operation.DESCRIBE),)
 SEE_OFFSETS: Final = (*DESCRIBE_GROUP, *SEE_TOPICS)
 SEE_LAGS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, Place.ANSWER), *SEE_TOPICS)
-NAME_DEAD_LETTERS: Final = topic(Operation.WRITE, Place.DEAD_LETTERS)
-JOIN_GROUP: Final = (group(Operation.READ),)
-READ_IN_GROUP: Final = (*JOIN_GROUP, topic(Operation.READ, Place.BODY))
+NAME_DEAD_LETTERS: Final = on_topic(Operation.WRITE, Place.DEAD_LETTERS)
+CREATE_DEAD_LETTERS: Final = Need(Operation.CREATE, ResourceType.TOPIC, Place.CREATED, or_on_cluster=Operation.CREATE)
+JOIN_GROUP: Final = (on_group(Operation.READ),)
+READ_IN_GROUP: Final = (*JOIN_GROUP, on_topic(Operation.READ, Place.BODY))
+READ_IN_NAMED_GROUP: Final = (on_group(Operation.READ, Place.BODY), on_topic(Operation.READ, Place.BODY))
 
-DESCRIBE_CLUSTER: Final = (cluster(Operation.DESCRIBE),)
-ALTER_CLUSTER: Final = (cluster(Operation.ALTER),)
+DESCRIBE_CLUSTER: Final = (on_cluster(Operation.DESCRIBE),)
+ALTER_CLUSTER: Final = (on_cluster(Operation.ALTER),)
 
 
 def unreported(needs: Needs) -> Needs:
@@ -100,7 +102,7 @@ def unreported(needs: Needs) -> Needs:
     return tuple(need._replace(is_reported=False) for need in needs)
 
 
-DESCRIBE_CONFIGS: Final = (cluster(Operation.DESCRIBE_CONFIGS),)
-ALTER_CONFIGS: Final = (cluster(Operation.ALTER_CONFIGS),)
+DESCRIBE_CONFIGS: Final = (on_cluster(Operation.DESCRIBE_CONFIGS),)
+ALTER_CONFIGS: Final = (on_cluster(Operation.ALTER_CONFIGS),)
 LOGIN: Final = (Need(Operation.DESCRIBE, ResourceType.CLUSTER, or_login=True),)
 """The need that any logged-in client meets. Kafka's listeners also describe the cluster to every such client."""

@@ -10,20 +10,29 @@ from typing import Final
 
 from aiohttp import web
 
+from api.http.access.needs import WRITE_ATOMICALLY
+from api.http.access.quotas import WRITES
 from api.http.access.rights import client_rights
 from api.http.atomic.atomic_write import AtomicWrite
-from api.http.atomic.bodies import AtomicBatch, AtomicBatchResponse, AtomicQuery, SchemaAtomicBatch, parse_batch
+from api.http.atomic.bodies import (
+    AtomicBatch,
+    AtomicBatchRequest,
+    AtomicBatchResponse,
+    AtomicQuery,
+    SchemaAtomicBatch,
+    parse_batch,
+)
 from api.http.atomic.plan import has_long_keys
 from api.http.atomic.receipts import successes_of
 from api.http.atomic.transactional_ids import TRANSACTIONAL_IDS
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import RECORD_ERRORS, RETRIABLE, ApiError, Outcome, from_refusal, from_unknown_outcome
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.paths import check_cluster
-from api.http.writes.records_v3 import ProduceBatchResponseSuccessEntry, fields_of
-from api.http.writes.request_writes import produce_route
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.route import SecondCopy
+from api.http.writes.records_v3 import A_RECORD, ProduceBatchResponseSuccessEntry, fields_of
+from api.http.writes.request_writes import PRODUCE_ERRORS, produce_route
 from api.http.writes.schema_encoding import encode_records, stored_bytes
 from broker.appends.in_transaction import wait_until_stable
 from broker.appends.retries import Retries
@@ -45,11 +54,28 @@ _LATE: Final = {
 """The message for a request that runs out of time, for each outcome that it may have by then."""
 
 
-@produce_route
-async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    check_cluster(context, request)
-    query = query_of(request, AtomicQuery)
+@route(
+    "POST",
+    CLUSTER + "/records:batch",
+    "produceRecordsAtomically",
+    needs=WRITE_ATOMICALLY,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    wrapper=produce_route,
+    body=AtomicBatchRequest,
+    example={"atomic": True, "entries": [{"topic_name": "orders", **A_RECORD}]},
+    errors={
+        404: "a topic, a partition or the consumer instance does not exist",
+        409: "the `sequence` is used up, `from` is not the committed offset, or the instance has lost a partition",
+        413: PRODUCE_ERRORS[413],
+        422: "the body has no records, or too many records or partitions",
+    },
+    quota=WRITES,
+)
+async def post_atomic_batch(request: web.Request, context: Context, query: AtomicQuery) -> AtomicBatchResponse:
+    """Write records to any topics, all or none.
+
+    A repeated request writes nothing if it has `writer` and `sequence`, or `offsets`.
+    """
     body = await read_body(request, context.settings)
     batch = await parse_batch(body, entries_max=context.settings.batch_entries_max)
     _check_rights(batch)
@@ -66,7 +92,7 @@ async def post_atomic_batch(request: web.Request) -> web.StreamResponse:
     is_readable = await _wait_until_readable(context.node, successes, retries, deadline_s)
     # `run` sets WRITTEN only if this request has committed. Otherwise it has found the receipt of an earlier request.
     is_repeat = write.outcome is not Outcome.WRITTEN
-    return json_reply(AtomicBatchResponse(successes=successes, duplicate=is_repeat, is_readable=is_readable))
+    return AtomicBatchResponse(successes=successes, duplicate=is_repeat, is_readable=is_readable)
 
 
 def _should_give_up(context: Context, request: web.Request) -> bool:

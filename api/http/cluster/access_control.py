@@ -13,13 +13,15 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct, structs
 
+from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, unreported
 from api.http.protocol.answers import Resource
 from api.http.protocol.errors import LOCKED_OUT, ApiError
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import json_body_of
-from api.http.routing.paths import check_cluster, is_forwarded
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links
+from api.http.routing.route import SecondCopy
 from api.http.topics.partition_states import ASK_TIMEOUT_S
 from broker.access.audit import LISTED_MAX, REQUESTER, Refusal
 from metadata.access.access_state import AccessControl
@@ -53,20 +55,30 @@ class _OtherNode(Struct):
 _decoder: Final = msgspec.json.Decoder(_OtherNode)
 
 
-async def get_access_control(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    return await _answer(request, context)
+@route("GET", CLUSTER + "/access-control", "getKraftAccessControl", needs=unreported(DESCRIBE_CLUSTER))
+async def get_access_control(request: web.Request, context: Context) -> AccessControlData:
+    """Show whether the nodes apply the ACLs, and what they refused lately."""
+    return await _state(request, context)
 
 
-async def put_access_control(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    wanted = await json_body_of(request, NewAccessControl)
-    if wanted.control is AccessControl.ON and not wanted.force:
+@route(
+    "PUT",
+    CLUSTER + "/access-control",
+    "updateKraftAccessControl",
+    needs=unreported(ALTER_CLUSTER),
+    second_copy=SecondCopy.HARMLESS,
+    example={"control": "report"},
+    errors={409: "you could not switch it off again: make a user an administrator first"},
+)
+async def put_access_control(request: web.Request, context: Context, body: NewAccessControl) -> AccessControlData:
+    """Switch access control on or off, or only report what would be refused.
+
+    `on` is refused if you could not switch it off again, unless `force` is true.
+    """
+    if body.control is AccessControl.ON and not body.force:
         _check_stays_in_control(context)
-    await context.admin(SetAccessControlRequest(control=wanted.control))
-    return await _answer(request, context)
+    await context.admin(SetAccessControlRequest(control=body.control))
+    return await _state(request, context)
 
 
 def _check_stays_in_control(context: Context) -> None:
@@ -81,21 +93,19 @@ def _check_stays_in_control(context: Context) -> None:
         raise ApiError(409, LOCKED_OUT, message)
 
 
-async def _answer(request: web.Request, context: Context) -> web.Response:
+async def _state(request: web.Request, context: Context) -> AccessControlData:
     node = context.node
     found = [node.authorizer.refusals()]
     if not is_forwarded(request):
         others = [b for b in node.image.brokers.values() if b.broker_id != node.broker_id and not b.fenced]
         found += await asyncio.gather(*(_refusals_of(context, broker) for broker in others))
     links = Links(request)
-    return json_reply(
-        AccessControlData(
-            metadata=links.metadata("/access-control"),
-            cluster_id=links.cluster_id,
-            control=node.authorizer.control,
-            acls_count=len(node.image.access.acls),
-            refusals=_merged(found),
-        )
+    return AccessControlData(
+        metadata=links.metadata("/access-control"),
+        cluster_id=links.cluster_id,
+        control=node.authorizer.control,
+        acls_count=len(node.image.access.acls),
+        refusals=_merged(found),
     )
 
 

@@ -12,14 +12,16 @@ from urllib.parse import urlencode
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import bad_request
 from api.http.protocol.query import SHOWN_MAX, Query
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of, query_of
-from api.http.routing.paths import check_cluster
-from api.http.routing.resources import Links
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.declared_input import query_of
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.resources import Links, ListReply
+from api.http.routing.route import SecondCopy
 from broker.access.acl_changes import add_acls, remove_acls, select_acls
 from broker.access.identity import Identity
 from broker.steps import collect
@@ -29,6 +31,15 @@ from metadata.access.acls import ANY_NAME, CLUSTER_NAME, Acl, Operation, Pattern
 
 ACLS_MAX: Final = 10_000
 Kind = TypeVar("Kind", bound=IntEnum)
+_AN_ACL: Final = {
+    "resource_type": "TOPIC",
+    "resource_name": "orders",
+    "pattern_type": "LITERAL",
+    "principal": "User:alice",
+    "host": "*",
+    "operation": "WRITE",
+    "permission": "ALLOW",
+}
 
 
 class NewAcl(Struct, forbid_unknown_fields=True):
@@ -117,36 +128,65 @@ class AclDecision(Answer):
     access_control: AccessControl
 
 
-async def list_acls(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    check_cluster(context, request)
-    acl_filter = _filter(query_of(request, AclQuery))
+@route("GET", CLUSTER + "/acls", "getKafkaAcls", needs=DESCRIBE_CLUSTER)
+async def list_acls(request: web.Request, context: Context, query: AclQuery) -> ListReply[AclDataList]:
+    """List the ACLs, or those that a filter finds.
+
+    Types, operation and permission may be `ANY`, the pattern type also `MATCH`.
+    """
     links = Links(request)
-    acls = await select_acls(acl_filter, context.node.image.access.acls)
+    acls = await select_acls(_filter(query), context.node.image.access.acls)
     data = (_resource(links, acl) for acl in acls)
     return await links.reply(AclDataList, "/acls", data)
 
 
-async def post_acl(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    acl = _acl(await json_body_of(request, NewAcl))
+@route(
+    "POST",
+    CLUSTER + "/acls",
+    "createKafkaAcls",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    example=_AN_ACL,
+    answers={201: None},
+    answer_headers={"Location": "The address of a list that has only this ACL."},
+)
+async def post_acl(request: web.Request, context: Context, body: NewAcl) -> web.Response:
+    """Create an ACL."""
+    acl = _acl(body)
     await add_acls(context.admin, [acl])
     return web.Response(status=201, headers={"Location": _url(Links(request), acl)})
 
 
-async def post_acls(request: web.Request) -> web.Response:
-    """Create all ACLs of the body. If any of them is invalid, none is created."""
-    context = context_of(request)
-    check_cluster(context, request)
-    wanted = await json_body_of(request, NewAcls)
-    await add_acls(context.admin, dict.fromkeys(await collect(map(_acl, wanted.data))))
+@route(
+    "POST",
+    CLUSTER + "/acls:batch",
+    "batchCreateKafkaAcls",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    example={"data": [_AN_ACL, _AN_ACL | {"operation": "READ"}]},
+    answers={201: None},
+)
+async def post_acls(context: Context, body: NewAcls) -> web.Response:
+    """Create several ACLs, up to 10,000.
+
+    They are stored 1,000 at a time: after an error, send them again.
+    """
+    # If any ACL is invalid, none is created.
+    await add_acls(context.admin, dict.fromkeys(await collect(map(_acl, body.data))))
     return web.Response(status=201)
 
 
-async def delete_acls(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    check_cluster(context, request)
+@route(
+    "DELETE",
+    CLUSTER + "/acls",
+    "deleteKafkaAcls",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    query=AclDeletionQuery,
+    example={"resource_type": "TOPIC", "pattern_type": "LITERAL", "operation": "ANY", "permission": "ANY"},
+)
+async def delete_acls(request: web.Request, context: Context) -> ListReply[AclDataList]:
+    """Delete the ACLs that a filter finds; the answer lists them."""
     missing = {"resource_type", "pattern_type", "operation", "permission"} - set(request.query)
     if missing:
         raise bad_request(f"the query must have {', '.join(sorted(missing))}: ANY matches all")
@@ -156,11 +196,16 @@ async def delete_acls(request: web.Request) -> web.StreamResponse:
     return await links.reply(AclDataList, "/acls", (_resource(links, acl) for acl in removed))
 
 
-async def check_right(request: web.Request) -> web.Response:
-    """Answer whether the ACLs allow a user an operation, and which ACL decides, even while access control is off."""
-    context = context_of(request)
-    check_cluster(context, request)
-    query = query_of(request, AclCheckQuery)
+@route(
+    "GET",
+    CLUSTER + "/acls:check",
+    "checkKafkaAcls",
+    needs=DESCRIBE_CLUSTER,
+    example={"principal": "User:alice", "operation": "WRITE", "resource_name": "orders"},
+)
+async def check_right(request: web.Request, context: Context, query: AclCheckQuery) -> AclDecision:
+    """Check whether the ACLs let a user do something, and which of them decides."""
+    # This works even while access control is off.
     resource_type = _of_name(ResourceType, "resource_type", query.resource_type or "TOPIC")
     operation = _of_name(Operation, "operation", query.operation)
     name = query.resource_name or (CLUSTER_NAME if resource_type is ResourceType.CLUSTER else "")
@@ -169,13 +214,11 @@ async def check_right(request: web.Request) -> web.Response:
     authorizer, identity = context.node.authorizer, Identity(query.principal, query.host or ANY_NAME)
     decision = authorizer.decide(identity, operation, resource_type, name)
     links = Links(request)
-    return json_reply(
-        AclDecision(
-            is_allowed=decision.is_allowed,
-            is_super_user=authorizer.is_super_user(identity),
-            acl=None if decision.acl is None else _resource(links, decision.acl),
-            access_control=authorizer.control,
-        )
+    return AclDecision(
+        is_allowed=decision.is_allowed,
+        is_super_user=authorizer.is_super_user(identity),
+        acl=None if decision.acl is None else _resource(links, decision.acl),
+        access_control=authorizer.control,
     )
 
 

@@ -12,22 +12,26 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct
 
-from api.http.cluster.brokers import find_broker
+from api.http.access.needs import ALTER_CONFIGS, DESCRIBE_CONFIGS
 from api.http.protocol.answers import Listing
 from api.http.protocol.config_changes import (
     Alteration,
+    AlteredConfigs,
     ConfigData,
+    ConfigValue,
     synonyms_of,
 )
 from api.http.protocol.replies import body_reply, json_reply
-from api.http.routing.config_routes import ConfigRoutes
-from api.http.routing.context import context_of
+from api.http.routing.config_routes import ConfigRoutes, Data
+from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import route
 from api.http.routing.forwarding import RelayedRequest
 from api.http.routing.leading import check_within_reach
 from api.http.routing.other_brokers import check_receiver
-from api.http.routing.paths import check_cluster
+from api.http.routing.path_templates import BROKER, CLUSTER
 from api.http.routing.public_url import address_headers
 from api.http.routing.resources import Links
+from api.http.routing.route import SecondCopy
 from broker.configuration.broker_configs import BrokerConfigEntry, describe_broker, describe_cluster_wide
 from broker.configuration.restart_settings import without_settled
 from broker.node import Node
@@ -38,6 +42,10 @@ from metadata.topic_configs import ConfigSource, ConfigType
 
 ASK_TIMEOUT_S: Final = 5.0
 """How long to wait for another broker's settings, which that broker answers from memory."""
+FOR_ALL: Final = CLUSTER + "/broker-configs"
+_A_CHANGE: Final[dict[str, Any]] = {"data": [{"name": "max.connections", "value": "5000"}]}
+_A_SETTING: Final = {"config": "max.connections"}
+_IF_NOT_SET: Final = {404: "the setting is not set for all brokers"}
 
 
 class BrokerConfigData(ConfigData, tag="KafkaBrokerConfig"):
@@ -67,50 +75,43 @@ class _OtherBroker(Struct):
 _decoder: Final = msgspec.json.Decoder(_OtherBroker)
 
 
-class ClusterConfigs(ConfigRoutes[int]):
-    """The handlers for the dynamic settings that are set for all brokers together."""
-
-    listing: type[Listing] = ClusterConfigDataList
-
-    async def owner(self, request: web.Request) -> int:
-        check_cluster(context_of(request), request)
-        return CLUSTER_WIDE
-
-    def path(self, _: int, /) -> str:
-        return "/broker-configs"
-
-    async def settings(self, request: web.Request, owner: int) -> Sequence[ConfigData]:
-        links, entries = Links(request), describe_cluster_wide(context_of(request).node.image.broker_configs)
-        return [ClusterConfigData(**_fields(links, self.path(owner), entry)) for entry in entries]
-
-    def missing_text(self, _: int, /) -> str:
-        return "not set for all brokers:"
+class _DynamicConfigs(ConfigRoutes[int, Data]):
+    """Changes the dynamic settings of one broker, or of all brokers if the owner is `CLUSTER_WIDE`."""
 
     def admin_request(self, node: Node, /, owner: int, alteration: Alteration) -> AlterBrokerConfigsRequest:
         changes, validate_only = alteration
         wanted = AlterBrokerConfigsRequest(broker_id=owner, changes=changes, validate_only=validate_only)
         return without_settled(wanted, node.config, node.image.broker_configs)
 
-    async def alter(self, request: web.Request, owner: int, alteration: Alteration) -> web.Response:
+    async def apply(self, request: web.Request, owner: int, alteration: Alteration) -> None:
         """Make the changes. A connection above the limits on connections may change only those limits (L8)."""
         surplus = request.surplus  # type: ignore[attr-defined]  # all are of `NodeRequest`
         if surplus is not None:
             surplus.check_settings(change.name for change in alteration.changes)
-        return await super().alter(request, owner, alteration)
+        await super().apply(request, owner, alteration)
 
 
-class BrokerConfigs(ClusterConfigs):
-    """The handlers for the settings of one broker. Any node can change them, but only that broker can list them."""
+class ClusterConfigs(_DynamicConfigs[ClusterConfigData]):
+    """The dynamic settings that are set for all brokers together."""
 
-    listing = BrokerConfigDataList
+    def path(self, _: int, /) -> str:
+        return "/broker-configs"
 
-    async def owner(self, request: web.Request) -> int:
-        return find_broker(request).broker_id
+    async def settings(self, request: web.Request, owner: int) -> list[ClusterConfigData]:
+        links, entries = Links(request), describe_cluster_wide(context_of(request).node.image.broker_configs)
+        return [ClusterConfigData(**_fields(links, self.path(owner), entry)) for entry in entries]
+
+    def missing_text(self, _: int, /) -> str:
+        return "not set for all brokers:"
+
+
+class BrokerConfigs(_DynamicConfigs[BrokerConfigData]):
+    """The settings of one broker. Any node can change them, but only that broker can list them."""
 
     def path(self, owner: int, /) -> str:
         return f"/brokers/{owner}/configs"
 
-    async def settings(self, request: web.Request, owner: int) -> Sequence[ConfigData]:
+    async def settings(self, request: web.Request, owner: int) -> list[BrokerConfigData]:
         links, node = Links(request), context_of(request).node
         entries = describe_broker(
             node.config, node.image.broker_configs, session_timeout_ms=node.image.session_timeout_ms
@@ -120,35 +121,18 @@ class BrokerConfigs(ClusterConfigs):
     def missing_text(self, owner: int, /) -> str:
         return f"broker {owner} has no setting"
 
-    async def list_configs(self, request: web.Request) -> web.Response:
-        relayed = await _from_other_broker(request)
-        return await super().list_configs(request) if relayed is None else relayed
-
-    async def get_config(self, request: web.Request) -> web.Response:
-        relayed = await _from_other_broker(request)
-        return await super().get_config(request) if relayed is None else relayed
-
 
 of_cluster: Final = ClusterConfigs()
 of_broker: Final = BrokerConfigs()
 
 
-async def _from_other_broker(request: web.Request) -> web.Response | None:
-    """Forward the request to the broker that the path names and return its answer. Return None if it is this broker."""
-    broker = find_broker(request)
-    if broker.broker_id == context_of(request).node.broker_id:
-        return None
-    return body_reply(await _relay(request, broker, request.rel_url.raw_path))
-
-
-async def list_all_configs(request: web.Request) -> web.Response:
-    """Answer with all settings of each broker that is in service."""
-    context = context_of(request)
-    check_cluster(context, request)
+@route("GET", CLUSTER + "/brokers/-/configs", "listKafkaAllBrokerConfigs", needs=DESCRIBE_CONFIGS)
+async def list_all_configs(request: web.Request, context: Context) -> BrokerConfigDataList:
+    """List the settings of each broker in service."""
     brokers = [broker for _, broker in sorted(context.node.image.brokers.items()) if not broker.fenced]
     found = await asyncio.gather(*(_settings_of(request, broker) for broker in brokers))
     data = [setting for settings in found for setting in settings]
-    return json_reply(Links(request).list_of(BrokerConfigDataList, "/brokers/-/configs", data))
+    return Links(request).list_of(BrokerConfigDataList, "/brokers/-/configs", data)
 
 
 async def _settings_of(request: web.Request, broker: Broker) -> Sequence[ConfigData | msgspec.Raw]:
@@ -187,3 +171,127 @@ def _fields(links: Links, path: str, entry: BrokerConfigEntry) -> dict[str, Any]
         "documentation": entry.documentation,
         "synonyms": synonyms_of(entry.synonyms),
     }
+
+
+@route(
+    "GET", BROKER + "/configs", "listKafkaBrokerConfigs", needs=DESCRIBE_CONFIGS, answers={200: BrokerConfigDataList}
+)
+async def list_configs(request: web.Request, context: Context, broker: Broker) -> web.Response:
+    """List the settings of a broker."""
+    if broker.broker_id != context.node.broker_id:
+        return body_reply(await _relay(request, broker, request.rel_url.raw_path))
+    return json_reply(await of_broker.list_all(request, BrokerConfigDataList, broker.broker_id))
+
+
+@route(
+    "POST",
+    BROKER + "/configs:alter",
+    "updateKafkaBrokerConfigs",
+    needs=ALTER_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+    example=_A_CHANGE,
+)
+async def alter_configs(request: web.Request, broker: Broker, body: AlteredConfigs) -> None:
+    """Change several settings of a broker while it runs, all or none."""
+    await of_broker.alter(request, broker.broker_id, body)
+
+
+@route(
+    "GET",
+    BROKER + "/configs/{config}",
+    "getKafkaBrokerConfig",
+    needs=DESCRIBE_CONFIGS,
+    path_values=_A_SETTING,
+    answers={200: BrokerConfigData},
+)
+async def get_config(request: web.Request, context: Context, broker: Broker) -> web.Response:
+    """Show a setting of a broker."""
+    if broker.broker_id != context.node.broker_id:
+        return body_reply(await _relay(request, broker, request.rel_url.raw_path))
+    return json_reply(await of_broker.get(request, broker.broker_id))
+
+
+@route(
+    "PUT",
+    BROKER + "/configs/{config}",
+    "updateKafkaBrokerConfig",
+    needs=ALTER_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+    example={"value": "5000"},
+    path_values=_A_SETTING,
+)
+async def put_config(request: web.Request, broker: Broker, body: ConfigValue) -> None:
+    """Change a setting of a broker while it runs."""
+    await of_broker.put(request, broker.broker_id, body)
+
+
+@route(
+    "DELETE",
+    BROKER + "/configs/{config}",
+    "deleteKafkaBrokerConfig",
+    needs=ALTER_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+    path_values=_A_SETTING,
+)
+async def delete_config(request: web.Request, broker: Broker) -> None:
+    """Reset a setting of a broker to the value that applies to all brokers."""
+    await of_broker.delete(request, broker.broker_id)
+
+
+@route("GET", FOR_ALL, "listKafkaClusterConfigs", needs=DESCRIBE_CONFIGS)
+async def list_cluster_configs(request: web.Request) -> ClusterConfigDataList:
+    """List the settings that were set for all brokers at run time."""
+    return await of_cluster.list_all(request, ClusterConfigDataList, CLUSTER_WIDE)
+
+
+@route(
+    "POST",
+    FOR_ALL + ":alter",
+    "updateKafkaClusterConfigs",
+    needs=ALTER_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+    example=_A_CHANGE,
+)
+async def alter_cluster_configs(request: web.Request, body: AlteredConfigs) -> None:
+    """Change several settings of all brokers while they run, all or none."""
+    await of_cluster.alter(request, CLUSTER_WIDE, body)
+
+
+@route(
+    "GET",
+    FOR_ALL + "/{config}",
+    "getKafkaClusterConfig",
+    needs=DESCRIBE_CONFIGS,
+    path_values=_A_SETTING,
+    errors=_IF_NOT_SET,
+)
+async def get_cluster_config(request: web.Request) -> ClusterConfigData:
+    """Show a setting that was set for all brokers at run time."""
+    return await of_cluster.get(request, CLUSTER_WIDE)
+
+
+@route(
+    "PUT",
+    FOR_ALL + "/{config}",
+    "updateKafkaClusterConfig",
+    needs=ALTER_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+    example={"value": "5000"},
+    path_values=_A_SETTING,
+)
+async def put_cluster_config(request: web.Request, body: ConfigValue) -> None:
+    """Change a setting of all brokers while they run."""
+    await of_cluster.put(request, CLUSTER_WIDE, body)
+
+
+@route(
+    "DELETE",
+    FOR_ALL + "/{config}",
+    "deleteKafkaClusterConfig",
+    needs=ALTER_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+    path_values=_A_SETTING,
+)
+async def delete_cluster_config(request: web.Request) -> None:
+    """Reset a setting of all brokers to the value in their configuration files."""
+    await of_cluster.delete(request, CLUSTER_WIDE)

@@ -9,11 +9,12 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct
 
+from api.http.access.needs import DESCRIBE_CLUSTER
 from api.http.protocol.answers import Answer, Listing
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
 from api.http.routing.other_brokers import ask_others
-from api.http.routing.paths import check_cluster
+from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links
 from kraft_log.core.release import VERSION
 
@@ -39,9 +40,9 @@ class _Answered(Struct):
 _decoder: Final = msgspec.json.Decoder(_Answered)
 
 
-async def list_versions(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
+@route("GET", CLUSTER + PATH, "listKraftBrokerVersions", needs=DESCRIBE_CLUSTER)
+async def list_versions(request: web.Request, context: Context) -> BrokerVersionList:
+    """Show which release each broker runs."""
     answers = await ask_others(request, PATH, _decoder)
     versions = {one.broker_id: one.version for answer in answers for one in answer.data if one.version}
     versions[context.node.broker_id] = VERSION
@@ -49,4 +50,4 @@ async def list_versions(request: web.Request) -> web.Response:
         BrokerVersion(broker_id=key, version=versions.get(key), metadata_version_max=broker.metadata_version_max)
         for key, broker in sorted(context.node.image.brokers.items())
     ]
-    return json_reply(Links(request).list_of(BrokerVersionList, PATH, data))
+    return Links(request).list_of(BrokerVersionList, PATH, data)

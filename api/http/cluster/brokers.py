@@ -12,14 +12,17 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Struct, UnsetType
 
+from api.http.access.needs import ALTER_CLUSTER, LOGIN
 from api.http.protocol.answers import Answer, Listing, Relationship, Resource
-from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
-from api.http.protocol.query import Query, parse_integer
-from api.http.protocol.replies import json_reply, no_content
-from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.paths import check_cluster, is_forwarded
+from api.http.protocol.errors import ApiError
+from api.http.protocol.media import V2_MEDIA_TYPES
+from api.http.protocol.query import Query
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import BROKER, CLUSTER
+from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links
+from api.http.routing.route import SecondCopy
 from api.http.topics.partition_states import ASK_TIMEOUT_S, followers_of
 from metadata.image import Broker, Endpoint, Image
 from metadata.requests import DrainBrokerRequest, UnregisterBrokerRequest
@@ -100,36 +103,43 @@ _decoder: Final = msgspec.json.Decoder(_OtherNode)
 Lags = dict[int, Lag]
 
 
-async def list_brokers(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    with_lag = query_of(request, BrokerQuery).lag
+@route("GET", CLUSTER + "/brokers", "listKafkaBrokers", needs=LOGIN)
+async def list_brokers(request: web.Request, context: Context, query: BrokerQuery) -> BrokerDataList:
+    """List the brokers."""
     links, image = Links(request), context.node.image
     holdings = _holdings(image)
-    lags = await _lags(request, context) if with_lag else None
+    lags = await _lags(request, context) if query.lag else None
     brokers = [_broker(links, broker, holdings, lags) for _, broker in sorted(image.brokers.items())]
-    return json_reply(links.list_of(BrokerDataList, "/brokers", brokers))
+    return links.list_of(BrokerDataList, "/brokers", brokers)
 
 
-async def get_broker(request: web.Request) -> web.Response:
-    context = context_of(request)
-    with_lag = query_of(request, BrokerQuery).lag
-    broker = find_broker(request)
-    lags = await _lags(request, context) if with_lag else None
-    return json_reply(_broker(Links(request), broker, _holdings(context.node.image), lags))
+@route("GET", BROKER, "getKafkaBroker", needs=LOGIN)
+async def get_broker(request: web.Request, context: Context, query: BrokerQuery, broker: Broker) -> BrokerData:
+    """Describe a broker: its addresses, its state and what it holds."""
+    lags = await _lags(request, context) if query.lag else None
+    return _broker(Links(request), broker, _holdings(context.node.image), lags)
 
 
-async def delete_broker(request: web.Request) -> web.Response:
-    """Unregister a broker. The controller refuses unless the broker is stopped and holds no replicas."""
-    broker = find_broker(request)
-    await context_of(request).admin(UnregisterBrokerRequest(broker_id=broker.broker_id))
-    return no_content()
+@route(
+    "DELETE",
+    BROKER,
+    "deleteKafkaBroker",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    errors={400: "the broker runs, or holds replicas: stop it, or move them to other brokers first"},
+)
+async def delete_broker(context: Context, broker: Broker) -> None:
+    """Remove a broker that is gone for good."""
+    await context.admin(UnregisterBrokerRequest(broker_id=broker.broker_id))
 
 
-async def put_drained(request: web.Request) -> web.Response:
-    broker = find_broker(request)
-    await context_of(request).admin(DrainBrokerRequest(broker_id=broker.broker_id))
-    return no_content()
+@route("PUT", BROKER + "/drained", "markKraftBrokerDrained", needs=ALTER_CLUSTER, second_copy=SecondCopy.HARMLESS)
+async def put_drained(context: Context, broker: Broker) -> None:
+    """Mark a broker as drained, so that it gets no replicas and no vote automatically.
+
+    Its replicas stay until they are reassigned. A reassignment to the broker removes the mark.
+    """
+    await context.admin(DrainBrokerRequest(broker_id=broker.broker_id))
 
 
 class BrokersV2(Answer):
@@ -137,22 +147,10 @@ class BrokersV2(Answer):
     """The brokers' ids."""
 
 
-async def list_brokers_v2(request: web.Request) -> web.Response:
-    return json_reply(BrokersV2(brokers=sorted(context_of(request).node.image.brokers)))
-
-
-def find_broker(request: web.Request) -> Broker:
-    """Return the broker that the request's path names. Raise 404 if it is not registered."""
-    context = context_of(request)
-    check_cluster(context, request)
-    text = request.match_info["broker_id"]
-    broker_id = parse_integer(text)
-    if broker_id is None:
-        raise bad_request(f"broker_id must be an integer, not {text[:64]!r}")
-    broker = context.node.image.brokers.get(broker_id)
-    if broker is None:
-        raise ApiError(404, NOT_FOUND, f"broker {broker_id} is not registered: GET .../brokers lists those that are")
-    return broker
+@route("GET", "/brokers", "listBrokersV2", needs=LOGIN, media_types=V2_MEDIA_TYPES)
+async def list_brokers_v2(context: Context) -> BrokersV2:
+    """List the ids of the brokers."""
+    return BrokersV2(brokers=sorted(context.node.image.brokers))
 
 
 def _broker(links: Links, broker: Broker, holdings: Holdings, lags: Lags | None) -> BrokerData:

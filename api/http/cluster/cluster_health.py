@@ -6,14 +6,15 @@ from typing import Annotated, Final, Literal
 from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
+from api.http.access.needs import DESCRIBE_CLUSTER, NOTHING
 from api.http.cluster.partition_outcomes import NamedPartition
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import RETRIABLE
 from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.paths import check_cluster
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
 from broker.health.cluster_health import Health
 from broker.health.conditions import Condition, Finding, Severity
 from metadata.remote.remote_state import RemoteState
@@ -131,55 +132,51 @@ async def _settled_health(context: Context) -> tuple[Health, list[str]]:
     return node.health(), pending
 
 
-async def get_health(request: web.Request) -> web.Response:
-    """Answer with the cluster's health, which counts all troubled partitions and names the first `limit` of each kind.
+@route("GET", CLUSTER + "/health", "getKraftHealth", needs=DESCRIBE_CLUSTER)
+async def get_health(context: Context, query: HealthQuery) -> HealthData:
+    """Show whether the cluster is healthy, and what to do if it is not.
 
-    `GET /partitions?state=` lists all of them, in pages.
+    `GET /v3/clusters/{cluster_id}/partitions?state=` lists all partitions in a state, in pages.
     """
-    context = context_of(request)
-    check_cluster(context, request)
-    limit = query_of(request, HealthQuery).limit
     health, pending = await _settled_health(context)
     unknown = [Finding(Condition.NOT_KNOWN_YET, text) for text in pending] if health.healthy else []
     image = context.node.image
     internal = [topic for topic in image.topics.values() if is_internal(topic)]
 
     def first(partitions: list[tuple[str, int]]) -> list[NamedPartition]:
-        return [NamedPartition(topic, partition) for topic, partition in partitions[:limit]]
+        return [NamedPartition(topic, partition) for topic, partition in partitions[: query.limit]]
 
-    return json_reply(
-        HealthData(
-            cluster_id=context.node.cluster_id,
-            healthy=health.healthy and not pending,
-            reasons=health.reasons or pending,
-            notices=health.notices,
-            conditions=[
-                ConditionData(name=condition.label, severity=condition.severity, message=text, recipe=condition.recipe)
-                for condition, text in (*unknown, *health.findings)
-            ],
-            keeping=health.keeping,
-            brokers_count=len(image.brokers),
-            fenced_brokers=health.fenced_brokers,
-            draining_brokers=sorted(b.broker_id for b in image.brokers.values() if b.in_controlled_shutdown),
-            topics_count=len(image.topics),
-            partitions_count=sum(len(topic.partitions) for topic in image.topics.values()),
-            internal_topics_count=len(internal),
-            internal_partitions_count=sum(len(topic.partitions) for topic in internal),
-            leaderless_partitions_count=len(health.leaderless),
-            leaderless_partitions=first(health.leaderless),
-            under_replicated_partitions_count=len(health.under_replicated),
-            under_replicated_partitions=first(health.under_replicated),
-            under_min_isr_partitions_count=len(health.under_min_in_sync),
-            under_min_isr_partitions=first(health.under_min_in_sync),
-            at_min_isr_partitions_count=len(health.at_min_in_sync),
-            at_min_isr_partitions=first(health.at_min_in_sync),
-            reassigning_partitions_count=len(health.reassigning),
-            reassigning_partitions=first(health.reassigning),
-            offline_replicas_count=len(health.offline_replicas),
-            one_machine_partitions_count=len(health.on_one_machine),
-            one_machine_partitions=first(health.on_one_machine),
-            remote_storage=_store_data(image.remote, health.bytes_waiting_for_store, context.node.clock.wall_ms()),
-        )
+    return HealthData(
+        cluster_id=context.node.cluster_id,
+        healthy=health.healthy and not pending,
+        reasons=health.reasons or pending,
+        notices=health.notices,
+        conditions=[
+            ConditionData(name=condition.label, severity=condition.severity, message=text, recipe=condition.recipe)
+            for condition, text in (*unknown, *health.findings)
+        ],
+        keeping=health.keeping,
+        brokers_count=len(image.brokers),
+        fenced_brokers=health.fenced_brokers,
+        draining_brokers=sorted(b.broker_id for b in image.brokers.values() if b.in_controlled_shutdown),
+        topics_count=len(image.topics),
+        partitions_count=sum(len(topic.partitions) for topic in image.topics.values()),
+        internal_topics_count=len(internal),
+        internal_partitions_count=sum(len(topic.partitions) for topic in internal),
+        leaderless_partitions_count=len(health.leaderless),
+        leaderless_partitions=first(health.leaderless),
+        under_replicated_partitions_count=len(health.under_replicated),
+        under_replicated_partitions=first(health.under_replicated),
+        under_min_isr_partitions_count=len(health.under_min_in_sync),
+        under_min_isr_partitions=first(health.under_min_in_sync),
+        at_min_isr_partitions_count=len(health.at_min_in_sync),
+        at_min_isr_partitions=first(health.at_min_in_sync),
+        reassigning_partitions_count=len(health.reassigning),
+        reassigning_partitions=first(health.reassigning),
+        offline_replicas_count=len(health.offline_replicas),
+        one_machine_partitions_count=len(health.on_one_machine),
+        one_machine_partitions=first(health.on_one_machine),
+        remote_storage=_store_data(image.remote, health.bytes_waiting_for_store, context.node.clock.wall_ms()),
     )
 
 
@@ -194,21 +191,23 @@ def _store_data(remote: RemoteState, waiting_bytes: int | None, now_ms: int) -> 
     )
 
 
-async def get_alive(_request: web.Request) -> web.Response:
-    """Answer 200 whenever the event loop runs, as a liveness probe.
-
-    It checks nothing else, because a restart would not help a node that waits for other nodes.
-    """
-    return json_reply(Liveness())
-
-
-async def get_ready(request: web.Request) -> web.Response:
-    return _readiness_reply(context_of(request).node.readiness())
+@route("GET", "/healthz", "getLiveness", needs=NOTHING)
+async def get_alive() -> Liveness:
+    """Check that the node's process answers."""
+    # Nothing else is checked, because a restart would not help a node that waits for other nodes.
+    return Liveness()
 
 
-async def get_caught_up(request: web.Request) -> web.Response:
-    """Answer 200 if the node is ready and its replicas have caught up, so that the next node may be restarted."""
-    return _readiness_reply(context_of(request).node.reasons_not_caught_up())
+@route("GET", "/readyz", "getReadiness", needs=NOTHING, answers={200: Readiness, 503: Readiness})
+async def get_ready(context: Context) -> web.Response:
+    """Check whether the node can serve clients."""
+    return _readiness_reply(context.node.readiness())
+
+
+@route("GET", "/caughtupz", "getCaughtUp", needs=NOTHING, answers={200: Readiness, 503: Readiness})
+async def get_caught_up(context: Context) -> web.Response:
+    """Check whether the node is ready and has caught up, so that the next one may be restarted."""
+    return _readiness_reply(context.node.reasons_not_caught_up())
 
 
 def _readiness_reply(reasons: list[str]) -> web.Response:

@@ -2,10 +2,11 @@
 
 from aiohttp import web
 
+from api.http.access.needs import LOGIN
 from api.http.protocol.answers import Answer, Listing, ListMetadata, Relationship, Resource
-from api.http.protocol.replies import json_reply
 from api.http.routing.context import context_of
-from api.http.routing.paths import check_cluster
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links
 from broker.configuration.config_values import Listener, format_endpoint
 from broker.configuration.listener_tls import ClientAuth
@@ -53,19 +54,24 @@ class ClusterDataList(Listing, tag="KafkaClusterList"):
     data: list[ClusterData]
 
 
-async def get_root(request: web.Request) -> web.Response:
-    return json_reply(ApiRoot(clusters=Relationship(related=Links(request).clusters_url)))
+@route("GET", "/", "getRoot", needs=LOGIN)
+async def get_root(request: web.Request) -> ApiRoot:
+    """Show where the API begins."""
+    return ApiRoot(clusters=Relationship(related=Links(request).clusters_url))
 
 
-async def list_clusters(request: web.Request) -> web.Response:
+@route("GET", "/v3/clusters", "listKafkaClusters", needs=LOGIN)
+async def list_clusters(request: web.Request) -> ClusterDataList:
+    """List the clusters. The list has only the node's own cluster."""
     links = Links(request)
     metadata = ListMetadata(self=links.clusters_url, next=None)
-    return json_reply(ClusterDataList(metadata=metadata, data=[_cluster(request, links)]))
+    return ClusterDataList(metadata=metadata, data=[_cluster(request, links)])
 
 
-async def get_cluster(request: web.Request) -> web.Response:
-    check_cluster(context_of(request), request)
-    return json_reply(_cluster(request, Links(request)))
+@route("GET", CLUSTER, "getKafkaCluster", needs=LOGIN)
+async def get_cluster(request: web.Request) -> ClusterData:
+    """Describe the cluster, and how Kafka clients reach it."""
+    return _cluster(request, Links(request))
 
 
 def _cluster(request: web.Request, links: Links) -> ClusterData:

@@ -10,6 +10,7 @@ from typing import Annotated, Literal
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
+from api.http.access.needs import ALTER_CLUSTER
 from api.http.cluster.partition_outcomes import (
     PARTITIONS_MAX,
     NamedPartition,
@@ -18,12 +19,12 @@ from api.http.cluster.partition_outcomes import (
     failures_of,
 )
 from api.http.protocol.answers import Answer
-from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import bad_request
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import parse_json_body
-from api.http.routing.paths import check_cluster
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.route import SecondCopy
 from broker.controller.partition_admin import change_partitions, elect_all
 from broker.controller.unclean_elections import (
     Choice,
@@ -77,24 +78,32 @@ class ElectionOutcomes(Answer):
     failures: list[PartitionFailure]
 
 
-async def post_elect_leaders(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    wanted = await parse_json_body(request, Election, await read_body(request, context.settings) or b"{}")
-    _check(wanted)
-    if wanted.partitions is None:
+@route(
+    "POST",
+    CLUSTER + "/partitions:elect-leaders",
+    "electKafkaLeaders",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    body_is_optional=True,
+    example={"partitions": [{"topic_name": "orders", "partition_id": 0}]},
+    answers={207: ElectionOutcomes},
+)
+async def post_elect_leaders(context: Context, body: Election) -> web.Response:
+    """Elect the leaders of partitions: by default their preferred leaders."""
+    _check(body)
+    if body.partitions is None:
         return await _elect_all_preferred(context)
-    keys = [(one.topic_name, one.partition_id) for one in wanted.partitions]
+    keys = [(one.topic_name, one.partition_id) for one in body.partitions]
     check_no_duplicates(keys)
 
     names = [PartitionName(name=name, partition=index) for name, index in keys]
-    if wanted.dry_run:
-        return await _try_unclean(context, names, wanted.leader_id)
+    if body.dry_run:
+        return await _try_unclean(context, names, body.leader_id)
     choices: dict[PartitionName, Choice] = {}
 
     async def elect(partitions: tuple[PartitionName, ...]) -> AdminAnswer:
-        election = ElectLeadersRequest(partitions=partitions, election=wanted.election, leader=wanted.leader_id)
-        if wanted.election != "UNCLEAN":
+        election = ElectLeadersRequest(partitions=partitions, election=body.election, leader=body.leader_id)
+        if body.election != "UNCLEAN":
             return await context.admin(election)
         answer, chosen = await elect_uncleanly(context.node, context.admin, election)
         choices.update(chosen)

@@ -9,12 +9,12 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct
 
-from api.http.cluster.brokers import find_broker
+from api.http.access.needs import DESCRIBE_CLUSTER
 from api.http.protocol.answers import Answer, Listing, Resource
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import Context, context_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
 from api.http.routing.other_brokers import ask, check_receiver, read_each
-from api.http.routing.paths import check_cluster
+from api.http.routing.path_templates import BROKER, CLUSTER
 from api.http.routing.resources import Links
 from broker.disks.log_directories import DirectoryState
 from metadata.image import Broker
@@ -50,19 +50,20 @@ class _Answered(Struct):
 _decoder: Final = msgspec.json.Decoder(_Answered)
 
 
-async def list_directories(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
+@route("GET", CLUSTER + "/brokers/-/log-directories", "listKraftLogDirectories", needs=DESCRIBE_CLUSTER)
+async def list_directories(request: web.Request, context: Context) -> LogDirectoriesDataList:
+    """Show how full the disks of all brokers are."""
     links = Links(request)
     found = await read_each(context, lambda broker: _directories(context, broker))
     data = [_resource(links, broker, directories) for broker, directories in found]
-    return json_reply(links.list_of(LogDirectoriesDataList, "/brokers/-/log-directories", data))
+    return links.list_of(LogDirectoriesDataList, "/brokers/-/log-directories", data)
 
 
-async def get_directories(request: web.Request) -> web.Response:
-    context, broker = context_of(request), find_broker(request)
+@route("GET", BROKER + "/log-directories", "getKraftLogDirectories", needs=DESCRIBE_CLUSTER)
+async def get_directories(request: web.Request, context: Context, broker: Broker) -> LogDirectoriesData:
+    """Show how full the disks of a broker are."""
     check_receiver(request, broker)
-    return json_reply(_resource(Links(request), broker, await _directories(context, broker)))
+    return _resource(Links(request), broker, await _directories(context, broker))
 
 
 def _resource(links: Links, broker: Broker, directories: list[LogDirectory] | None) -> LogDirectoriesData:

@@ -6,12 +6,13 @@ The version says which kinds of metadata the cluster may use. It can rise once a
 from aiohttp import web
 from msgspec import Struct
 
+from api.http.access.needs import ALTER_CLUSTER, LOGIN
 from api.http.protocol.answers import Resource
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import json_body_of
-from api.http.routing.paths import check_cluster
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links
+from api.http.routing.route import SecondCopy
 from metadata.bounds import VersionField
 from metadata.image import LATEST_METADATA_VERSION
 from metadata.requests import SetMetadataVersionRequest
@@ -29,32 +30,39 @@ class MetadataVersionData(Resource, tag="KraftMetadataVersion"):
     """The brokers whose release does not support `latest_version`."""
 
 
-async def get_version(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    return _answer(request, context)
+@route("GET", CLUSTER + "/metadata-version", "getKraftMetadataVersion", needs=LOGIN)
+async def get_version(request: web.Request, context: Context) -> MetadataVersionData:
+    """Show the version of the cluster's metadata."""
+    return _resource(request, context)
 
 
-async def put_version(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    wanted = await json_body_of(request, NewMetadataVersion)
-    await context.admin(SetMetadataVersionRequest(version=wanted.version))
-    return _answer(request, context)
+@route(
+    "PUT",
+    CLUSTER + "/metadata-version",
+    "updateKraftMetadataVersion",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    example={"version": LATEST_METADATA_VERSION},
+)
+async def put_version(request: web.Request, context: Context, body: NewMetadataVersion) -> MetadataVersionData:
+    """Complete an upgrade: raise the version of the cluster's metadata.
+
+    Nodes of older releases can't join the cluster from then on.
+    """
+    await context.admin(SetMetadataVersionRequest(version=body.version))
+    return _resource(request, context)
 
 
-def _answer(request: web.Request, context: Context) -> web.Response:
+def _resource(request: web.Request, context: Context) -> MetadataVersionData:
     image, links = context.node.image, Links(request)
-    return json_reply(
-        MetadataVersionData(
-            metadata=links.metadata("/metadata-version"),
-            cluster_id=links.cluster_id,
-            version=image.cluster_metadata_version,
-            latest_version=LATEST_METADATA_VERSION,
-            older_broker_ids=sorted(
-                broker.broker_id
-                for broker in image.brokers.values()
-                if broker.metadata_version_max < LATEST_METADATA_VERSION
-            ),
-        )
+    return MetadataVersionData(
+        metadata=links.metadata("/metadata-version"),
+        cluster_id=links.cluster_id,
+        version=image.cluster_metadata_version,
+        latest_version=LATEST_METADATA_VERSION,
+        older_broker_ids=sorted(
+            broker.broker_id
+            for broker in image.brokers.values()
+            if broker.metadata_version_max < LATEST_METADATA_VERSION
+        ),
     )

@@ -10,12 +10,15 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct
 
+from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import EXISTS, NOT_FOUND, ApiError, bad_request
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of
-from api.http.routing.paths import check_cluster, is_forwarded
+from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.paths import is_forwarded
+from api.http.routing.route import SecondCopy
 from broker.configuration.meta_properties import id_to_text
 from broker.node import Node
 from kraft.quorum import QuorumStatus
@@ -28,6 +31,10 @@ from wire.errors import ErrorCode, RefusedError
 LEADER_TIMEOUT_S: Final = 1.0
 CONFLICTS: Final = (ErrorCode.INVALID_REQUEST, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.UNSUPPORTED_VERSION)
 """The controller's refusals that these routes answer with 409."""
+_VOTER_ERRORS: Final = {
+    404: "no such node is registered",
+    409: "the change is not possible now, for example because the new voters would have no majority",
+}
 
 
 class VoterData(Answer):
@@ -111,13 +118,10 @@ class KeepingData(Answer, tag_field="kind", tag="KraftKeeping"):
     """How full a disk may be to get more replicas (`auto.replica.moves.max.disk.percent`)."""
 
 
-async def get_quorum(request: web.Request) -> web.Response:
-    """Answer with the quorum's state as its leader sees it, because only the leader knows each voter's progress.
-
-    If there is no leader or it does not answer, answer with this node's own view.
-    """
-    context = context_of(request)
-    check_cluster(context, request)
+@route("GET", CLUSTER + "/quorum", "getKraftQuorum", needs=DESCRIBE_CLUSTER, answers={200: QuorumData})
+async def get_quorum(request: web.Request, context: Context) -> web.Response:
+    """Show the metadata quorum: its leader, its term, and each node's position."""
+    # Only the leader knows each voter's progress. If no leader responds, this node's own view is the best there is.
     node = context.node
     leader_id = node.quorum.leader_id
     leader = None if leader_id is None else node.image.brokers.get(leader_id)
@@ -157,17 +161,40 @@ def _quorum(node: Node, status: QuorumStatus) -> QuorumData:
     )
 
 
-async def put_voter(request: web.Request) -> web.Response:
+@route(
+    "PUT",
+    CLUSTER + "/quorum/voters/{broker_id}",
+    "addKraftVoter",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    errors=_VOTER_ERRORS,
+)
+async def put_voter(request: web.Request) -> VoterChangeData:
+    """Make a running node a voter.
+
+    This switches off the automatic choice of voters. The request can be repeated.
+    """
     return await _change_voter(request, is_voter=True)
 
 
-async def delete_voter(request: web.Request) -> web.Response:
+@route(
+    "DELETE",
+    CLUSTER + "/quorum/voters/{broker_id}",
+    "removeKraftVoter",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    errors=_VOTER_ERRORS,
+)
+async def delete_voter(request: web.Request) -> VoterChangeData:
+    """Take a node's vote away; it stays a broker.
+
+    This switches off the automatic choice of voters. The request can be repeated.
+    """
     return await _change_voter(request, is_voter=False)
 
 
-async def _change_voter(request: web.Request, *, is_voter: bool) -> web.Response:
+async def _change_voter(request: web.Request, *, is_voter: bool) -> VoterChangeData:
     context = context_of(request)
-    check_cluster(context, request)
     text = request.match_info["broker_id"]
     if not (text.isascii() and text.isdecimal() and len(text) <= 10 and int(text) <= MAX_INT32):
         raise bad_request(f"the node's id must be an integer from 0 on, not {text[:64]!r}")
@@ -179,20 +206,27 @@ async def _change_voter(request: web.Request, *, is_voter: bool) -> web.Response
         if refused.code in CONFLICTS:
             raise ApiError(409, EXISTS, refused.message) from None
         raise
-    return json_reply(VoterChangeData(context.node.cluster_id, context.node.quorum.status().voter_ids))
+    return VoterChangeData(context.node.cluster_id, context.node.quorum.status().voter_ids)
 
 
-async def get_keeping(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
+@route("GET", CLUSTER + "/keeping", "getKraftKeeping", needs=DESCRIBE_CLUSTER)
+async def get_keeping(context: Context) -> KeepingData:
+    """Show how many voters the cluster maintains, and which replicas it moves by itself."""
     return _keeping(context.node)
 
 
-async def put_keeping(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    wanted = await json_body_of(request, NewKeeping)
-    values = {WANTED_VOTERS: wanted.wanted_voters, REPLICA_MOVES: wanted.replica_moves}
+@route(
+    "PUT",
+    CLUSTER + "/keeping",
+    "updateKraftKeeping",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    example={"replica_moves": "repair"},
+    errors={409: "the cluster's metadata version is below 4"},
+)
+async def put_keeping(context: Context, body: NewKeeping) -> KeepingData:
+    """Set how many voters the cluster maintains, and which replicas it moves by itself."""
+    values = {WANTED_VOTERS: body.wanted_voters, REPLICA_MOVES: body.replica_moves}
     changes = tuple(ConfigChange(name=name, value=str(value)) for name, value in values.items() if value is not None)
     try:
         await context.admin(AlterBrokerConfigsRequest(broker_id=CLUSTER_WIDE, changes=changes))
@@ -203,16 +237,14 @@ async def put_keeping(request: web.Request) -> web.Response:
     return _keeping(context.node)
 
 
-def _keeping(node: Node) -> web.Response:
+def _keeping(node: Node) -> KeepingData:
     settings = _settings(node)
-    return json_reply(
-        KeepingData(
-            node.cluster_id,
-            settings.wanted_voters,
-            settings.replica_moves,
-            settings.lost_after_ms,
-            settings.disk_percent_max,
-        )
+    return KeepingData(
+        node.cluster_id,
+        settings.wanted_voters,
+        settings.replica_moves,
+        settings.lost_after_ms,
+        settings.disk_percent_max,
     )
 
 

@@ -9,13 +9,14 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Struct, UnsetType
 
+from api.http.access.needs import ALTER_CONFIGS, DESCRIBE_CONFIGS
 from api.http.protocol.answers import Listing, Resource
 from api.http.protocol.errors import bad_request
-from api.http.protocol.replies import no_content
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of
-from api.http.routing.paths import check_cluster
-from api.http.routing.resources import Links
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.resources import Links, ListReply
+from api.http.routing.route import SecondCopy
 from broker.steps import sort
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity, QuotaKey
 from metadata.access.quota_changes import FIELDS, checked_changes, checked_entity
@@ -60,9 +61,9 @@ class QuotaDataList(Listing, tag="KraftQuotaList"):
     data: list[QuotaData]
 
 
-async def list_quotas(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    check_cluster(context, request)
+@route("GET", CLUSTER + "/quotas", "listKraftQuotas", needs=DESCRIBE_CONFIGS)
+async def list_quotas(request: web.Request, context: Context) -> ListReply[QuotaDataList]:
+    """List the quotas of users, client ids and addresses."""
     quotas = context.node.image.access.quotas
     links, entities = Links(request), await sort(quotas, key=list_position)
     data = (
@@ -77,23 +78,31 @@ async def list_quotas(request: web.Request) -> web.StreamResponse:
     return await links.reply(QuotaDataList, "/quotas", data)
 
 
-async def alter_quotas(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    wanted = await json_body_of(request, AlteredQuotas)
-    if (count := len(wanted.data)) > MAX_ACLS_PER_COMMAND:
+@route(
+    "POST",
+    CLUSTER + "/quotas:alter",
+    "updateKraftQuotas",
+    needs=ALTER_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+    example={"data": [{"entity": {"user": "alice"}, "limits": {"producer_byte_rate": 1_000_000}}]},
+)
+async def alter_quotas(context: Context, body: AlteredQuotas) -> None:
+    """Change quotas, all or none.
+
+    Limits that the request does not name stay. `validate_only` only checks it.
+    """
+    if (count := len(body.data)) > MAX_ACLS_PER_COMMAND:
         raise bad_request(f"data has {count} entities, at most {MAX_ACLS_PER_COMMAND} are allowed: send fewer")
     changes: dict[QuotaEntity, QuotaChanges] = {}
-    for one in wanted.data:
+    for one in body.data:
         entity = checked_entity(
             (kind, name) for kind, field in FIELDS.items() if (name := getattr(one.entity, field)) is not UNSET
         )
         if entity in changes:
             raise bad_request(f"data has {msgspec.to_builtins(one.entity)} twice: name it once")
         changes[entity] = checked_changes(entity, one.limits)
-    if changes and not wanted.validate_only:
+    if changes and not body.validate_only:
         await context.admin(AlterClientQuotasRequest(quotas=tuple(changes.items())))
-    return no_content()
 
 
 def _entity_data(entity: QuotaEntity) -> QuotaEntityData:

@@ -8,6 +8,7 @@ from typing import Annotated, Final
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.cluster.partition_outcomes import (
     PARTITIONS_MAX,
     NamedPartition,
@@ -18,11 +19,14 @@ from api.http.cluster.partition_outcomes import (
 )
 from api.http.protocol.answers import Answer, Listing, Relationship, Resource
 from api.http.protocol.errors import NOT_FOUND, ApiError
-from api.http.protocol.replies import json_reply, no_content
+from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import json_body_of, query_of
-from api.http.routing.paths import check_cluster, find_partition, find_topic, is_forwarded
+from api.http.routing.declaration import route
+from api.http.routing.declared_input import query_of
+from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
+from api.http.routing.paths import find_topic, is_forwarded
 from api.http.routing.resources import Links, next_path
+from api.http.routing.route import SecondCopy
 from api.http.topics.partition_listing import PageQuery, TopicPartitions, page_of, partitions_of, take_page
 from api.http.topics.partition_resources import BrokerIds
 from api.http.topics.partition_states import (
@@ -100,18 +104,48 @@ class ReassignmentOutcomes(Answer):
 EVERY: Final = "-"
 
 
-async def get_reassignment(request: web.Request) -> web.Response:
-    topic = await find_topic(context_of(request), request)
-    index = find_partition(request, topic)
-    if not topic.partitions[index].is_reassigning:
-        raise ApiError(404, NOT_FOUND, f"partition {index} of topic {topic.name!r} is not being reassigned")
-    return json_reply(await _reassignment_body(request, topic, index))
+@route(
+    "GET",
+    PARTITION + "/reassignment",
+    "getKafkaReassignment",
+    needs=DESCRIBE_CLUSTER,
+    errors={404: "the partition is not being moved"},
+)
+async def get_reassignment(request: web.Request, topic: Topic, partition: int) -> ReassignmentData:
+    """Show the progress of a partition's move."""
+    if not topic.partitions[partition].is_reassigning:
+        raise ApiError(404, NOT_FOUND, f"partition {partition} of topic {topic.name!r} is not being reassigned")
+    return await _reassignment_body(request, topic, partition)
 
 
-async def list_reassignments(request: web.Request) -> web.Response:
+@route(
+    "GET",
+    CLUSTER + "/topics/-/partitions/-/reassignment",
+    "listKafkaAllReassignments",
+    needs=DESCRIBE_CLUSTER,
+    query=PageQuery,
+    answers={200: ReassignmentDataList},
+)
+async def list_reassignments(request: web.Request, context: Context) -> web.Response:
+    """List the moves of partitions that are in progress, in pages."""
+    return await _list(request, context)
+
+
+@route(
+    "GET",
+    TOPIC + "/partitions/-/reassignment",
+    "listKafkaReassignmentsByTopic",
+    needs=DESCRIBE_CLUSTER,
+    query=PageQuery,
+    answers={200: ReassignmentDataList},
+)
+async def list_reassignments_of_topic(request: web.Request, context: Context) -> web.Response:
+    """List the moves of a topic's partitions that are in progress, in pages."""
+    return await _list(request, context)
+
+
+async def _list(request: web.Request, context: Context) -> web.Response:
     """Answer with a page of the moves in progress, for the topic that the path names or for all topics."""
-    context = context_of(request)
-    check_cluster(context, request)
     name = request.match_info.get("topic", EVERY)
     topic = None if name == EVERY else await find_topic(context, request)
     page = page_of(query_of(request, PageQuery))
@@ -171,23 +205,35 @@ def _resource(
     )
 
 
-async def put_reassignment(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    index = find_partition(request, topic)
-    wanted = await json_body_of(request, NewReplicas)
-    await _reassign_one(context, topic, index, tuple(wanted.replicas), wanted.throttle_bytes_per_s)
+@route(
+    "PUT",
+    PARTITION + "/reassignment",
+    "updateKafkaReassignment",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    example={"replicas": [1]},
+    status=202,
+)
+async def put_reassignment(
+    request: web.Request, context: Context, topic: Topic, partition: int, body: NewReplicas
+) -> ReassignmentData:
+    """Move a partition to other brokers, while clients write and read it."""
+    await _reassign_one(context, topic, partition, tuple(body.replicas), body.throttle_bytes_per_s)
     topic = context.node.image.topics.get(topic.topic_id, topic)
-    return json_reply(await _reassignment_body(request, topic, index), status=202)
+    return await _reassignment_body(request, topic, partition)
 
 
-async def delete_reassignment(request: web.Request) -> web.Response:
-    """Cancel the partition's move, so that the partition returns to its former replicas."""
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    index = find_partition(request, topic)
-    await _reassign_one(context, topic, index, None, None)
-    return no_content()
+@route(
+    "DELETE",
+    PARTITION + "/reassignment",
+    "deleteKafkaReassignment",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    errors={404: "the partition is not being moved"},
+)
+async def delete_reassignment(context: Context, topic: Topic, partition: int) -> None:
+    """Cancel the move of a partition: it returns to its former replicas."""
+    await _reassign_one(context, topic, partition, None, None)
 
 
 async def _reassign_one(
@@ -202,12 +248,18 @@ async def _reassign_one(
         raise refusal_error(context.node.image, refusal)
 
 
-async def post_reassign(request: web.Request) -> web.Response:
-    """Start or cancel the moves of many partitions. Each partition succeeds or fails by itself."""
-    context = context_of(request)
-    check_cluster(context, request)
-    wanted = await json_body_of(request, Reassignments)
-    keys = [(one.topic_name, one.partition_id) for one in wanted.reassignments]
+@route(
+    "POST",
+    CLUSTER + "/partitions:reassign",
+    "updateKafkaReassignments",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    example={"reassignments": [{"topic_name": "orders", "partition_id": 0, "replicas": [1]}]},
+    status=207,
+)
+async def post_reassign(context: Context, body: Reassignments) -> ReassignmentOutcomes:
+    """Move many partitions to other brokers, or cancel their moves."""
+    keys = [(one.topic_name, one.partition_id) for one in body.reassignments]
     check_no_duplicates(keys)
     assignments = [
         PartitionReassignment(
@@ -215,11 +267,11 @@ async def post_reassign(request: web.Request) -> web.Response:
             partition=one.partition_id,
             replicas=None if one.replicas is None else tuple(one.replicas),
         )
-        for one in wanted.reassignments
+        for one in body.reassignments
     ]
 
     async def reassign(some: tuple[PartitionReassignment, ...]) -> AdminAnswer:
-        throttle, validate_only = wanted.throttle_bytes_per_s, wanted.validate_only
+        throttle, validate_only = body.throttle_bytes_per_s, body.validate_only
         return await context.admin(
             ReassignPartitionsRequest(assignments=some, throttle_bytes_per_s=throttle, validate_only=validate_only)
         )
@@ -227,4 +279,4 @@ async def post_reassign(request: web.Request) -> web.Response:
     refusals = await change_partitions(assignments, reassign)
     successes = [NamedPartition(*key) for key in keys if key not in refusals]
     failures = failures_of(context.node.image, refusals)
-    return json_reply(ReassignmentOutcomes(successes=successes, failures=failures), status=207)
+    return ReassignmentOutcomes(successes=successes, failures=failures)

@@ -2,15 +2,15 @@
 
 from typing import Annotated, Final
 
-from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import ALTER_CLUSTER
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import EXISTS, ApiError
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of
-from api.http.routing.paths import check_cluster
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.route import SecondCopy
 from metadata.bounds import BrokerIdField
 from metadata.broker_reports import NAMED_MAX
 from wire.errors import ErrorCode, RefusedError
@@ -60,35 +60,41 @@ class RecoveryData(Answer, tag_field="kind", tag="KraftRecovery"):
     """The first of the topics that the metadata does not have. Their folders are set aside."""
 
 
-async def recover(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    wanted = await json_body_of(request, RecoveryRequest)
+@route(
+    "POST",
+    CLUSTER + "/quorum:recover",
+    "recoverKraftQuorum",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    example={"dry_run": True},
+    errors={409: "the cluster needs no recovery, or `lost_node_ids` are not exactly the silent nodes"},
+)
+async def recover(context: Context, body: RecoveryRequest) -> RecoveryData:
+    """Recover a cluster that has lost most voters, or whose metadata is from a backup.
+
+    Allowed only while the health report asks for it. Folders unknown to the metadata are set aside.
+    """
     try:
-        report = await context.node.recovery.recover(
-            lost=wanted.lost_node_ids, dry_run=wanted.dry_run, timeout_s=TIMEOUT_S
-        )
+        report = await context.node.recovery.recover(lost=body.lost_node_ids, dry_run=body.dry_run, timeout_s=TIMEOUT_S)
     except RefusedError as refused:
         if refused.code is ErrorCode.ELECTION_NOT_NEEDED:
             raise ApiError(409, EXISTS, refused.message) from None
         raise
-    return json_reply(
-        RecoveryData(
-            cluster_id=context.node.cluster_id,
-            dry_run=wanted.dry_run,
-            node_ids=list(report.node_ids),
-            silent_node_ids=list(report.silent_node_ids),
-            partitions_count=report.partitions_count,
-            partitions_without_log_count=report.partitions_without_log_count,
-            partitions_behind_count=report.partitions_behind_count,
-            generation=report.generation,
-            was_done=report.was_done,
-            unknown_topics_count=report.unknown_topics_count,
-            unknown_topics=[
-                UnknownTopicData(
-                    topic_name=one.topic_name, partitions_count=one.partitions_count, size_bytes=one.size_bytes
-                )
-                for one in report.unknown_topics
-            ],
-        )
+    return RecoveryData(
+        cluster_id=context.node.cluster_id,
+        dry_run=body.dry_run,
+        node_ids=list(report.node_ids),
+        silent_node_ids=list(report.silent_node_ids),
+        partitions_count=report.partitions_count,
+        partitions_without_log_count=report.partitions_without_log_count,
+        partitions_behind_count=report.partitions_behind_count,
+        generation=report.generation,
+        was_done=report.was_done,
+        unknown_topics_count=report.unknown_topics_count,
+        unknown_topics=[
+            UnknownTopicData(
+                topic_name=one.topic_name, partitions_count=one.partitions_count, size_bytes=one.size_bytes
+            )
+            for one in report.unknown_topics
+        ],
     )

@@ -9,14 +9,16 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated, Final
 from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
 
+from aiohttp import web
 from msgspec import Meta, Struct, structs
 
+from api.http.access.needs import ALTER_CLUSTER
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import EXISTS, RETRIABLE, ApiError
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of
-from api.http.routing.paths import check_cluster
+from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.route import SecondCopy
 from broker.access.changes import audited
 from broker.errors import StoreConflictError
 from metadata import bounds
@@ -27,8 +29,6 @@ from metadata.versions import check_version
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from aiohttp import web
-
     from broker.remote.take_over import TakeOver
 
 DAMAGED_TOPICS_MAX: Final = 10_000
@@ -36,6 +36,8 @@ WITHOUT_STORED_TOPIC: Final = (
     "no topic is stored, so there is no checkpoint: "
     "give a URL for a backup, or set remote.storage.enable=true for topics"
 )
+_NEWEST: Final = {"checkpoint": 12, "token": "0b0c7a3e-5d0e-4f55-9d3f-3f1c1d2b7a10"}
+_CONFLICT: Final = "the node has another store or none, the store has a newer checkpoint, or it is this cluster's"
 
 
 class CheckpointData(Answer, tag_field="kind", tag="KraftCheckpoint"):
@@ -115,51 +117,92 @@ class ConfirmationData(Answer, tag_field="kind", tag="KraftConfirmation"):
     """True if the cluster's directories had moved. False if the cluster needed no confirmation."""
 
 
-async def post_checkpoint(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
+@route(
+    "POST",
+    CLUSTER + "/remote-storage/checkpoints",
+    "createKraftCheckpoint",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    errors={409: "no topic is stored"},
+)
+async def post_checkpoint(context: Context) -> CheckpointData:
+    """Write a checkpoint to the cluster's store now.
+
+    The checkpoint covers every committed record of the stored topics, except in `stale_partitions`.
+    """
     if not context.node.remote.stored_topics:
         raise ApiError(409, EXISTS, WITHOUT_STORED_TOPIC)
     with audited({"change": "write a checkpoint"}):
         written = await context.node.remote.service.checkpoints.write_now()
-    return json_reply(CheckpointData(**structs.asdict(written)))
+    return CheckpointData(**structs.asdict(written))
 
 
-async def post_confirmation(request: web.Request) -> web.Response:
-    """Confirm that a cluster with moved directories is not a copy, so that it uses its store again (R6)."""
-    context = context_of(request)
-    check_cluster(context, request)
+@route(
+    "POST",
+    CLUSTER + "/remote-storage:confirm",
+    "confirmKraftPlaces",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+)
+async def post_confirmation(context: Context) -> ConfirmationData:
+    """Confirm that a cluster with moved directories is not a copy, so that it uses its store again.
+
+    Same as `kraft cluster confirm`. If you confirm a copy, it can delete the original's records.
+    """
+    # Until this confirmation, the cluster stays away from its store (R6).
     ownership = context.node.remote.service.ownership
     with audited({"change": "confirm the places of the directories"}):
         had_moved = await ownership.places.confirm()
     ownership.check_soon()
-    return json_reply(ConfirmationData(had_moved=had_moved))
+    return ConfirmationData(had_moved=had_moved)
 
 
-async def post_adoption(request: web.Request) -> web.Response:
-    """Run the first step of a take-over, which enters the store's topics into the metadata without copying records."""
-    wanted = await json_body_of(request, Adoption)
-    change = None if wanted.validate_only else {"change": "adopt stored topics", "checkpoint": wanted.checkpoint}
-    with _take_over(request, wanted) as take_over, audited(change):
+@route(
+    "POST",
+    CLUSTER + "/remote-storage:adopt",
+    "adoptKraftStoredTopics",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    example=_NEWEST | {"validate_only": True},
+    errors={409: f"{_CONFLICT}; or another topic has one of the names"},
+)
+async def post_adoption(request: web.Request, body: Adoption) -> AdoptionData:
+    """Create the uncompacted topics of a lost cluster from its store, without copying records.
+
+    The first step of `kraft restore --take-over`. It changes nothing in the store.
+    """
+    change = None if body.validate_only else {"change": "adopt stored topics", "checkpoint": body.checkpoint}
+    with _take_over(request, body) as take_over, audited(change):
         topics = await take_over.adopt(
-            replication_factor=wanted.replication_factor,
-            configs=wanted.configs,
-            damaged=wanted.damaged_topics,
-            validate_only=wanted.validate_only,
+            replication_factor=body.replication_factor,
+            configs=body.configs,
+            damaged=body.damaged_topics,
+            validate_only=body.validate_only,
         )
-        found = await take_over.find_unreadable() if wanted.validate_only else []
+        found = await take_over.find_unreadable() if body.validate_only else []
     unreadable = [UnreadablePartition(*partition) for partition in found]
-    return json_reply(AdoptionData(topics=topics or [], unreadable_partitions=unreadable, is_owner=topics is None))
+    return AdoptionData(topics=topics or [], unreadable_partitions=unreadable, is_owner=topics is None)
 
 
-async def post_take_over(request: web.Request) -> web.Response:
-    """Run the last step of a take-over, which makes this cluster the owner of the store."""
-    wanted = await json_body_of(request, NewestCheckpoint)
-    change = {"change": "take over the store", "checkpoint": wanted.checkpoint}
-    if wanted.after_rehearsal:
+@route(
+    "POST",
+    CLUSTER + "/remote-storage:take-over",
+    "takeOverKraftStore",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    example=_NEWEST,
+    errors={409: f"{_CONFLICT}; or a stored topic is not restored yet"},
+)
+async def post_take_over(request: web.Request, body: NewestCheckpoint) -> OwnershipData:
+    """Make this cluster the owner of a lost cluster's store.
+
+    The last step of `kraft restore --take-over`. From then on this cluster writes and deletes there.
+    """
+    change = {"change": "take over the store", "checkpoint": body.checkpoint}
+    if body.after_rehearsal:
         change["change"] = "take the store back after a rehearsal"
-    with _take_over(request, wanted) as take_over, audited(change):
-        return json_reply(OwnershipData(checkpoint=await take_over.complete()))
+    with _take_over(request, body) as take_over, audited(change):
+        return OwnershipData(checkpoint=await take_over.complete())
 
 
 @contextmanager
@@ -169,7 +212,6 @@ def _take_over(request: web.Request, newest: NewestCheckpoint) -> Iterator[TakeO
     from broker.remote.take_over import TakeOverPlan  # noqa: PLC0415 - likewise
 
     context = context_of(request)
-    check_cluster(context, request)
     node = context.node
     check_version(node.image, OPERATIONS_METADATA_VERSION, "a take-over")
     if not node.config.remote.url:

@@ -2,14 +2,16 @@
 
 from typing import Literal
 
-from aiohttp import web
 from msgspec import UNSET, UnsetType
 
+from api.http.access.needs import ALTER_CLUSTER
 from api.http.protocol.answers import Answer
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.paths import find_partition, find_topic
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import PARTITION
+from api.http.routing.route import SecondCopy
 from broker.comparing.replica_comparison import Comparison
+from metadata.image import Topic
 
 
 class ComparedReplica(Answer):
@@ -36,11 +38,14 @@ class ReplicaComparisonData(Answer):
     """Why some or all of the replicas were not compared."""
 
 
-async def post_compare(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    index = find_partition(request, topic)
-    result = await context.node.replica_comparison.compare(topic.topic_id, index)
+@route("POST", PARTITION + "/replicas:compare", "compareReplicas", needs=ALTER_CLUSTER, second_copy=SecondCopy.HARMLESS)
+async def post_compare(context: Context, topic: Topic, partition: int) -> ReplicaComparisonData:
+    """Find out whether the in-sync replicas of a partition have the same records.
+
+    Each replica reads its whole log. Repeat the request at the same node while the verdict is `running`. In a compacted
+    log, the last value of each key counts.
+    """
+    result = await context.node.replica_comparison.compare(topic.topic_id, partition)
     found = result or Comparison("unknown")
     replicas = [
         ComparedReplica(
@@ -51,13 +56,12 @@ async def post_compare(request: web.Request) -> web.Response:
         )
         for broker_id, digest in found.digests
     ]
-    answer = ReplicaComparisonData(
+    return ReplicaComparisonData(
         topic_name=topic.name,
-        partition_id=index,
+        partition_id=partition,
         verdict="running" if result is None else result.verdict,
         start_offset=None if found.offsets is None else found.offsets.start_offset,
         end_offset=None if found.offsets is None else found.offsets.end_offset,
         replicas=replicas,
         message=found.problem or UNSET,
     )
-    return json_reply(answer)

@@ -8,12 +8,13 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import ALTER_CONFIGS, DESCRIBE_CONFIGS
 from api.http.protocol.answers import Resource
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import json_body_of
-from api.http.routing.paths import check_cluster
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links
+from api.http.routing.route import SecondCopy
 from metadata.integers import MAX_INT64
 from metadata.requests import SetReplicationThrottleRequest
 
@@ -28,26 +29,33 @@ class ReplicationThrottleData(Resource, tag="KraftReplicationThrottle"):
     """How many bytes per second each broker may fetch for replicas that move to it. Null if there is no limit."""
 
 
-async def get_throttle(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    return _answer(request, context)
+@route("GET", CLUSTER + "/replication-throttle", "getKraftReplicationThrottle", needs=DESCRIBE_CONFIGS)
+async def get_throttle(request: web.Request, context: Context) -> ReplicationThrottleData:
+    """Show how fast a broker may copy the replicas that move to it."""
+    return _resource(request, context)
 
 
-async def put_throttle(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    wanted = await json_body_of(request, NewReplicationThrottle)
-    await context.admin(SetReplicationThrottleRequest(bytes_per_s=wanted.bytes_per_s))
-    return _answer(request, context)
+@route(
+    "PUT",
+    CLUSTER + "/replication-throttle",
+    "updateKraftReplicationThrottle",
+    needs=ALTER_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+    example={"bytes_per_s": 50_000_000},
+)
+async def put_throttle(request: web.Request, context: Context, body: NewReplicationThrottle) -> ReplicationThrottleData:
+    """Limit how fast a broker may copy the replicas that move to it.
+
+    It does not slow down replicas that are in place, so a forgotten throttle does no harm.
+    """
+    await context.admin(SetReplicationThrottleRequest(bytes_per_s=body.bytes_per_s))
+    return _resource(request, context)
 
 
-def _answer(request: web.Request, context: Context) -> web.Response:
+def _resource(request: web.Request, context: Context) -> ReplicationThrottleData:
     links = Links(request)
-    return json_reply(
-        ReplicationThrottleData(
-            metadata=links.metadata("/replication-throttle"),
-            cluster_id=links.cluster_id,
-            bytes_per_s=context.node.image.replication_throttle_bytes_per_s,
-        )
+    return ReplicationThrottleData(
+        metadata=links.metadata("/replication-throttle"),
+        cluster_id=links.cluster_id,
+        bytes_per_s=context.node.image.replication_throttle_bytes_per_s,
     )

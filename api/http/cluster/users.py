@@ -11,13 +11,16 @@ from aiohttp import web
 from msgspec import Meta, Struct
 from msgspec.structs import astuple
 
+from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.protocol.answers import Listing, Resource
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply, no_content
-from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import json_body_of, query_of
-from api.http.routing.paths import check_cluster, path_text
-from api.http.routing.resources import Links
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.paths import path_text
+from api.http.routing.resources import Links, ListReply
+from api.http.routing.route import SecondCopy
 from metadata.access.credentials import (
     MAX_ITERATIONS,
     MIN_ITERATIONS,
@@ -31,6 +34,7 @@ from metadata.requests import AlterUserRequest
 
 PASSWORD_CHARACTERS_MAX: Final = 1024
 PasswordField = Annotated[str, Meta(max_length=PASSWORD_CHARACTERS_MAX)]
+_VERIFIER: Final = {"salt": "c2FsdA==", "iterations": 4096, "stored_key": "A" * 43 + "=", "server_key": "A" * 43 + "="}
 
 
 class NewPassword(Struct, forbid_unknown_fields=True):
@@ -86,58 +90,79 @@ class UserDataList(Listing, tag="KraftUserList"):
     data: list[UserData]
 
 
-async def list_users(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    check_cluster(context, request)
+@route("GET", CLUSTER + "/users", "listKraftUsers", needs=DESCRIBE_CLUSTER)
+async def list_users(request: web.Request, context: Context) -> ListReply[UserDataList]:
+    """List the users who can log in."""
     links, users = Links(request), context.node.image.access.users
     rows = (_user(links, name, users[name]) for name in sorted(users))
     return await links.reply(UserDataList, "/users", rows)
 
 
-async def post_user(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    new = await json_body_of(request, NewUser)
-    check_user_name(new.user_name, for_http=True)
-    credentials = await _credentials(context, new.password)
-    await context.admin(AlterUserRequest(name=new.user_name, credentials=credentials, exists=False))
-    user = _user(Links(request), new.user_name, credentials)
+@route(
+    "POST",
+    CLUSTER + "/users",
+    "createKraftUser",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    example={"user_name": "bob", "password": "correct horse battery"},
+    answers={201: UserData},
+    answer_headers={"Location": "The address of the user."},
+    errors={409: "there is a user of that name"},
+)
+async def post_user(request: web.Request, context: Context, body: NewUser) -> web.Response:
+    """Create a user."""
+    check_user_name(body.user_name, for_http=True)
+    credentials = await _credentials(context, body.password)
+    await context.admin(AlterUserRequest(name=body.user_name, credentials=credentials, exists=False))
+    user = _user(Links(request), body.user_name, credentials)
     return json_reply(user, status=201, headers={"Location": user.metadata.self})
 
 
-async def post_restored_user(request: web.Request) -> web.Response:
-    """Create a user from the password hashes in a backup, without knowing the password."""
-    context = context_of(request)
-    check_cluster(context, request)
-    restored = await json_body_of(request, RestoredUser)
-    check_user_name(restored.user_name, for_http=False)
-    credentials = {mechanism: ScramCredential(*astuple(one)) for mechanism, one in restored.verifiers.items()}
-    await context.admin(AlterUserRequest(name=restored.user_name, credentials=credentials, exists=False))
-    return json_reply(_user(Links(request), restored.user_name, credentials), status=201)
+@route(
+    "POST",
+    CLUSTER + "/users:restore",
+    "restoreKraftUser",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    example={"user_name": "carol", "verifiers": {"SCRAM-SHA-256": _VERIFIER}},
+    status=201,
+    errors={409: "there is a user of that name"},
+)
+async def post_restored_user(request: web.Request, context: Context, body: RestoredUser) -> UserData:
+    """Create a user from the password verifiers in a backup."""
+    check_user_name(body.user_name, for_http=False)
+    credentials = {mechanism: ScramCredential(*astuple(one)) for mechanism, one in body.verifiers.items()}
+    await context.admin(AlterUserRequest(name=body.user_name, credentials=credentials, exists=False))
+    return _user(Links(request), body.user_name, credentials)
 
 
-async def put_password(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    new = await json_body_of(request, NewPassword)
-    name, credentials = path_text(request, "user"), await _credentials(context, new.password, new.iterations)
-    if new.mechanism is None:
+@route(
+    "PUT",
+    CLUSTER + "/users/{user}/password",
+    "updateKraftUserPassword",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    example={"password": "correct horse battery"},
+)
+async def put_password(request: web.Request, context: Context, body: NewPassword) -> None:
+    """Change a user's password."""
+    name, credentials = path_text(request, "user"), await _credentials(context, body.password, body.iterations)
+    if body.mechanism is None:
         await context.admin(AlterUserRequest(name=name, credentials=credentials, exists=True))
     else:
         check_user_name(name, for_http=False)
-        changed = {new.mechanism: credentials[new.mechanism]}
+        changed = {body.mechanism: credentials[body.mechanism]}
         await context.admin(AlterUserRequest(name=name, credentials=changed, replaces=False))
-    return no_content()
 
 
-async def delete_user(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    mechanism = query_of(request, DeletionQuery).mechanism
-    deleted = {} if mechanism is None else {mechanism: None}
+@route(
+    "DELETE", CLUSTER + "/users/{user}", "deleteKraftUser", needs=ALTER_CLUSTER, second_copy=SecondCopy.FINDS_IT_DONE
+)
+async def delete_user(request: web.Request, context: Context, query: DeletionQuery) -> None:
+    """Delete a user. ACLs and quotas of that name stay."""
+    deleted = {} if query.mechanism is None else {query.mechanism: None}
     name = path_text(request, "user")
     await context.admin(AlterUserRequest(name=name, credentials=deleted, exists=True, replaces=not deleted))
-    return no_content()
 
 
 async def _credentials(context: Context, password: str, iterations: int = MIN_ITERATIONS) -> Credentials:

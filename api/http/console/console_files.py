@@ -21,8 +21,12 @@ from typing import Final
 from aiohttp import web
 from yarl import URL
 
+from api.http.access.needs import NOTHING
+from api.http.protocol.answers import Error
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.kept_reply import KeptReply, keep, reply_from
+from api.http.protocol.media import JSON
+from api.http.routing.declaration import route
 
 ASSETS: Final = Path(__file__).parent / "assets"
 PAGE: Final = "index.html"
@@ -52,13 +56,13 @@ PAGE_HEADERS: Final = {
     "Referrer-Policy": "same-origin",
 }
 KEPT_HEADERS: Final = {"Cache-Control": "public, max-age=31536000, immutable"}
+_FILES: Final = {media_type.partition(";")[0]: bytes for media_type in MEDIA_TYPES.values()}
 
 
+@route("GET", "/console", None, needs=NOTHING, answers={200: {"text/html": bytes}, 304: None})
 async def get_page(request: web.Request) -> web.Response:
-    """Answer with the console's HTML, whose script shows the page that the path names.
-
-    An unknown page has status 404.
-    """
+    """Open the console in a browser."""
+    # The HTML is the same for all pages: its script shows the page that the path names.
     path = request.match_info.get("path", "")
     name = ALIASES.get(path, path)
     version = _version(_changed_ns())
@@ -70,13 +74,24 @@ async def get_page(request: web.Request) -> web.Response:
     return answer
 
 
+@route(
+    "GET", "/docs", None, needs=NOTHING, answers={302: None}, answer_headers={"Location": "The page in the console."}
+)
 async def get_api_page(request: web.Request) -> web.Response:
-    """Redirect to the console's page about the API."""
+    """Read about this API in a browser."""
     return web.Response(status=302, headers={"Location": f"{_way_to_root(request)}console/docs"})
 
 
+@route(
+    "GET",
+    "/console/{path:.+}",
+    None,
+    needs=NOTHING,
+    answers={200: _FILES, 304: None, 404: {"text/html": bytes, JSON: Error}},
+)
 async def get_file(request: web.Request) -> web.Response:
-    """Answer with a file of the console, or with a page if the path is no file name, such as `topics`."""
+    """Get a file or a page of the console."""
+    # A path that is no file name, such as `topics`, names a page.
     asked = FILE.fullmatch(request.match_info["path"])
     if asked is None:
         return await get_page(request)

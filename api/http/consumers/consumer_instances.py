@@ -14,6 +14,7 @@ from urllib.parse import quote
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
+from api.http.access.needs import JOIN_GROUP, READ_IN_GROUP
 from api.http.access.rights import client_rights
 from api.http.consumers.consumer_instance import ConsumerInstance
 from api.http.consumers.instance_settings import InstanceSettings, NewInstance, check_settings, parse_settings
@@ -31,9 +32,12 @@ from api.http.protocol.group_errors import (
 from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator, client_host, confirm_coordinator
+from api.http.routing.declaration import route
 from api.http.routing.declared_input import parse_json_body, query_of
+from api.http.routing.path_templates import INSTANCE
 from api.http.routing.paths import path_text
 from api.http.routing.public_url import public_prefix, public_url
+from api.http.routing.route import SecondCopy
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.stored_members import Claim
 from broker.now_or_later import result_of
@@ -47,6 +51,8 @@ from wire.errors import RefusedError
 TOPICS_MAX: Final = 1_000
 
 InstanceWork = Callable[[GroupRequest, ConsumerInstance], Awaitable[web.StreamResponse]]
+_A_PARTITION: Final[dict[str, Any]] = {"topic": "orders", "partition": 0}
+_IF_NOT_ASSIGNED: Final = {409: "a partition is not assigned to the instance"}
 
 
 class NewSubscription(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -155,10 +161,6 @@ async def at_instance(
     return await at_coordinator(request, with_instance, not_found=partial(_no_instance, request), **how)
 
 
-async def post_instance(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _create, makes_topic=True, is_repeatable=False)
-
-
 def _checked_settings(context: Context, wanted: NewInstance) -> InstanceSettings:
     settings = check_settings(wanted)
     # A client may send its requests to any node, and a node of an earlier release would not forward those it does not
@@ -172,7 +174,29 @@ def _checked_settings(context: Context, wanted: NewInstance) -> InstanceSettings
     return settings
 
 
-async def _create(received: GroupRequest) -> web.Response:
+@route(
+    "POST",
+    "/consumers/{group}",
+    "createConsumerInstance",
+    needs=JOIN_GROUP,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    via=partial(at_coordinator, makes_topic=True, is_repeatable=False),
+    body=NewInstance,
+    body_is_optional=True,
+    example={"name": "one", "format": "json", "auto.offset.reset": "earliest"},
+    answers={200: CreatedInstance},
+    answer_headers={"Location": "The address of the instance."},
+    errors={
+        409: "the group has an instance of this name",
+        422: "a setting is unknown, or its value invalid",
+        429: "the node holds as many instances as it can: delete unused ones",
+    },
+)
+async def post_instance(received: GroupRequest) -> web.Response:
+    """Create a consumer instance: a member of a group that reads over HTTP.
+
+    Without a body the instance has the defaults.
+    """
     settings = _checked_settings(received.context, await parse_settings(received.body))
     request = received.request
     made = received.request.app[INSTANCES].make(received.group_id, settings, client_host())
@@ -184,8 +208,32 @@ async def _create(received: GroupRequest) -> web.Response:
     return json_reply(created, headers={"Location": public_prefix(request) + path})
 
 
+@route(
+    "POST",
+    INSTANCE + "/resume",
+    "resumeConsumerInstance",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    query=NumberedQuery,
+    body=Resumption,
+    example={
+        "settings": {"numbered.requests": True, "rebalance.timeout.ms": 60000},
+        "topics": ["orders"],
+        "offsets": [{**_A_PARTITION, "offset": 1}],
+    },
+    answers={200: ResumedInstance},
+    errors={
+        404: "the instance has lost its partitions: delete it, drop its records, and create a new instance",
+        409: "the sequence is used up (40912): send the request again with a higher sequence",
+        422: "the value of a setting is invalid",
+    },
+)
 async def post_resume(request: web.Request) -> web.StreamResponse:
-    """Create the instance again at its group's present coordinator, as the member that the group still has (G7)."""
+    """Take an instance with `numbered.requests` to its group's new coordinator.
+
+    Send this after the error 40403. The instance keeps its partitions, and the group does not rebalance.
+    """
+    # The instance is recreated as the member that the group still has (G7).
     return await at_coordinator(request, _resume, not_found=partial(_no_instance, request))
 
 
@@ -225,8 +273,17 @@ def _claim_of(request: web.Request, incarnation: str) -> Claim:
     return Claim(path_text(request, "instance"), client_rights().identity.principal, origin_of(incarnation))
 
 
-async def delete_instance(request: web.Request) -> web.StreamResponse:
-    incarnation = query_of(request, IncarnationQuery).incarnation
+@route(
+    "DELETE",
+    INSTANCE,
+    "deleteConsumerInstance",
+    needs=JOIN_GROUP,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    answers={204: None},
+)
+async def delete_instance(request: web.Request, query: IncarnationQuery) -> web.StreamResponse:
+    """Delete a consumer instance; its partitions go to the other members."""
+    incarnation = query.incarnation
     work = _delete if incarnation is None else partial(_delete_with_member, _claim_of(request, incarnation))
     return await at_coordinator(
         request, work, is_repeatable=incarnation is not None, not_found=partial(_no_instance, request)
@@ -259,23 +316,32 @@ async def _store_departure(received: GroupRequest, member_ids: list[str]) -> Non
         await result_of(leaves.leave(received.group_id, [(member_id, None) for member_id in member_ids]))
 
 
-async def post_subscription(request: web.Request) -> web.StreamResponse:
-    return await at_instance(request, _subscribe)
+@route(
+    "POST",
+    INSTANCE + "/subscription",
+    "subscribeConsumerInstance",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    via=at_instance,
+    query=NumberedQuery,
+    example={"topics": ["orders"]},
+    errors={409: "the instance has chosen its partitions itself"},
+)
+async def post_subscription(received: GroupRequest, instance: ConsumerInstance, body: NewSubscription) -> None:
+    """Subscribe an instance to topics, replacing its earlier subscription.
 
-
-async def _subscribe(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    wanted = await parse_json_body(received.request, NewSubscription, received.body)
-    if wanted.topic_pattern is not None:
+    The group shares the partitions of the topics among its members.
+    """
+    if body.topic_pattern is not None:
         raise bad_request('topic_pattern is not supported: name the topics, as in {"topics":["orders"]}')
-    if not wanted.topics:
+    if not body.topics:
         raise bad_request('topics must name at least one, as in {"topics":["orders"]}; DELETE ends a subscription')
-    client_rights().check(ResourceType.TOPIC, wanted.topics)
-    for name in wanted.topics:
+    client_rights().check(ResourceType.TOPIC, body.topics)
+    for name in body.topics:
         check_name(name)
-    await instance.record_end_offsets(_partitions_of(received.context, wanted.topics))
+    await instance.record_end_offsets(_partitions_of(received.context, body.topics))
     instance.check()  # an instance that has ended meanwhile would stay in the group for ever
-    instance.subscribe(wanted.topics)
-    return no_content()
+    instance.subscribe(body.topics)
 
 
 def _partitions_of(context: Context, names: Iterable[str]) -> Iterable[TopicPartition]:
@@ -284,93 +350,157 @@ def _partitions_of(context: Context, names: Iterable[str]) -> Iterable[TopicPart
     return (TopicPartition(topic.name, index) for topic in existing for index in range(len(topic.partitions)))
 
 
-async def get_subscription(request: web.Request) -> web.StreamResponse:
-    return await at_instance(request, _show_subscription, only_reads=True)
+@route(
+    "GET",
+    INSTANCE + "/subscription",
+    "getConsumerInstanceSubscription",
+    needs=JOIN_GROUP,
+    via=partial(at_instance, only_reads=True),
+    query=NumberedQuery,
+)
+async def get_subscription(_: GroupRequest, instance: ConsumerInstance) -> Subscription:
+    """List the topics that an instance is subscribed to."""
+    return Subscription(topics=list(instance.topics))
 
 
-async def _show_subscription(_: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    return json_reply(Subscription(topics=list(instance.topics)))
-
-
-async def delete_subscription(request: web.Request) -> web.StreamResponse:
-    return await at_instance(request, _unsubscribe)
-
-
-async def _unsubscribe(_: GroupRequest, instance: ConsumerInstance) -> web.Response:
+@route(
+    "DELETE",
+    INSTANCE + "/subscription",
+    "unsubscribeConsumerInstance",
+    needs=JOIN_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    via=at_instance,
+    query=NumberedQuery,
+)
+async def delete_subscription(_: GroupRequest, instance: ConsumerInstance) -> None:
+    """End the subscription or the assignment of an instance."""
     await instance.unsubscribe()
-    return no_content()
 
 
-async def post_assignments(request: web.Request) -> web.StreamResponse:
-    return await at_instance(request, _assign)
-
-
-async def _assign(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    partitions = await _partitions(received)
+@route(
+    "POST",
+    INSTANCE + "/assignments",
+    "assignConsumerInstance",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    via=at_instance,
+    query=NumberedQuery,
+    example={"partitions": [_A_PARTITION]},
+    errors={409: "the instance is subscribed to topics"},
+)
+async def post_assignments(received: GroupRequest, instance: ConsumerInstance, body: InstancePartitions) -> None:
+    """Choose the partitions that an instance reads, without the group."""
+    partitions = await _partitions(received.context, body)
     await instance.record_end_offsets(partitions)
     instance.assign(partitions)
-    return no_content()
 
 
-async def get_assignments(request: web.Request) -> web.StreamResponse:
-    return await at_instance(request, _show_assignments, only_reads=True)
-
-
-async def _show_assignments(_: GroupRequest, instance: ConsumerInstance) -> web.Response:
+@route(
+    "GET",
+    INSTANCE + "/assignments",
+    "getConsumerInstanceAssignment",
+    needs=JOIN_GROUP,
+    via=partial(at_instance, only_reads=True),
+    query=NumberedQuery,
+)
+async def get_assignments(_: GroupRequest, instance: ConsumerInstance) -> Assignment:
+    """List the partitions that an instance reads."""
     own = [AssignedPartition(topic=topic, partition=partition) for topic, partition in sorted(instance.assignment)]
     must_release = UNSET if instance.settings.rebalance_timeout_ms is None else instance.must_release
-    return json_reply(Assignment(partitions=own, must_release=must_release))
+    return Assignment(partitions=own, must_release=must_release)
 
 
-async def post_release(request: web.Request) -> web.StreamResponse:
-    # A late repetition could give up partitions whose records the client has polled since.
-    return await at_instance(request, _release, is_repeatable=False)
+# A late repetition could give up partitions whose records the client has polled since.
+@route(
+    "POST",
+    INSTANCE + "/release",
+    "releaseConsumerInstance",
+    needs=JOIN_GROUP,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    via=partial(at_instance, is_repeatable=False),
+    query=NumberedQuery,
+)
+async def post_release(_: GroupRequest, instance: ConsumerInstance) -> None:
+    """Give back an instance's uncommitted records, and let a waiting rebalance go on.
 
-
-async def _release(_: GroupRequest, instance: ConsumerInstance) -> web.Response:
+    Every partition continues at its committed offset, at this instance or at its next owner. An instance with
+    `rebalance.timeout.ms` keeps its partitions in a rebalance until this request.
+    """
     instance.release()
-    return no_content()
 
 
-async def post_positions(request: web.Request) -> web.StreamResponse:
-    """Move the instance to the offsets in the body. Each is the next offset to read in its partition."""
-    return await at_instance(request, _seek)
-
-
-async def _seek(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    wanted = (await parse_json_body(received.request, InstanceOffsets, received.body)).offsets
+@route(
+    "POST",
+    INSTANCE + "/positions",
+    "seekConsumerInstance",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    via=at_instance,
+    query=NumberedQuery,
+    example={"offsets": [{**_A_PARTITION, "offset": 0}]},
+    errors=_IF_NOT_ASSIGNED,
+)
+async def post_positions(received: GroupRequest, instance: ConsumerInstance, body: InstanceOffsets) -> None:
+    """Set the next offsets that an instance reads."""
+    wanted = body.offsets
     partitions = await _find_partitions(received.context, wanted)
     instance.seek({partition: one.offset for partition, one in zip(partitions, wanted, strict=True)})
-    return no_content()
 
 
-async def post_beginning(request: web.Request) -> web.StreamResponse:
-    return await at_instance(request, _seek_to_beginning)
+@route(
+    "POST",
+    INSTANCE + "/positions/beginning",
+    "seekConsumerInstanceToBeginning",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    via=at_instance,
+    query=NumberedQuery,
+    example={"partitions": [_A_PARTITION]},
+    errors=_IF_NOT_ASSIGNED,
+)
+async def post_beginning(received: GroupRequest, instance: ConsumerInstance, body: InstancePartitions) -> None:
+    """Move an instance to the beginning of partitions."""
+    await instance.seek_to(await _partitions(received.context, body), "earliest")
 
 
-async def _seek_to_beginning(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    await instance.seek_to(await _partitions(received), "earliest")
-    return no_content()
+@route(
+    "POST",
+    INSTANCE + "/positions/end",
+    "seekConsumerInstanceToEnd",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    via=at_instance,
+    query=NumberedQuery,
+    example={"partitions": [_A_PARTITION]},
+    errors=_IF_NOT_ASSIGNED,
+)
+async def post_end(received: GroupRequest, instance: ConsumerInstance, body: InstancePartitions) -> None:
+    """Move an instance to the end of partitions."""
+    await instance.seek_to(await _partitions(received.context, body), "latest")
 
 
-async def post_end(request: web.Request) -> web.StreamResponse:
-    return await at_instance(request, _seek_to_end)
+@route(
+    "POST",
+    INSTANCE + "/offsets",
+    "commitConsumerInstanceOffsets",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    via=at_instance,
+    query=NumberedQuery,
+    body=InstanceOffsets,
+    body_is_optional=True,
+    example={"offsets": [{**_A_PARTITION, "offset": 0}]},
+    errors=_IF_NOT_ASSIGNED,
+)
+async def post_offsets(received: GroupRequest, instance: ConsumerInstance) -> None:
+    """Commit the records that an instance has processed.
 
-
-async def _seek_to_end(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    await instance.seek_to(await _partitions(received), "latest")
-    return no_content()
-
-
-async def post_offsets(request: web.Request) -> web.StreamResponse:
-    """Commit the offset after each record that the body names. Without a body, commit all delivered records."""
-    return await at_instance(request, _commit)
-
-
-async def _commit(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
+    `offset` names the last processed record, so the group continues at the next record. Without a body, the request
+    commits all records that the instance has returned.
+    """
     if not received.body.strip():
         await instance.commit(None)
-        return no_content()
+        return
     offsets = {}
     metadata_bytes_max = received.context.node.groups.settings.offset_metadata_bytes_max
     wanted = (await parse_json_body(received.request, InstanceOffsets, received.body)).offsets
@@ -382,27 +512,39 @@ async def _commit(received: GroupRequest, instance: ConsumerInstance) -> web.Res
     # Let other requests run first, because the coordinator handles all offsets without a pause.
     await asyncio.sleep(0)
     await instance.commit(offsets)
-    return no_content()
 
 
-async def get_offsets(request: web.Request) -> web.StreamResponse:
-    """Answer with the committed offsets of the partitions in the body, or of all assigned partitions without a body."""
-    return await at_instance(request, _show_committed, only_reads=True)
+@route(
+    "GET",
+    INSTANCE + "/offsets",
+    "getConsumerInstanceOffsets",
+    needs=READ_IN_GROUP,
+    via=partial(at_instance, only_reads=True),
+    query=NumberedQuery,
+    body=InstancePartitions,
+    body_is_optional=True,
+    example={"partitions": [_A_PARTITION]},
+)
+async def get_offsets(received: GroupRequest, instance: ConsumerInstance) -> InstanceCommits:
+    """List committed offsets of an instance's group.
 
-
-async def _show_committed(received: GroupRequest, instance: ConsumerInstance) -> web.Response:
-    partitions = await _partitions(received) if received.body.strip() else sorted(instance.assignment)
+    Without a body, the answer covers the partitions that the instance reads.
+    """
+    if received.body.strip():
+        wanted = await parse_json_body(received.request, InstancePartitions, received.body)
+        partitions = await _partitions(received.context, wanted)
+    else:
+        partitions = sorted(instance.assignment)
     found = await instance.committed_offsets(partitions)
     offsets = [
         InstanceCommit(topic=topic, partition=partition, offset=committed.offset, metadata=committed.metadata)
         for (topic, partition), committed in found.items()
     ]
-    return json_reply(InstanceCommits(offsets=offsets))
+    return InstanceCommits(offsets=offsets)
 
 
-async def _partitions(received: GroupRequest) -> list[TopicPartition]:
-    wanted = (await parse_json_body(received.request, InstancePartitions, received.body)).partitions
-    return list(dict.fromkeys(await _find_partitions(received.context, wanted)))
+async def _partitions(context: Context, wanted: InstancePartitions) -> list[TopicPartition]:
+    return list(dict.fromkeys(await _find_partitions(context, wanted.partitions)))
 
 
 async def _find_partitions(

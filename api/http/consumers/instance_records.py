@@ -18,10 +18,14 @@ import math
 from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
 import msgspec
+from aiohttp import web
 from msgspec import Meta
 
+from api.http.access.needs import READ_IN_GROUP
+from api.http.access.quotas import READS
 from api.http.access.rights import client_rights
 from api.http.consumers.consumer_instances import at_instance
+from api.http.consumers.polled_records import CONTENT
 from api.http.consumers.request_order import NumberedQuery
 from api.http.protocol.errors import (
     DAMAGED,
@@ -44,18 +48,17 @@ from api.http.reads.record_rendering import (
 )
 from api.http.reads.record_shapes import DecodedShapeV2, JsonShape, PolledPackedShape, Shape, ShapeV2
 from api.http.reads.schema_decoding import RecordDecoder
-from api.http.routing.context import context_of
+from api.http.routing.context import Context
 from api.http.routing.coordinating import while_connected
-from api.http.routing.declared_input import query_of
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import INSTANCE
+from api.http.routing.route import SecondCopy
 from broker.steps import Pace
 from metadata.access.acls import ResourceType
 
 if TYPE_CHECKING:
-    from aiohttp import web
-
     from api.http.consumers.consumer_instance import ConsumerInstance
     from api.http.reads.leader_reads import Batches
-    from api.http.routing.context import Context
     from api.http.routing.coordinating import GroupRequest
     from broker.groups.offsets import TopicPartition
 
@@ -112,9 +115,29 @@ class PollResult(NamedTuple):
     """The partitions that can't be read until the client seeks, each with the error that says why."""
 
 
-async def get_records(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    query = query_of(request, PollQuery)
+@route(
+    "GET",
+    INSTANCE + "/records",
+    "pollConsumerInstance",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    answers={200: CONTENT},
+    errors={
+        409: "a rebalance waits for the instance (40911): commit what is finished, and call `release`",
+        416: "a position is outside its partition, and may not move by itself: seek",
+        422: "the next record does not fit the format: take another format, or seek to `next_offset`",
+        500: "the next record is damaged: seek to `next_offset`",
+    },
+    quota=READS,
+    changes_state=True,
+)
+async def get_records(request: web.Request, context: Context, query: PollQuery) -> web.StreamResponse:
+    """Poll a consumer instance for its next records.
+
+    Waits for records up to `timeout`. With `format`, the answer is a `PolledPartitions`. Without it, the answer is a
+    list of records, which may be empty, and `Accept` selects the format of keys and values, by default that of the
+    instance. The next request continues after the records of this one.
+    """
     media_type = negotiate(request, JSON, JSON_V2, BINARY_V2, MSGPACK, *WITH_SCHEMA_V2)
     max_bytes = min(query.max_bytes, context.settings.fetch_bytes_max)
     shape = AnswerFormat(media_type, query.format, max_bytes, query.max_records, query.timeout, query.auto_reset)

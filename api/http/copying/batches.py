@@ -10,6 +10,8 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta
 
+from api.http.access.needs import ALTER_TOPIC, READ_TOPIC, WRITE_TOPIC
+from api.http.access.quotas import READS, WRITES
 from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import OTHER_HISTORY, RETRIABLE, ApiError, StaleRouteError, bad_request
@@ -20,9 +22,10 @@ from api.http.protocol.query import Query
 from api.http.protocol.replies import body_reply, json_reply
 from api.http.reads.leader_reads import HIGH_WATERMARK, LAST_STABLE_OFFSET, LOG_START_OFFSET
 from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import query_of
+from api.http.routing.declaration import route
 from api.http.routing.forwarding import GRACE_S, RelayedRequest
 from api.http.routing.leading import Target, WriteKind, at_leader
+from api.http.routing.path_templates import PARTITION
 from api.http.routing.paths import (
     ABOUT_LEADER,
     check_topic_id,
@@ -31,6 +34,7 @@ from api.http.routing.paths import (
     is_forwarded,
     leader_headers,
 )
+from api.http.routing.route import SecondCopy
 from broker.copying.copied_batches import OFFSET_MAX, WAIT_MS, append_batches, end_log_at
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import Replica
@@ -107,9 +111,18 @@ async def _find_target(request: web.Request, query: PartitionQuery) -> Target:
     return Target(context, topic, partition, may_forward=not is_forwarded(request))
 
 
-async def get_batches(request: web.Request) -> web.Response:
-    """Answer with the partition's next object for a backup, which is read at the leader."""
-    query = query_of(request, ObjectQuery)
+@route(
+    "GET",
+    PARTITION + "/batches",
+    "readKraftObject",
+    needs=READ_TOPIC,
+    answers={200: {STORE_FILE: bytes}},
+    answer_headers=ABOUT_OBJECT,
+    errors={409: "the log does not continue the copy", 416: "retention has deleted the records meanwhile"},
+    quota=READS,
+)
+async def get_batches(request: web.Request, query: ObjectQuery) -> web.Response:
+    """Read the next object of a backup: up to 8 MiB of batches below the last stable offset."""
     target = await _find_target(request, query)
     context, topic, partition, _ = target
 
@@ -160,9 +173,31 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     }
 
 
-async def post_batches(request: web.Request) -> web.Response:
-    """Append the body's batches at the offsets that they have, or extend the partition to `end_offset`."""
-    query = query_of(request, CopyQuery)
+@route(
+    "POST",
+    PARTITION + "/batches",
+    "copyKraftBatches",
+    needs=(*WRITE_TOPIC, *ALTER_TOPIC),
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    body={RECORD_BATCH: bytes},
+    body_is_optional=True,
+    example={"expected_offset": 0, "end_offset": 47},
+    path_values={"topic": "restored-orders"},
+    answers={200: CopyReceipt},
+    answer_headers=ABOUT_LEADER,
+    errors={
+        409: "the topic has no `mirror.source`",
+        412: "the partition does not end at `expected_offset`",
+        413: "there are too many batches",
+    },
+    quota=WRITES,
+)
+async def post_batches(request: web.Request, query: CopyQuery) -> web.Response:
+    """Write record batches at their own offsets, to a topic with `mirror.source`.
+
+    The batches must have rising offsets, well-formed records and no producer id. The answer comes when all in-sync
+    replicas have them.
+    """
     target = await _find_target(request, query)
     context, topic, partition, _ = target
     # Raise the limit to that of a Kafka request, so that any batch that the source has accepted fits.

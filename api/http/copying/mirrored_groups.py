@@ -9,6 +9,7 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import READ_IN_NAMED_GROUP
 from api.http.copying.named_groups import named_group_request
 from api.http.groups.group_offsets import (
     OFFSETS_MAX,
@@ -22,9 +23,12 @@ from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField
 from api.http.protocol.group_errors import share_errors
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
+from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator
+from api.http.routing.declaration import route
 from api.http.routing.declared_input import parse_json_body
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.route import SecondCopy
 from broker.access.audit import REQUESTER
 from broker.groups.mirrored_offsets import PresentOffset, takes_copy
 from broker.groups.offsets import CommittedOffset, TopicPartition
@@ -62,8 +66,20 @@ class KeptOffsets(Struct):
     """The group's offsets that differ from those in the request, or that were set in this cluster."""
 
 
-async def post_copy(request: web.Request) -> web.StreamResponse:
-    body = await read_body(request, context_of(request).settings)
+@route(
+    "POST",
+    CLUSTER + "/group-offsets:copy",
+    "copyKraftGroupOffsets",
+    needs=READ_IN_NAMED_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    body=GroupOffsetsCopy,
+    example={"group_id": "restored-billing", "offsets": [{"topic_name": "orders", "partition_id": 0, "offset": 0}]},
+    answers={200: KeptOffsets},
+    errors={409: "the group has members or workers, or is of the other kind"},
+)
+async def post_copy(request: web.Request, context: Context) -> web.StreamResponse:
+    """Copy offsets from a mirror's source, except where the group is ahead or has set its own."""
+    body = await read_body(request, context.settings)
     wanted = await parse_json_body(request, GroupOffsetsCopy, body)
     received = named_group_request(request, wanted.group_id, body)
     if wanted.is_share and not wanted.group_id:

@@ -6,6 +6,7 @@ The answers are empty, because the answers of the usual routes repeat the name f
 
 from aiohttp import web
 
+from api.http.access.needs import NAME_DEAD_LETTERS, READ_IN_NAMED_GROUP, Place, on_group
 from api.http.access.rights import client_rights
 from api.http.groups import group_configs
 from api.http.groups.group_offsets import GroupOffsetCommit, commit_wanted
@@ -13,12 +14,14 @@ from api.http.protocol.bodies import read_body
 from api.http.protocol.config_changes import AlteredConfigs, alteration_of
 from api.http.protocol.errors import bad_request
 from api.http.protocol.replies import no_content
-from api.http.routing.context import context_of
+from api.http.routing.context import Context, context_of
 from api.http.routing.coordinating import GroupRequest, at_coordinator
-from api.http.routing.declared_input import json_body_of, parse_json_body
-from api.http.routing.paths import check_cluster
+from api.http.routing.declaration import route
+from api.http.routing.declared_input import parse_json_body
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.route import SecondCopy
 from api.http.shares.restore import ShareGroupRestore, restore_wanted
-from metadata.access.acls import ResourceType
+from metadata.access.acls import Operation, ResourceType
 from wire.decoding import TEXT_BYTES_MAX
 
 
@@ -34,8 +37,20 @@ class NamedConfigChanges(AlteredConfigs, kw_only=True):
     group_id: str
 
 
-async def post_commit(request: web.Request) -> web.StreamResponse:
-    body = await read_body(request, context_of(request).settings)
+@route(
+    "POST",
+    CLUSTER + "/consumer-groups:commit",
+    "commitKraftNamedGroupOffsets",
+    needs=READ_IN_NAMED_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    body=NamedOffsetCommit,
+    example={"group_id": "restored-billing", "offsets": [{"topic_name": "orders", "partition_id": 0, "offset": 0}]},
+    answers={204: None},
+    errors={409: "the group has members: stop its consumers first"},
+)
+async def post_commit(request: web.Request, context: Context) -> web.StreamResponse:
+    """Like `offsets:commit`, but the body names the group, so the name may be empty or very long."""
+    body = await read_body(request, context.settings)
     wanted = await parse_json_body(request, NamedOffsetCommit, body)
 
     async def commit(received: GroupRequest) -> web.StreamResponse:
@@ -46,24 +61,47 @@ async def post_commit(request: web.Request) -> web.StreamResponse:
     return await at_coordinator(request, commit, makes_topic=True, received=received)
 
 
-async def post_restore(request: web.Request) -> web.StreamResponse:
-    body = await read_body(request, context_of(request).settings)
+@route(
+    "POST",
+    CLUSTER + "/share-groups:restore",
+    "restoreKraftNamedShareGroup",
+    needs=READ_IN_NAMED_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    body=NamedShareGroupRestore,
+    example={
+        "group_id": "restored-senders",
+        "partitions": [{"topic_name": "orders", "partition_id": 0, "next_offset": 0}],
+    },
+    answers={204: None},
+    errors={409: "the group has workers"},
+)
+async def post_restore(request: web.Request, context: Context) -> web.StreamResponse:
+    """Like `offsets:restore`, but the body names the share group, so the name may be very long."""
+    body = await read_body(request, context.settings)
     wanted = await parse_json_body(request, NamedShareGroupRestore, body)
     if not wanted.group_id:
         raise bad_request("a share group needs a name: group_id is empty")
 
     async def restore(received: GroupRequest) -> web.StreamResponse:
-        return await restore_wanted(received, wanted)
+        await restore_wanted(received, wanted)
+        return no_content()
 
     received = named_group_request(request, wanted.group_id, body)
     return await at_coordinator(request, restore, makes_topic=True, received=received)
 
 
-async def post_configs(request: web.Request) -> web.StreamResponse:
-    check_cluster(context_of(request), request)
-    wanted = await json_body_of(request, NamedConfigChanges)
-    _check_group(wanted.group_id)
-    return await group_configs.of_group.alter(request, wanted.group_id, alteration_of(wanted))
+@route(
+    "POST",
+    CLUSTER + "/group-configs:alter",
+    "updateKraftNamedGroupConfigs",
+    needs=(on_group(Operation.ALTER_CONFIGS, Place.BODY), NAME_DEAD_LETTERS),
+    second_copy=SecondCopy.HARMLESS,
+    example={"group_id": "billing", "data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},
+)
+async def post_configs(request: web.Request, body: NamedConfigChanges) -> None:
+    """Like `configs:alter`, but the body names the group, so the name may be very long."""
+    _check_group(body.group_id)
+    await group_configs.of_group.apply(request, body.group_id, alteration_of(body))
 
 
 def named_group_request(request: web.Request, group_id: str, body: bytes) -> GroupRequest:

@@ -7,15 +7,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from aiohttp import web
 from msgspec.structs import replace
 
+from api.http.access.needs import ALTER_CLUSTER, SEE_GROUPS, SEE_TOPIC_CONFIGS
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import RETRIABLE, ApiError
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import STORE_FILE
 from api.http.protocol.replies import body_reply
 from api.http.routing.context import context_of
-from api.http.routing.paths import check_cluster
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
 from broker.errors import OutcomeUnknownError
 from broker.groups.all_offsets import collect_all_offsets
 from broker.steps import collect, keep
@@ -26,18 +29,25 @@ from metadata.versions import check_version
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
-    from aiohttp import web
-
     from archive.checkpoints import Checkpoint
     from archive.group_offsets import GroupOffset
 
 
+@route("GET", CLUSTER + "/state", "getKraftClusterState", needs=ALTER_CLUSTER, answers={200: {STORE_FILE: bytes}})
 async def get_cluster_state(request: web.Request) -> web.Response:
+    """Get everything for a backup except the records, including all password verifiers."""
     return _reply(await _read_state(request))
 
 
+@route(
+    "GET",
+    CLUSTER + "/topics/-/state",
+    "getKraftTopicsState",
+    needs=(*SEE_TOPIC_CONFIGS, *SEE_GROUPS),
+    answers={200: {STORE_FILE: bytes}},
+)
 async def get_topics_state(request: web.Request) -> web.Response:
-    """Answer with only the topics and the groups' offsets that the client may see, without the rest of the state."""
+    """Get the topics' settings and the groups' offsets, for a backup of some topics."""
     state, rights = await _read_state(request), client_rights()
     topics = await keep(lambda topic: rights.may_see(ResourceType.TOPIC, topic.name), state.topics)
     names = {topic.name for topic in topics}
@@ -67,7 +77,6 @@ async def _read_state(request: web.Request) -> Checkpoint:
     from broker.copying.cluster_state import cluster_state, offsets_in  # noqa: PLC0415 - see the package
 
     context = context_of(request)
-    check_cluster(context, request)
     node = context.node
     check_version(node.image, OPERATIONS_METADATA_VERSION, "a backup")
     try:

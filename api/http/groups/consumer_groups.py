@@ -1,9 +1,12 @@
 """The v3 routes that describe one consumer group, its members and their assignments, and that delete the group."""
 
-from aiohttp import web
+from typing import Final
 
+from api.http.access.needs import DESCRIBE_GROUP, on_group
 from api.http.groups.group_resources import (
+    ConsumerData,
     ConsumerDataList,
+    ConsumerGroupData,
     consumer_path,
     consumer_resource,
     facts_of,
@@ -12,17 +15,22 @@ from api.http.groups.group_resources import (
 )
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.errors import NOT_FOUND, PARTITION_NOT_FOUND, ApiError
-from api.http.protocol.group_errors import coordinator_error, group_not_found, share_errors
+from api.http.protocol.group_errors import IF_HAS_MEMBERS, coordinator_error, group_not_found, share_errors
 from api.http.protocol.query import SHOWN_MAX, parse_integer
-from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.coordinating import GroupRequest, at_coordinator
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import GROUP
 from api.http.routing.paths import path_text
-from api.http.routing.resources import Links
+from api.http.routing.resources import Links, ListReply
+from api.http.routing.route import SecondCopy
 from broker.access.audit import REQUESTER
 from broker.groups.group import Group, GroupMember
 from broker.groups.offsets import TopicPartition
 from broker.now_or_later import result_of
+from metadata.access.acls import Operation
 from wire.errors import ErrorCode
+
+CONSUMER: Final = GROUP + "/consumers/{consumer}"
 
 
 class ConsumerAssignmentData(Resource, tag="KafkaConsumerAssignment"):
@@ -57,39 +65,34 @@ def _find_member(received: GroupRequest, group: Group) -> GroupMember:
     return member
 
 
-async def get_group(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _describe)
-
-
-async def _describe(received: GroupRequest) -> web.Response:
+@route("GET", GROUP, "getKafkaConsumerGroup", needs=DESCRIBE_GROUP, via=at_coordinator)
+async def get_group(received: GroupRequest) -> ConsumerGroupData:
+    """Describe a consumer group."""
     facts = facts_of(find_group(received), received.context.node.broker_id)
-    return json_reply(group_resource(Links(received.request), facts))
+    return group_resource(Links(received.request), facts)
 
 
-async def list_consumers(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _consumers)
-
-
-async def _consumers(received: GroupRequest) -> web.StreamResponse:
+@route("GET", GROUP + "/consumers", "listKafkaConsumers", needs=DESCRIBE_GROUP, via=at_coordinator)
+async def list_consumers(received: GroupRequest) -> ListReply[ConsumerDataList]:
+    """List the members of a group."""
     links, group = Links(received.request), find_group(received)
     data = (consumer_resource(links, group, member) for member in list(group.members))
     return await links.reply(ConsumerDataList, f"{group_path(group.group_id)}/consumers", data)
 
 
-async def get_consumer(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _consumer)
-
-
-async def _consumer(received: GroupRequest) -> web.Response:
+@route("GET", CONSUMER, "getKafkaConsumer", needs=DESCRIBE_GROUP, via=at_coordinator)
+async def get_consumer(received: GroupRequest) -> ConsumerData:
+    """Describe a member of a group."""
     group = find_group(received)
-    return json_reply(consumer_resource(Links(received.request), group, _find_member(received, group)))
+    return consumer_resource(Links(received.request), group, _find_member(received, group))
 
 
-async def list_assignments(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _assignments)
+@route("GET", CONSUMER + "/assignments", "listKafkaConsumerAssignment", needs=DESCRIBE_GROUP, via=at_coordinator)
+async def list_assignments(received: GroupRequest) -> ListReply[ConsumerAssignmentDataList]:
+    """List the partitions that a member reads.
 
-
-async def _assignments(received: GroupRequest) -> web.StreamResponse:
+    The list is empty while a classic group rebalances.
+    """
     links, group = Links(received.request), find_group(received)
     member = _find_member(received, group)
     data = (_assignment(links, group, member, one) for one in sorted(group.assignment_of(member.member_id)))
@@ -97,17 +100,21 @@ async def _assignments(received: GroupRequest) -> web.StreamResponse:
     return await links.reply(ConsumerAssignmentDataList, path, data)
 
 
-async def get_assignment(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _one_assignment)
-
-
-async def _one_assignment(received: GroupRequest) -> web.Response:
+@route(
+    "GET",
+    CONSUMER + "/assignments/{topic}/partitions/{partition}",
+    "getKafkaConsumerAssignment",
+    needs=DESCRIBE_GROUP,
+    via=at_coordinator,
+)
+async def get_assignment(received: GroupRequest) -> ConsumerAssignmentData:
+    """Describe the assignment of a partition to a member."""
     group, names = find_group(received), received.request.match_info
     member = _find_member(received, group)
     partition = parse_integer(names["partition"])
     for one in group.assignment_of(member.member_id):
         if (names["topic"], partition) == one:
-            return json_reply(_assignment(Links(received.request), group, member, one))
+            return _assignment(Links(received.request), group, member, one)
     where = f"partition {names['partition'][:SHOWN_MAX]} of topic {names['topic'][:SHOWN_MAX]!r}"
     path = f"{consumer_path(group.group_id, member.member_id)}/assignments"
     raise ApiError(404, PARTITION_NOT_FOUND, f"{where} is not assigned to this member now: see {path}")
@@ -127,21 +134,26 @@ def _assignment(links: Links, group: Group, member: GroupMember, one: TopicParti
     )
 
 
-async def delete_group(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _delete)
-
-
-async def _delete(received: GroupRequest) -> web.Response:
+@route(
+    "DELETE",
+    GROUP,
+    "deleteKafkaConsumerGroup",
+    needs=(on_group(Operation.DELETE),),
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    via=at_coordinator,
+    errors=IF_HAS_MEMBERS,
+)
+async def delete_group(received: GroupRequest) -> None:
+    """Delete a consumer group with its committed offsets."""
     if received.context.node.groups.is_share_group(received.group_id):
-        return await delete_share_group(received)
+        await delete_share_group(received)
+        return
     members_count = len(find_group(received).members)
     code = await result_of(received.context.node.groups.delete_group(received.group_id, REQUESTER.get()))
     if code is not ErrorCode.NONE:
         raise coordinator_error(code, received.group_id, members_count=members_count)
-    return no_content()
 
 
-async def delete_share_group(received: GroupRequest) -> web.Response:
+async def delete_share_group(received: GroupRequest) -> None:
     with share_errors(received.group_id):
         await received.context.node.shares.coordinator.delete(received.group_id, REQUESTER.get())
-    return no_content()

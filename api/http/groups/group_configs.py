@@ -9,22 +9,32 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from api.http.access.needs import NAME_DEAD_LETTERS
+from api.http.access.needs import NAME_DEAD_LETTERS, on_group
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Listing
 from api.http.protocol.config_changes import (
     Alteration,
+    AlteredConfigs,
     ConfigData,
+    ConfigValue,
 )
 from api.http.routing.config_routes import ConfigRoutes, fields_of
 from api.http.routing.context import context_of
 from api.http.routing.coordinating import group_of
-from api.http.routing.paths import check_cluster
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links
+from api.http.routing.route import SecondCopy
 from broker.configuration.group_configs import describe_group
 from broker.node import Node
+from metadata.access.acls import Operation
 from metadata.group_configs import find_config, topic_to_write
 from metadata.requests import AlterGroupConfigsRequest
+
+_DESCRIBE: Final = (on_group(Operation.DESCRIBE_CONFIGS),)
+CONFIGS: Final = CLUSTER + "/groups/{group}/configs"
+_ALTER: Final = (on_group(Operation.ALTER_CONFIGS),)
+_A_SETTING: Final = {"config": "consumer.session.timeout.ms"}
 
 
 class GroupConfigData(ConfigData, tag="KafkaGroupConfig"):
@@ -35,13 +45,8 @@ class GroupConfigDataList(Listing, tag="KafkaGroupConfigList"):
     data: list[GroupConfigData]
 
 
-class GroupConfigs(ConfigRoutes[str]):
-    listing = GroupConfigDataList
+class GroupConfigs(ConfigRoutes[str, GroupConfigData]):
     find_config = staticmethod(find_config)
-
-    async def owner(self, request: web.Request) -> str:
-        check_cluster(context_of(request), request)
-        return group_of(request)
 
     def path(self, owner: str, /) -> str:
         return f"/groups/{quote(owner, safe='')}/configs"
@@ -65,3 +70,55 @@ class GroupConfigs(ConfigRoutes[str]):
 
 
 of_group: Final = GroupConfigs()
+
+
+@route("GET", CONFIGS, "listKafkaGroupConfigs", needs=_DESCRIBE)
+async def list_configs(request: web.Request) -> GroupConfigDataList:
+    """List the settings of a group, which need not exist."""
+    return await of_group.list_all(request, GroupConfigDataList, group_of(request))
+
+
+@route(
+    "POST",
+    CONFIGS + ":alter",
+    "updateKafkaGroupConfigBatch",
+    needs=(*_ALTER, NAME_DEAD_LETTERS),
+    second_copy=SecondCopy.HARMLESS,
+    example={"data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},
+)
+async def alter_configs(request: web.Request, body: AlteredConfigs) -> None:
+    """Change several settings of a group, all or none."""
+    await of_group.alter(request, group_of(request), body)
+
+
+@route("GET", CONFIGS + "/{config}", "getKafkaGroupConfig", needs=_DESCRIBE, path_values=_A_SETTING)
+async def get_config(request: web.Request) -> GroupConfigData:
+    """Show a setting of a group."""
+    return await of_group.get(request, group_of(request))
+
+
+@route(
+    "PUT",
+    CONFIGS + "/{config}",
+    "updateKafkaGroupConfig",
+    needs=(*_ALTER, NAME_DEAD_LETTERS),
+    second_copy=SecondCopy.HARMLESS,
+    example={"value": "10000"},
+    path_values=_A_SETTING,
+)
+async def put_config(request: web.Request, body: ConfigValue) -> None:
+    """Change a setting of a group."""
+    await of_group.put(request, group_of(request), body)
+
+
+@route(
+    "DELETE",
+    CONFIGS + "/{config}",
+    "deleteKafkaGroupConfig",
+    needs=_ALTER,
+    second_copy=SecondCopy.HARMLESS,
+    path_values=_A_SETTING,
+)
+async def delete_config(request: web.Request) -> None:
+    """Reset a setting of a group to its preset or the brokers' default."""
+    await of_group.delete(request, group_of(request))

@@ -9,9 +9,9 @@ from collections.abc import Iterable
 from itertools import starmap
 from typing import TYPE_CHECKING, NamedTuple
 
-from aiohttp import web
 from msgspec import UNSET, UnsetType
 
+from api.http.access.needs import DESCRIBE_GROUP, DESCRIBE_TOPIC, SEE_OFFSETS
 from api.http.access.rights import client_rights
 from api.http.groups.consumer_groups import find_group
 from api.http.groups.group_resources import consumer_path, group_path
@@ -19,10 +19,11 @@ from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.errors import PARTITION_NOT_FOUND, ApiError
 from api.http.protocol.query import SHOWN_MAX, parse_integer
-from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator
-from api.http.routing.resources import Links
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import GROUP
+from api.http.routing.resources import Links, ListReply
 from api.http.topics.partition_states import StateQuery, States, partition_states
 from broker.groups.group import Group, GroupMember, GroupType
 from broker.groups.offsets import CommittedOffset, TopicPartition
@@ -178,36 +179,39 @@ def _resource(links: Links, group_id: str, one: Lag) -> ConsumerLagData:
     )
 
 
-async def list_lags(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _lags)
+@route("GET", GROUP + "/lags", "listKafkaConsumerLags", needs=SEE_OFFSETS, via=at_coordinator)
+async def list_lags(received: GroupRequest) -> ListReply[ConsumerLagDataList]:
+    """List a group's lag on each partition.
 
-
-async def _lags(received: GroupRequest) -> web.StreamResponse:
+    The list has every partition that has a committed offset or that a member reads.
+    """
     links, group = Links(received.request), find_group(received)
     data = (_resource(links, group.group_id, one) for one in await lags_of(received.context, group))
     return await links.reply(ConsumerLagDataList, f"{group_path(group.group_id)}/lags", data)
 
 
-async def get_lag(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _lag)
-
-
-async def _lag(received: GroupRequest) -> web.Response:
+@route(
+    "GET",
+    GROUP + "/lags/{topic}/partitions/{partition}",
+    "getKafkaConsumerLag",
+    needs=(*DESCRIBE_GROUP, *DESCRIBE_TOPIC),
+    via=at_coordinator,
+)
+async def get_lag(received: GroupRequest) -> ConsumerLagData:
+    """Get a group's lag on one partition."""
     group, names = find_group(received), received.request.match_info
     partition = parse_integer(names["partition"])
     only = TopicPartition(names["topic"], -1 if partition is None else partition)
     for one in await lags_of(received.context, group, only=only):
-        return json_reply(_resource(Links(received.request), group.group_id, one))
+        return _resource(Links(received.request), group.group_id, one)
     where = f"partition {names['partition'][:SHOWN_MAX]} of topic {only.topic[:SHOWN_MAX]!r}"
     message = f"the group neither reads nor has committed {where}: see {group_path(group.group_id)}/lags"
     raise ApiError(404, PARTITION_NOT_FOUND, message)
 
 
-async def get_lag_summary(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _summary)
-
-
-async def _summary(received: GroupRequest) -> web.Response:
+@route("GET", GROUP + "/lag-summary", "getKafkaConsumerGroupLagSummary", needs=SEE_OFFSETS, via=at_coordinator)
+async def get_lag_summary(received: GroupRequest) -> ConsumerGroupLagSummaryData:
+    """Get a group's largest and total lag."""
     links, group = Links(received.request), find_group(received)
     path, found = group_path(group.group_id), await lags_of(received.context, group)
     known = [one for one in found if one.lag is not None]
@@ -235,4 +239,4 @@ async def _summary(received: GroupRequest) -> web.Response:
     )
     if group.type is GroupType.SHARE:
         summary.queue = counts_of([one.view for one in found if one.view], received.context.node.clock.wall_ms())
-    return json_reply(summary)
+    return summary

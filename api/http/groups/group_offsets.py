@@ -10,12 +10,14 @@ Invariants: a commit or reset changes all offsets or none, and is answered after
 import asyncio
 import datetime as dt
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from itertools import starmap
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
 
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import READ_IN_GROUP, SEE_OFFSETS, Place, on_group, on_topic
 from api.http.access.rights import client_rights
 from api.http.groups.consumer_groups import find_group
 from api.http.groups.group_resources import group_path
@@ -23,6 +25,7 @@ from api.http.protocol.answers import Listing, Resource
 from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, StaleRouteError, bad_request, topic_not_found
 from api.http.protocol.fields import PartitionField, TimestampField, timestamp_ms
 from api.http.protocol.group_errors import (
+    IF_HAS_MEMBERS,
     OTHER_PROTOCOL,
     coordinator_error,
     coordinator_unavailable,
@@ -32,9 +35,11 @@ from api.http.protocol.group_errors import (
 from api.http.protocol.long_lists import list_reply
 from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator, confirm_coordinator
-from api.http.routing.declared_input import parse_json_body
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import GROUP
 from api.http.routing.paths import check_partition
-from api.http.routing.resources import Links
+from api.http.routing.resources import Links, ListReply
+from api.http.routing.route import SecondCopy
 from api.http.topics.partitions import offsets_at_leader
 from broker.access.audit import REQUESTER
 from broker.groups.group import GroupState, GroupType
@@ -42,7 +47,7 @@ from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartiti
 from broker.groups.share.state import SharedPartition
 from broker.now_or_later import result_of
 from broker.steps import Pace, collect, gather, sort
-from metadata.access.acls import ResourceType
+from metadata.access.acls import Operation, ResourceType
 from metadata.image import CONTINUITY_METADATA_VERSION, Topic
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
@@ -149,11 +154,9 @@ class ResetOffsetDataList(Listing, tag="KafkaConsumerGroupOffsetList"):
 D = TypeVar("D", bound=ConsumerGroupOffsetData)
 
 
-async def list_offsets(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _list)
-
-
-async def _list(received: GroupRequest) -> web.StreamResponse:
+@route("GET", GROUP + "/offsets", "listKafkaConsumerGroupOffsets", needs=SEE_OFFSETS, via=at_coordinator)
+async def list_offsets(received: GroupRequest) -> ListReply[CommittedOffsetDataList]:
+    """List the committed offsets of a group."""
     group, rights, links = find_group(received), client_rights(), Links(received.request)
     offsets = await sort(list(group.offsets))
     # A client may start to read at these offsets, so a replaced coordinator must not return them (S23).
@@ -175,13 +178,22 @@ async def _list(received: GroupRequest) -> web.StreamResponse:
     return await links.reply(CommittedOffsetDataList, _path(group.group_id), data)
 
 
-async def post_commit(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _commit, makes_topic=True)
+@route(
+    "POST",
+    GROUP + "/offsets:commit",
+    "commitKafkaConsumerGroupOffsets",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    via=partial(at_coordinator, makes_topic=True),
+    example={"offsets": [{"topic_name": "orders", "partition_id": 0, "offset": 0}]},
+    errors=IF_HAS_MEMBERS,
+)
+async def post_commit(received: GroupRequest, body: GroupOffsetCommit) -> ListReply[ConsumerGroupOffsetDataList]:
+    """Commit offsets for a group without members.
 
-
-async def _commit(received: GroupRequest) -> web.StreamResponse:
-    wanted = await parse_json_body(received.request, GroupOffsetCommit, received.body)
-    offsets = await commit_wanted(received, wanted)
+    All offsets are committed, or none. A group that does not exist is created.
+    """
+    offsets = await commit_wanted(received, body)
     return await _offsets_reply(received, {partition: committed.offset for partition, committed in offsets.items()})
 
 
@@ -292,13 +304,19 @@ def _members_count(received: GroupRequest) -> int:
     return 0 if group is None else len(group.members)
 
 
-async def post_delete(request: web.Request) -> web.StreamResponse:
-    """Delete committed offsets. If the group has members, none of them may be subscribed to the offsets' topics."""
-    return await at_coordinator(request, _delete)
-
-
-async def _delete(received: GroupRequest) -> web.StreamResponse:
-    wanted = (await parse_json_body(received.request, GroupOffsetDeletion, received.body)).partitions
+@route(
+    "POST",
+    GROUP + "/offsets:delete",
+    "deleteKafkaConsumerGroupOffsets",
+    needs=(on_group(Operation.DELETE), on_topic(Operation.READ, Place.BODY)),
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    via=at_coordinator,
+    example={"partitions": [{"topic_name": "orders", "partition_id": 0}]},
+    errors={409: "a member of the group is subscribed to the topic"},
+)
+async def post_delete(received: GroupRequest, body: GroupOffsetDeletion) -> ListReply[ConsumerGroupOffsetDataList]:
+    """Delete committed offsets of a group."""
+    wanted = body.partitions
     partitions = [TopicPartition(one.topic_name, one.partition_id) for one in wanted]
     client_rights().check(ResourceType.TOPIC, [one.topic for one in partitions])
     # Let other requests run first, because the coordinator handles all partitions without a pause.
@@ -313,16 +331,33 @@ async def _delete(received: GroupRequest) -> web.StreamResponse:
     return await _offsets_reply(received, dict.fromkeys(partitions))
 
 
-async def post_reset(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, reset_offsets, makes_topic=True)
+@route(
+    "POST",
+    GROUP + "/offsets:reset",
+    "resetKafkaConsumerGroupOffsets",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.RESOLVES_AGAIN,
+    via=partial(at_coordinator, makes_topic=True),
+    example={"topics": ["orders"], "to": "earliest"},
+    answers={200: ResetOffsetDataList},
+    errors=IF_HAS_MEMBERS,
+)
+async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> web.StreamResponse:
+    """Reset the offsets of a group that has no members.
+
+    Name the target with `to`, `offset`, `offsets`, `timestamp` or `shift`. A target outside a partition becomes its
+    nearer end. Without `topics` and `partitions`, all committed offsets move.
+    """
+    return await reset_offsets(received, body)
 
 
-async def reset_offsets(received: GroupRequest, *, is_share: bool = False) -> web.StreamResponse:
-    """Move the group's offsets as the request's body says, and answer with the old and new offsets.
+async def reset_offsets(
+    received: GroupRequest, wanted: GroupOffsetReset, *, is_share: bool = False
+) -> web.StreamResponse:
+    """Move the group's offsets as `wanted` says, and answer with the old and new offsets.
 
     Set `is_share` if the group is a share group, or is to be created as a share group.
     """
-    wanted = await parse_json_body(received.request, GroupOffsetReset, received.body)
     _check_one_way(wanted)
     if wanted.offsets is not None:
         check_version(received.context.node.image, CONTINUITY_METADATA_VERSION, "a reset with `offsets`")
@@ -470,7 +505,9 @@ def _resource(kind: type[D], links: Links, group_id: str, one: TopicPartition, *
     )
 
 
-async def _offsets_reply(received: GroupRequest, offsets: Mapping[TopicPartition, int | None]) -> web.StreamResponse:
+async def _offsets_reply(
+    received: GroupRequest, offsets: Mapping[TopicPartition, int | None]
+) -> ListReply[ConsumerGroupOffsetDataList]:
     links, group_id = Links(received.request), received.group_id
     data = (_resource(ConsumerGroupOffsetData, links, group_id, one, offset=offset) for one, offset in offsets.items())
     return await links.reply(ConsumerGroupOffsetDataList, _path(group_id), data)

@@ -10,6 +10,7 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import SEE_LAGS
 from api.http.access.rights import client_rights
 from api.http.groups.group_resources import StateName
 from api.http.groups.lag_history import LAG_HISTORY, TOPICS_AT_ONCE, GroupProgress, GroupTopic, progress_of, read_lags
@@ -18,9 +19,10 @@ from api.http.protocol.group_errors import coordinator_unavailable
 from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import query_of
+from api.http.routing.declaration import route
 from api.http.routing.other_brokers import ANSWER_S, ask, read_each
-from api.http.routing.paths import check_cluster, is_forwarded
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links
 from broker.groups.host import OFFSETS_TOPIC
 from broker.steps import collect, sort
@@ -86,10 +88,9 @@ class _Found(Struct):
 _decoder: Final = msgspec.json.Decoder(_Found)
 
 
-async def list_lags(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    query = query_of(request, LagsQuery)
+@route("GET", CLUSTER + PATH, "listKraftConsumerLags", needs=SEE_LAGS, answers={200: TopicLagList})
+async def list_lags(request: web.Request, context: Context, query: LagsQuery) -> web.Response:
+    """List how far each group is behind on each topic, now and in the last hour."""
     if is_forwarded(request):
         return json_reply(await _local_lags(request, query))
     coordinator_ids = _coordinator_ids(context)

@@ -9,14 +9,13 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from api.http.cluster.brokers import find_broker
+from api.http.access.needs import DESCRIBE_CLUSTER
 from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import query_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
 from api.http.routing.other_brokers import ask, check_receiver, read_each
-from api.http.routing.paths import check_cluster
+from api.http.routing.path_templates import BROKER, CLUSTER
 from api.http.routing.resources import Links
 from broker.traffic_history import Span
 from metadata.image import Broker
@@ -62,24 +61,21 @@ class _Answered(Struct):
 _decoder: Final = msgspec.json.Decoder(_Answered)
 
 
-async def list_rates(request: web.Request) -> web.Response:
-    """Answer with the rates of all brokers.
-
-    A broker that is down delays the answer only briefly, and has no samples.
-    """
-    context = context_of(request)
-    check_cluster(context, request)
-    seconds, links = query_of(request, RatesQuery).seconds, Links(request)
-    found = await read_each(context, lambda broker: _samples(context, broker, seconds))
+@route("GET", CLUSTER + "/brokers/-/rates", "listKraftBrokerRates", needs=DESCRIBE_CLUSTER)
+async def list_rates(request: web.Request, context: Context, query: RatesQuery) -> BrokerRatesDataList:
+    """Show how busy all brokers are and were, for up to an hour."""
+    # A broker that is down delays the response only briefly, and has no samples.
+    links = Links(request)
+    found = await read_each(context, lambda broker: _samples(context, broker, query.seconds))
     data = [_resource(links, broker, samples) for broker, samples in found]
-    return json_reply(links.list_of(BrokerRatesDataList, "/brokers/-/rates", data))
+    return links.list_of(BrokerRatesDataList, "/brokers/-/rates", data)
 
 
-async def get_rates(request: web.Request) -> web.Response:
-    context, broker = context_of(request), find_broker(request)
-    seconds = query_of(request, RatesQuery).seconds
+@route("GET", BROKER + "/rates", "getKraftBrokerRates", needs=DESCRIBE_CLUSTER)
+async def get_rates(request: web.Request, context: Context, broker: Broker, query: RatesQuery) -> BrokerRatesData:
+    """Show how busy a broker is and was, for up to an hour."""
     check_receiver(request, broker)
-    return json_reply(_resource(Links(request), broker, await _samples(context, broker, seconds)))
+    return _resource(Links(request), broker, await _samples(context, broker, query.seconds))
 
 
 def per_second(count: int, duration_ms: float) -> float:

@@ -6,6 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
+from api.http.access.needs import DESCRIBE_CLUSTER
 from api.http.metrics.exposition import Format, LoopTurns, exposition
 from api.http.metrics.group_series import GROUP_SERIES
 from api.http.metrics.health_series import health_families
@@ -23,16 +24,19 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import negotiate
 from api.http.protocol.replies import NO_STORE, accepts_gzip, gzip_stream
 from api.http.protocol.sending import check_connected
-from api.http.routing.context import context_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
 
 _FORMATS: Final = {form.value.partition(";")[0]: form for form in Format}
 METRICS: Final = dict.fromkeys(_FORMATS, bytes)
 """The media types of the answer, for the route's declaration."""
 
 
-async def get_metrics(request: web.Request) -> web.StreamResponse:
+@route("GET", "/metrics", "getMetrics", needs=DESCRIBE_CLUSTER, answers={200: METRICS})
+async def get_metrics(request: web.Request, context: Context) -> web.StreamResponse:
+    """Show the node's metrics, for Prometheus."""
     form = _FORMATS[negotiate(request, *_FORMATS)]
-    context, turns = context_of(request), LoopTurns()
+    turns = LoopTurns()
     loop_delay = request.app[LOOP_DELAY]
     loop_delay.begin()
     families = [

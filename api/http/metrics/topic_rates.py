@@ -11,18 +11,19 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import DESCRIBE_TOPIC, SEE_TOPICS
 from api.http.access.rights import client_rights
 from api.http.metrics.broker_rates import per_second
 from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import query_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
 from api.http.routing.other_brokers import ask_others
-from api.http.routing.paths import check_cluster, find_topic
+from api.http.routing.path_templates import CLUSTER, TOPIC
 from api.http.routing.resources import Links
 from broker.traffic_history import TopicsSpan, TopicTraffic
 from metadata.access.acls import ResourceType
+from metadata.image import Topic
 
 TOPICS_DEFAULT: Final = 100
 TOPICS_MAX: Final = 10_000
@@ -76,10 +77,10 @@ _minutes_decoder: Final = msgspec.json.Decoder(_Minutes)
 _topics_decoder: Final = msgspec.json.Decoder(_Topics)
 
 
-async def list_rates(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    limit, rights = query_of(request, BusiestTopicsQuery).limit, client_rights()
+@route("GET", CLUSTER + "/topics/-/rates", "listKraftTopicRates", needs=SEE_TOPICS)
+async def list_rates(request: web.Request, context: Context, query: BusiestTopicsQuery) -> TopicRatesList:
+    """List the topics that are being written or read, the busiest first."""
+    limit, rights = query.limit, client_rights()
     recent = await context.node.traffic.recent_topics()
     sums = {
         name: _topic(name, traffic, recent.duration_ms)
@@ -91,22 +92,21 @@ async def list_rates(request: web.Request) -> web.Response:
             known = sums.get(one.topic_name)
             sums[one.topic_name] = one if known is None else _sum(known, one)
     busiest = nlargest(limit, sums.values(), key=lambda one: (one.bytes_in_per_s + one.bytes_out_per_s, one.topic_name))
-    return json_reply(Links(request).list_of(TopicRatesList, "/topics/-/rates", busiest))
+    return Links(request).list_of(TopicRatesList, "/topics/-/rates", busiest)
 
 
-async def get_rates(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic = await find_topic(context, request)
+@route("GET", TOPIC + "/rates", "getKraftTopicRates", needs=DESCRIBE_TOPIC)
+async def get_rates(request: web.Request, context: Context, topic: Topic) -> TopicRatesData:
+    """Show how busy a topic was in each minute of the last hour."""
     path, links = f"/topics/{topic.name}/rates", Links(request)
     found = [[_minute(one, topic.name) for one in context.node.traffic.minutes]]
     found += [answer.samples for answer in await ask_others(request, path, _minutes_decoder)]
-    resource = TopicRatesData(
+    return TopicRatesData(
         metadata=links.metadata(path),
         cluster_id=links.cluster_id,
         topic_name=topic.name,
         samples=_sums_by_minute(one for samples in found for one in samples),
     )
-    return json_reply(resource)
 
 
 def _topic(name: str, traffic: TopicTraffic, duration_ms: float) -> TopicRates:

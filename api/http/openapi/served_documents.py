@@ -13,13 +13,16 @@ import threading
 from typing import TYPE_CHECKING, Final
 
 import msgspec
+from aiohttp import web
 
+from api.http.access.needs import NOTHING
 from api.http.console.console_files import ASSETS
 from api.http.openapi.document import Logins, make_document
 from api.http.protocol.kept_reply import KEPT, KeptReply, keep, reply_from
 from api.http.protocol.media import JSON
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
 from api.http.routing.public_url import public_prefix
 from api.http.routing.route import Route, routes_of
 from metadata.access.access_state import AccessControl
@@ -27,9 +30,6 @@ from metadata.access.access_state import AccessControl
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable
 
-    from aiohttp import web
-
-    from api.http.routing.context import Context
 
 JAVASCRIPT: Final = "text/javascript; charset=utf-8"
 
@@ -37,8 +37,10 @@ _BUILDING = threading.Lock()
 """A build parses sources, and `ast.parse` of Python 3.11 can fail if two threads are in it at once."""
 
 
-async def get_document(request: web.Request) -> web.Response:
-    logins = _logins(context_of(request))
+@route("GET", "/openapi.json", None, needs=NOTHING, answers={200: {JSON: bytes}, 304: None})
+async def get_document(request: web.Request, context: Context) -> web.Response:
+    """Get the OpenAPI document of this API."""
+    logins = _logins(context)
     routes = routes_of(request.app)
     kept = await _kept(request, logins, lambda: keep(msgspec.json.encode(make_document(routes, logins)), JSON))
     if prefix := public_prefix(request):
@@ -48,7 +50,9 @@ async def get_document(request: web.Request) -> web.Response:
     return reply_from(kept, request)
 
 
+@route("GET", "/console/operations.js", None, needs=NOTHING, answers={200: {"text/javascript": bytes}, 304: None})
 async def get_operations(request: web.Request) -> web.Response:
+    """Get the console's table of operations."""
     routes = routes_of(request.app)
     kept = await _kept(request, get_operations, lambda: keep(operations(routes).encode(), JAVASCRIPT))
     return reply_from(kept, request)

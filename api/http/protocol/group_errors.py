@@ -36,6 +36,10 @@ SHOWN_MAX: Final = 249
 
 _NOT_HERE: Final = frozenset({ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
 
+# The `errors` of the routes that need an idle consumer group or share group.
+IF_HAS_MEMBERS: Final = {409: "the group has members: stop its consumers first"}
+IF_IN_USE: Final = {409: "the group has members, or HTTP workers hold locks or have asked for records within 30 s"}
+
 
 def group_not_found(group_id: str) -> ApiError:
     message = f"there is no group {group_id[:SHOWN_MAX]!r}: it has no members and no committed offsets; check its name"

@@ -30,6 +30,10 @@ JSON_SCHEMA_V2: Final = "application/vnd.kafka.jsonschema.v2+json"
 PROTOBUF_V2: Final = "application/vnd.kafka.protobuf.v2+json"
 WITH_SCHEMA_V2: Final = (AVRO_V2, JSON_SCHEMA_V2, PROTOBUF_V2)
 REGISTRY_V1: Final = "application/vnd.schemaregistry.v1+json"
+V2_MEDIA_TYPES: Final = (JSON, PLAIN_V2)
+"""The media types of a JSON response of the v2 API. The second is sent on request."""
+REGISTRY_MEDIA_TYPES: Final = (JSON, REGISTRY_V1)
+"""The media types of a JSON response of the schema registry."""
 
 # Clients set a type by default: `curl -d` sends x-www-form-urlencoded, and aiohttp sends octet-stream. Only curl's
 # default is taken as JSON here.

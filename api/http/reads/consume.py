@@ -17,6 +17,8 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from api.http.access.needs import READ_TOPIC
+from api.http.access.quotas import READS
 from api.http.access.rights import client_rights
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import ApiError, bad_request
@@ -26,16 +28,19 @@ from api.http.protocol.media import JSON, MSGPACK, negotiate
 from api.http.protocol.replies import body_reply
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.isolation import IsolationQuery
-from api.http.reads.leader_reads import EARLIEST, LATEST, Batches, RecordsLeft
+from api.http.reads.leader_reads import EARLIEST, LATEST, READ_ERRORS, Batches, RecordsLeft
 from api.http.reads.many_partitions import Position, ReadLimits, read_available, wait_for_any
 from api.http.reads.partition_records import PollTimeoutField
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.reads.record_rendering import FetchedRecord, Form, PackedFetchedRecord
 from api.http.reads.record_shapes import JsonShape, PackedShape
 from api.http.reads.schema_decoding import RecordDecoder
-from api.http.routing.context import Context, context_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
 from api.http.routing.declared_input import parse_json_body, query_of
-from api.http.routing.paths import check_partition, find_partition, find_topic, topic_id_header
+from api.http.routing.path_templates import PARTITION
+from api.http.routing.paths import ABOUT_TOPIC_ID, check_partition, find_partition, topic_id_header
+from api.http.routing.route import SecondCopy
 from metadata.bounds import MAX_PARTITIONS_PER_TOPIC
 from metadata.image import Topic
 from metadata.integers import MAX_INT32
@@ -118,9 +123,27 @@ _encode_msgpack: Final = msgspec.msgpack.Encoder().encode
 FetchResults = dict[int, Batches | ApiError]
 
 
-async def post_consume(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    topic = await find_topic(context, request)
+@route(
+    "POST",
+    PARTITION + "/records:consume",
+    "consumeRecords",
+    needs=READ_TOPIC,
+    second_copy=SecondCopy.HARMLESS,
+    query=ConsumeQuery,
+    body=ConsumeRequest,
+    body_is_optional=True,
+    example={"from_beginning": True},
+    path_values={"partition": "-"},
+    answers={200: {JSON: ConsumeResponse, MSGPACK: PackedConsumeResponse}},
+    answer_headers=ABOUT_TOPIC_ID,
+    errors=READ_ERRORS,
+    quota=READS,
+)
+async def post_consume(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+    """Read records of several partitions.
+
+    The partition `-` means all partitions. Without a start, reading begins at their ends.
+    """
     only = None if request.match_info["partition"] == "-" else find_partition(request, topic)
     query = query_of(request, ConsumeQuery)
     wanted = await parse_json_body(request, ConsumeRequest, await read_body(request, context.settings) or b"{}")

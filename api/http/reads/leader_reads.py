@@ -76,6 +76,10 @@ ABOUT_FETCH: Final = {
     LOG_END_OFFSET: "The end of the log, which consumers may not read yet.",
 }
 _NUMBERS: Final = (START_OFFSET, NEXT_OFFSET, HIGH_WATERMARK, LOG_START_OFFSET, LOG_END_OFFSET)
+READ_ERRORS: Final = {
+    416: "the partition does not have the offset: `earliest_offset` and `latest_offset` are its bounds",
+    422: "the next record does not fit the `format`: continue at `next_offset`",
+}
 
 
 class FetchQuery(NamedTuple):

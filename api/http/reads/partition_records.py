@@ -9,6 +9,8 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta
 
+from api.http.access.needs import READ_TOPIC
+from api.http.access.quotas import READS
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import TimestampField
 from api.http.protocol.in_flight import request_bytes
@@ -17,15 +19,22 @@ from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import body_reply
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.isolation import IsolationQuery
-from api.http.reads.leader_reads import EARLIEST, LATEST, FetchQuery, fetch_batches
+from api.http.reads.leader_reads import ABOUT_FETCH, EARLIEST, LATEST, READ_ERRORS, FetchQuery, fetch_batches
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
-from api.http.reads.record_rendering import FetchedRecords, PackedFetchedRecords
+from api.http.reads.record_rendering import FetchedRecord, FetchedRecords, PackedFetchedRecords
 from api.http.reads.record_shapes import JsonShape, PackedShape
 from api.http.reads.schema_decoding import RecordDecoder
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.paths import find_partition, find_topic, is_forwarded, redirect_to_leader, topic_id_header
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import PARTITION
+from api.http.routing.paths import (
+    ABOUT_TOPIC_ID,
+    is_forwarded,
+    redirect_to_leader,
+    topic_id_header,
+)
 from api.http.settings import HttpSettings
+from metadata.image import Topic
 from metadata.integers import MAX_INT64
 
 MAX_BYTES_DEFAULT: Final = 1024 * 1024
@@ -74,11 +83,23 @@ class RecordsQuery(ReadQuery):
     """Cut each key and value to this many bytes. If one is cut, its full length is given in `size`."""
 
 
-async def get_records(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    partition = find_partition(request, topic)
-    query = query_of(request, RecordsQuery)
+@route(
+    "GET",
+    PARTITION + "/records",
+    "fetchRecords",
+    needs=READ_TOPIC,
+    answers={200: {JSON: FetchedRecords, NDJSON: FetchedRecord, MSGPACK: PackedFetchedRecords, RECORD_BATCH: bytes}},
+    answer_headers=ABOUT_FETCH | ABOUT_TOPIC_ID,
+    errors=READ_ERRORS,
+    quota=READS,
+)
+async def get_records(
+    request: web.Request, context: Context, topic: Topic, partition: int, query: RecordsQuery
+) -> web.StreamResponse:
+    """Read records of a partition, by offset or by time.
+
+    Continue at `next_offset`, which is also in the header `Stream-Next-Offset`.
+    """
     media_type = negotiate(request, JSON, MSGPACK, NDJSON, RECORD_BATCH)
     if media_type == RECORD_BATCH:
         _check_whole_batches(request, query)

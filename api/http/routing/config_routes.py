@@ -1,7 +1,4 @@
-"""The five routes that read and change the settings of a resource: a topic, a group, a broker, or all brokers.
-
-Each kind of resource has a subclass of `ConfigRoutes`, and its route table lists the handlers of that subclass.
-"""
+"""What the routes share that read and change the settings of a topic, a group, a broker, or all brokers."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
@@ -21,9 +18,7 @@ from api.http.protocol.config_changes import (
 )
 from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.query import SHOWN_MAX
-from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of
 from api.http.routing.resources import Links
 from broker.node import Node
 from metadata.requests import AdminRequest, ConfigChange
@@ -32,13 +27,13 @@ from wire.errors import RefusedError
 
 Owner = TypeVar("Owner")
 """The type that identifies the resource whose settings are meant: a topic, a group's id or a broker's id."""
+Data = TypeVar("Data", bound=ConfigData)
+L = TypeVar("L", bound=Listing)
 
 
-class ConfigRoutes(ABC, Generic[Owner]):
-    """The handlers that list, get, set, delete and alter the settings of one kind of resource."""
+class ConfigRoutes(ABC, Generic[Owner, Data]):
+    """Lists, gets, sets, deletes and alters the settings of one kind of resource."""
 
-    listing: type[Listing]
-    """The type of the answer that lists the settings."""
     find_config: Callable[[str], TopicConfig] | None = None
     """A function that returns a setting's declaration by name, or raises RefusedError with a list of similar names.
 
@@ -46,53 +41,43 @@ class ConfigRoutes(ABC, Generic[Owner]):
     """
 
     @abstractmethod
-    async def owner(self, request: web.Request) -> Owner:
-        """Return the resource that the request's path names. Raises ApiError if there is no such resource."""
-
-    @abstractmethod
     def path(self, owner: Owner, /) -> str:
         """Return the URL path of the resource's settings, relative to the cluster's URL."""
 
     @abstractmethod
-    async def settings(self, request: web.Request, owner: Owner) -> Sequence[ConfigData]:
+    async def settings(self, request: web.Request, owner: Owner) -> Sequence[Data]:
         """Return all settings of the resource, in the form in which the client gets them."""
 
     @abstractmethod
     def admin_request(self, node: Node, /, owner: Owner, alteration: Alteration) -> AdminRequest:
         """Return the request that asks the controller to make these changes to the resource's settings."""
 
-    async def list_configs(self, request: web.Request) -> web.Response:
-        owner = await self.owner(request)
-        settings = await self.settings(request, owner)
-        return json_reply(Links(request).list_of(self.listing, self.path(owner), settings))
+    async def list_all(self, request: web.Request, kind: type[L], owner: Owner) -> L:
+        return Links(request).list_of(kind, self.path(owner), await self.settings(request, owner))
 
-    async def get_config(self, request: web.Request) -> web.Response:
-        owner, name = await self.owner(request), self._name(request)
+    async def get(self, request: web.Request, owner: Owner) -> Data:
+        name = self._name(request)
         for setting in await self.settings(request, owner):
             if setting.name == name:
-                return json_reply(setting)
+                return setting
         raise ApiError(404, NOT_FOUND, f"{self.missing_text(owner)} {name[:SHOWN_MAX]!r}")
 
     def missing_text(self, _: Owner, /) -> str:
         """Return the start of the 404 message for a setting that `settings` does not list. The name is appended."""
         return "there is no setting"
 
-    async def put_config(self, request: web.Request) -> web.Response:
-        owner, name = await self.owner(request), self._name(request)
-        return await self.alter(request, owner, alteration_to(name, await json_body_of(request, ConfigValue)))
+    async def put(self, request: web.Request, owner: Owner, value: ConfigValue) -> None:
+        await self.apply(request, owner, alteration_to(self._name(request), value))
 
-    async def delete_config(self, request: web.Request) -> web.Response:
-        owner, name = await self.owner(request), self._name(request)
-        return await self.alter(request, owner, Alteration((ConfigChange(name=name, operation="DELETE"),)))
+    async def delete(self, request: web.Request, owner: Owner) -> None:
+        await self.apply(request, owner, Alteration((ConfigChange(name=self._name(request), operation="DELETE"),)))
 
-    async def alter_configs(self, request: web.Request) -> web.Response:
-        owner = await self.owner(request)
-        return await self.alter(request, owner, alteration_of(await json_body_of(request, AlteredConfigs)))
+    async def alter(self, request: web.Request, owner: Owner, changes: AlteredConfigs) -> None:
+        await self.apply(request, owner, alteration_of(changes))
 
-    async def alter(self, request: web.Request, owner: Owner, alteration: Alteration) -> web.Response:
+    async def apply(self, request: web.Request, owner: Owner, alteration: Alteration) -> None:
         context = context_of(request)
         await context.admin(self.admin_request(context.node, owner, alteration))
-        return no_content()
 
     def _name(self, request: web.Request) -> str:
         """Return the name of the setting in the request's path.

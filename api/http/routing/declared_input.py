@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
 from api.http.protocol import json_guard
-from api.http.protocol.bodies import read_body
 from api.http.protocol.query import LenientQuery, Query, parse_lenient_query, parse_query
-from api.http.routing.context import context_of
 from api.http.routing.route import route_of
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from aiohttp import web
 
     from api.http.routing.route import Route
@@ -26,12 +27,12 @@ _DECODERS: Final[dict[Any, msgspec.json.Decoder[Any]]] = {}
 def query_of(request: web.Request, kind: type[Q]) -> Q:
     """Parse the request's query into `kind`, which must be the query type that the request's route declares."""
     assert kind is _declaration(request).query
-    return (parse_lenient_query if issubclass(kind, LenientQuery) else parse_query)(kind, request)
+    return query_parser(kind)(request)
 
 
-async def json_body_of(request: web.Request, kind: type[T]) -> T:
-    """Read the request's JSON body and parse it into `kind`, which must be the body type that the route declares."""
-    return await parse_json_body(request, kind, await read_body(request, context_of(request).settings))
+def query_parser(kind: type[Q]) -> Callable[[web.Request], Q]:
+    """Return the function that parses a request's query into `kind`."""
+    return partial(parse_lenient_query if issubclass(kind, LenientQuery) else parse_query, kind)
 
 
 async def parse_json_body(request: web.Request, kind: type[T], body: bytes) -> T:

@@ -8,6 +8,12 @@ PARTITION: Final = TOPIC + "/partitions/{partition}"
 GROUP: Final = CLUSTER + "/consumer-groups/{group}"
 SHARE_GROUP: Final = CLUSTER + "/share-groups/{group}"
 INSTANCE: Final = "/consumers/{group}/instances/{instance}"
+BROKER: Final = CLUSTER + "/brokers/{broker_id}"
+SCHEDULES: Final = TOPIC + "/schedules"
+SUBJECT: Final = "/subjects/{subject}"
+
+A_SHARE_GROUP: Final = {"group": "senders"}
+"""The `path_values` of a route for share groups, because the example in `PATH_PARTS` is a consumer group."""
 
 
 class PathPart(NamedTuple):

@@ -1,4 +1,4 @@
-"""Finds the topic, the partition and the leader that a request's path names.
+"""Finds the topic, the partition, the leader and the broker that a request's path names.
 
 The id of another cluster, an invalid name, an unknown topic and an unknown partition are each refused with their own
 error code. Answers name the leader in `X-Leader-Id` and `X-Leader-Url`. With `?redirect=1` the client is redirected to
@@ -81,7 +81,6 @@ async def find_topic(context: Context, request: web.Request) -> Topic:
     An unknown topic is waited for briefly, because another node may have just created it. Raises StaleRouteError if the
     node that forwarded the request knows the topic under another id (S17).
     """
-    check_cluster(context, request)
     name = request.match_info["topic"]
     topic = context.node.image.topic(name) or await topic_by_name_soon(context, name)
     wanted = request.headers.get(TOPIC_ID)
@@ -141,6 +140,18 @@ def check_partition(topic: Topic, partition: int) -> int:
     if not 0 <= partition < len(topic.partitions):
         raise partition_not_found(topic.name, partition, len(topic.partitions))
     return partition
+
+
+def find_broker(context: Context, request: web.Request) -> Broker:
+    """Return the broker that the request's path names. Raise 404 if it is not registered."""
+    text = request.match_info["broker_id"]
+    broker_id = parse_integer(text)
+    if broker_id is None:
+        raise bad_request(f"broker_id must be an integer, not {text[:64]!r}")
+    broker = context.node.image.brokers.get(broker_id)
+    if broker is None:
+        raise ApiError(404, NOT_FOUND, f"broker {broker_id} is not registered: GET .../brokers lists those that are")
+    return broker
 
 
 def broker_url(context: Context, broker: Broker) -> str:

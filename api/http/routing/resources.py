@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 from urllib.parse import quote, urlencode
+
+from aiohttp import web
 
 from api.http.protocol.answers import Listing, ListMetadata, Relationship, ResourceMetadata
 from api.http.protocol.long_lists import list_reply
@@ -13,9 +15,11 @@ from api.http.routing.public_url import public_url
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from aiohttp import web
-
 L = TypeVar("L", bound=Listing)
+
+
+class ListReply(web.StreamResponse, Generic[L]):
+    """The return type of a handler that sends a list of type `L` with `Links.reply`. It is only for annotations."""
 
 
 class Links:
@@ -56,10 +60,11 @@ class Links:
         return kind(metadata=metadata, data=list(data))
 
     async def reply(
-        self, kind: type[Listing], path: str, data: Iterable[Any], *, following: str | None = None
-    ) -> web.StreamResponse:
+        self, kind: type[L], path: str, data: Iterable[Any], *, following: str | None = None
+    ) -> ListReply[L]:
         """Answer with a list resource that may be long. `data` is encoded in steps, and must not raise."""
-        return await list_reply(self._request, self.list_of(kind, path, (), following=following), data)
+        reply = await list_reply(self._request, self.list_of(kind, path, (), following=following), data)
+        return cast("ListReply[L]", reply)
 
 
 def next_path(path: str, request: web.Request, after: str) -> str:

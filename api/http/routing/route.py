@@ -1,4 +1,4 @@
-"""Defines `Route`, the single declaration of a route, and lets the application find the `Route` of a request.
+"""Defines `Route`, which the decorator `route` makes of a handler, and finds the `Route` of a request.
 
 The application's router, the checks of queries and bodies, the access rights, the OpenAPI document and the manual's
 tables are all made from these declarations.
@@ -131,13 +131,27 @@ def new_router(app: web.Application, routes: Iterable[Route]) -> web.UrlDispatch
     """
     router, known = web.UrlDispatcher(), app[ROUTES]
     known.clear()
-    for route in routes:
+    for route in _in_matching_order(routes):
         # aiohttp's default pattern for a path parameter would not match a name that contains a brace.
         pattern = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", route.path)
         resource = router.add_resource(pattern)
         for method in (route.method,) if route.is_write else READING_METHODS:
             known[resource.add_route(method, route.handler)] = route
     return router
+
+
+def _in_matching_order(routes: Iterable[Route]) -> list[Route]:
+    """Sort routes so that a literal in a path is tried before a parameter, as `/topics/-` before `/topics/{topic}`.
+
+    Apart from that, routes that come early stay early. That decides only how soon a route is found, and never which.
+    """
+    positions: dict[tuple[str, ...], int] = {}
+
+    def rank(route: Route) -> list[tuple[bool, int]]:
+        parts = tuple("*" if "{" in part else part for part in route.path.split("/"))
+        return [(part == "*", positions.setdefault(parts[: n + 1], len(positions))) for n, part in enumerate(parts)]
+
+    return sorted(routes, key=rank)
 
 
 def route_of(request: web.Request) -> Route | None:

@@ -15,15 +15,19 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from api.http.access.needs import WRITE_TOPIC
+from api.http.access.quotas import WRITES
 from api.http.access.rights import client_rights
 from api.http.protocol import json_guard
 from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import BATCH, ApiError, bad_request
 from api.http.protocol.fields import PartitionField, date_time, timestamp_ms
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.paths import check_partition, find_topic, path_text
+from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import SCHEDULES
+from api.http.routing.paths import check_partition, path_text
+from api.http.routing.route import SecondCopy
 from api.http.writes.records_v3 import STORED, Headers, ProduceRequestData, SchemaData, header_fields
 from api.http.writes.schema_encoding import encode_records
 from archive.schedules import TIME_MS_MAX, Schedule, Timing
@@ -41,6 +45,11 @@ ABOUT_KEY: Final = {
 }
 ENTRIES_MAX: Final = 1_000
 LONG_BODY_BYTES: Final = 1 << 20
+_EXAMPLE: Final = {"id": "cart-17", "delay_s": 3600, "value": {"type": "JSON", "data": {"to": "alice"}}}
+_ERRORS: Final = {
+    413: "a record is above the topic's `max.message.bytes`, or the records have more than 4 MiB",
+    422: "the body has no entries, too many, or an id twice; or a key or value does not fit its schema",
+}
 
 
 class NewSchedule(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
@@ -118,32 +127,72 @@ _one_decoder: Final = msgspec.json.Decoder(_ParsedSchedule)
 _many_decoder: Final = msgspec.json.Decoder(_ParsedSchedules)
 
 
-async def post_schedule(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic, body = await find_topic(context, request), await read_body(request, context.settings)
+@route(
+    "POST",
+    SCHEDULES,
+    "createKraftSchedule",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    headers=ABOUT_KEY,
+    body=NewSchedule,
+    example=_EXAMPLE,
+    errors=_ERRORS,
+    quota=WRITES,
+)
+async def post_schedule(request: web.Request, context: Context, topic: Topic) -> ScheduleReceipt:
+    """Schedule a record for later, once or again and again, or replace a schedule.
+
+    The answer comes when the schedule is stored as safely as a record with `acks=all`. A repeating schedule that is
+    declared again with the same times keeps its next time.
+    """
+    body = await read_body(request, context.settings)
     entry = await json_guard.decode_records(_one_decoder, body, stored=STORED)
     (receipt,) = await _store(request, topic, body, [entry])
-    return json_reply(receipt)
+    return receipt
 
 
-async def post_schedules(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic, body = await find_topic(context, request), await read_body(request, context.settings)
+@route(
+    "POST",
+    SCHEDULES + ":batch",
+    "createKraftSchedules",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    headers=ABOUT_KEY,
+    body=NewSchedules,
+    example={"entries": [_EXAMPLE, {"id": "daily", "cron": "0 3 * * *", "timezone": "Europe/Berlin"}]},
+    errors=_ERRORS,
+    quota=WRITES,
+)
+async def post_schedules(request: web.Request, context: Context, topic: Topic) -> ScheduleReceipts:
+    """Schedule up to 1,000 records.
+
+    If one entry is invalid, none is stored. After an error with the outcome `unknown`, some entries may be stored, and
+    the same request with the same `Idempotency-Key` stores the others.
+    """
+    body = await read_body(request, context.settings)
     entries = (await json_guard.decode_records(_many_decoder, body, stored=STORED)).entries
     if not 0 < len(entries) <= ENTRIES_MAX:
         raise ApiError(422, BATCH, f"entries has {len(entries)} items: send 1 to {ENTRIES_MAX} in one request")
     for schedule_id, count in Counter(entry.id for entry in entries if entry.id is not None).most_common(1):
         if count > 1:
             raise ApiError(422, BATCH, f"the id {schedule_id!r} is given to two entries: each needs its own")
-    return json_reply(ScheduleReceipts(data=await _store(request, topic, body, entries)))
+    return ScheduleReceipts(data=await _store(request, topic, body, entries))
 
 
-async def delete_schedule(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic, schedule_id = await find_topic(context, request), path_text(request, "schedule_id")
+@route(
+    "DELETE",
+    SCHEDULES + "/{schedule_id}",
+    "cancelKraftSchedule",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    headers=ABOUT_KEY,
+)
+async def delete_schedule(request: web.Request, context: Context, topic: Topic) -> Cancellation:
+    """Cancel a schedule, and learn whether that came in time."""
+    schedule_id = path_text(request, "schedule_id")
     digest = _request_digest(request, topic, "cancel", schedule_id)
     is_cancelled = await context.node.coordinators.schedules.client.cancel(topic, schedule_id, digest)
-    return json_reply(Cancellation(is_cancelled=is_cancelled))
+    return Cancellation(is_cancelled=is_cancelled)
 
 
 async def _store(

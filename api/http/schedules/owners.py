@@ -10,20 +10,19 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Annotated, Final
 
-import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, SEE_TOPICS
 from api.http.access.rights import client_rights
-from api.http.protocol import json_guard
 from api.http.protocol.answers import Answer, Listing
-from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import bad_request
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.resources import Links, next_path
+from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.resources import Links, ListReply, next_path
+from api.http.routing.route import SecondCopy
 from api.http.schedules.views import LONG_PAGE_BYTES, client_of
 from archive.schedule_pages import unpack_schedules
 from archive.schedules import Schedule
@@ -80,11 +79,10 @@ class TransferredSchedules(Answer):
     """Null if all schedules were looked at. Otherwise send the request again, with this value."""
 
 
-_transfer_decoder: Final = msgspec.json.Decoder(ScheduleTransfer)
-
-
-async def list_owners(request: web.Request) -> web.StreamResponse:
-    authorizer, rights = context_of(request).node.authorizer, client_rights()
+@route("GET", CLUSTER + "/schedule-owners", "listKraftScheduleOwners", needs=(*DESCRIBE_CLUSTER, *SEE_TOPICS))
+async def list_owners(request: web.Request, context: Context, query: OwnerQuery) -> ListReply[ScheduleOwnerList]:
+    """Count the pending schedules by owner and topic, and say whether each owner may write them."""
+    authorizer, rights = context.node.authorizer, client_rights()
     ids: defaultdict[tuple[str, str, bool], list[str]] = defaultdict(list)
 
     async def count(topic: Topic, schedules: list[Schedule]) -> None:
@@ -96,7 +94,7 @@ async def list_owners(request: web.Request) -> web.StreamResponse:
             for schedule in schedules:
                 ids[topic.name, schedule.owner[0], may_write[schedule.owner]].append(schedule.schedule_id)
 
-    after, path = await _visit_schedules(request, query_of(request, OwnerQuery).after, count), "/schedule-owners"
+    after, path = await _visit_schedules(request, query.after, count), "/schedule-owners"
     rows = await collect(
         OwnedSchedules(topic_name=name, owner=owner, may_write=may_write, pending_count=len(some), ids=some[:IDS_MAX])
         for (name, owner, may_write), some in sorted(ids.items())
@@ -105,30 +103,41 @@ async def list_owners(request: web.Request) -> web.StreamResponse:
     return await Links(request).reply(ScheduleOwnerList, path, rows, following=following)
 
 
-async def transfer_schedules(request: web.Request) -> web.Response:
-    context, counts = context_of(request), list[int]()
-    wanted = await json_guard.decode(_transfer_decoder, await read_body(request, context.settings))
+@route(
+    "POST",
+    CLUSTER + "/schedules:transfer",
+    "transferKraftSchedules",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    example={"owner": "User:ANONYMOUS", "new_owner": "User:shop"},
+)
+async def transfer_schedules(request: web.Request, context: Context, body: ScheduleTransfer) -> TransferredSchedules:
+    """Give the pending schedules of one user to another user.
+
+    The schedules keep their times and records, and the address by which ACLs for one host judge them.
+    """
+    counts = list[int]()
     check_version(context.node.image, CONTINUITY_METADATA_VERSION, "a new owner for schedules")
-    for principal in (wanted.owner, wanted.new_owner):
+    for principal in (body.owner, body.new_owner):
         if not principal.startswith("User:") or principal in ("User:", "User:*") or not principal.isprintable():
             raise bad_request(f"{principal[:100]!r} can't own schedules: name one user, such as 'User:shop'")
-    if wanted.owner == wanted.new_owner:
+    if body.owner == body.new_owner:
         raise bad_request("owner and new_owner are the same user: name the user who is to get the schedules")
 
     async def transfer(topic: Topic, schedules: list[Schedule]) -> None:
-        owned = [schedule for schedule in schedules if schedule.owner[0] == wanted.owner]
-        if owned and wanted.topic_name in (None, topic.name):
-            change = {"topic": topic.name, "count": len(owned), "owner": wanted.owner, "new_owner": wanted.new_owner}
+        owned = [schedule for schedule in schedules if schedule.owner[0] == body.owner]
+        if owned and body.topic_name in (None, topic.name):
+            change = {"topic": topic.name, "count": len(owned), "owner": body.owner, "new_owner": body.new_owner}
             with audited({"change": "transfer schedules", **change}):
-                counts.append(await client_of(request).transfer(topic, owned, wanted.owner, wanted.new_owner))
+                counts.append(await client_of(request).transfer(topic, owned, body.owner, body.new_owner))
 
     try:
-        after = await _visit_schedules(request, wanted.after, transfer)
+        after = await _visit_schedules(request, body.after, transfer)
     except RefusedError as refused:
         if any(counts):  # a refusal would say that nothing has changed (S15)
             raise OutcomeUnknownError(refused.code, f"only some schedules are transferred: {refused.message}") from None
         raise
-    return json_reply(TransferredSchedules(transferred_count=sum(counts), after=after))
+    return TransferredSchedules(transferred_count=sum(counts), after=after)
 
 
 async def _visit_schedules(

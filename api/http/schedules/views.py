@@ -8,20 +8,24 @@ from aiohttp import web
 from msgspec import Meta
 from msgspec.structs import replace
 
+from api.http.access.needs import ALTER_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, SEE_TOPICS, WRITE_TOPIC, Place, on_topic
+from api.http.access.quotas import READS, WRITES
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import OffsetField, date_time
 from api.http.protocol.in_flight import request_bytes
-from api.http.protocol.media import STORE_FILE
+from api.http.protocol.media import OCTET_STREAM, STORE_FILE
 from api.http.protocol.query import Query
-from api.http.protocol.replies import body_reply, json_reply
+from api.http.protocol.replies import body_reply
 from api.http.reads.record_rendering import FetchedData, FetchedHeader, as_auto
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.paths import check_cluster, check_partition, find_topic, path_text
-from api.http.routing.resources import Links, next_path
+from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER, SCHEDULES
+from api.http.routing.paths import check_partition, path_text
+from api.http.routing.resources import Links, ListReply, next_path
+from api.http.routing.route import SecondCopy
 from archive.schedule_pages import encode_export, unpack_schedules
 from broker.schedules.calls import Pending
 from broker.schedules.client import ScheduleClient
@@ -106,31 +110,33 @@ class RestoredSchedules(Answer):
 
 
 def client_of(request: web.Request) -> ScheduleClient:
-    context = context_of(request)
-    check_cluster(context, request)
-    return context.node.coordinators.schedules.client
+    return context_of(request).node.coordinators.schedules.client
 
 
-async def get_schedule(request: web.Request) -> web.Response:
-    topic, schedule_id = await find_topic(context_of(request), request), path_text(request, "schedule_id")
+@route("GET", SCHEDULES + "/{schedule_id}", "getKraftSchedule", needs=READ_TOPIC, quota=READS)
+async def get_schedule(request: web.Request, topic: Topic) -> ScheduleWithRecord:
+    """Show a pending schedule with its record."""
+    schedule_id = path_text(request, "schedule_id")
     if (pending := await client_of(request).get(topic, schedule_id)) is None:
         message = f"topic {topic.name!r} has no pending schedule {schedule_id!r}: it may be delivered or cancelled"
         raise ApiError(404, NOT_FOUND, message)
     schedule = pending.schedule
     request_bytes().reserve_answer(2 * pending.size_bytes)
-    return json_reply(
-        ScheduleWithRecord(
-            **_fields_of(Links(request), topic, pending),
-            next_times=[date_time(time_ms) or "" for time_ms in next_times(schedule.timing, schedule.due_ms)],
-            key=None if schedule.key is None else as_auto(schedule.key, 0),
-            value=None if schedule.value is None else as_auto(schedule.value, 0),
-            headers=[FetchedHeader(*header) for header in schedule.headers],
-        )
+    return ScheduleWithRecord(
+        **_fields_of(Links(request), topic, pending),
+        next_times=[date_time(time_ms) or "" for time_ms in next_times(schedule.timing, schedule.due_ms)],
+        key=None if schedule.key is None else as_auto(schedule.key, 0),
+        value=None if schedule.value is None else as_auto(schedule.value, 0),
+        headers=[FetchedHeader(*header) for header in schedule.headers],
     )
 
 
-async def list_schedules(request: web.Request) -> web.StreamResponse:
-    topic, query = await find_topic(context_of(request), request), query_of(request, ScheduleQuery)
+@route("GET", SCHEDULES, "listKraftSchedules", needs=DESCRIBE_TOPIC)
+async def list_schedules(request: web.Request, topic: Topic, query: ScheduleQuery) -> ListReply[ScheduleList]:
+    """List a topic's pending schedules in pages, the next one first, without their records.
+
+    A schedule whose time changes between two pages may be listed twice, or not at all.
+    """
     try:
         after = bytes.fromhex(query.after)
     except ValueError:
@@ -161,9 +167,11 @@ def _fields_of(links: Links, topic: Topic, pending: Pending) -> dict[str, Any]:
     }
 
 
-async def count_schedules(request: web.Request) -> web.StreamResponse:
+@route("GET", CLUSTER + "/schedules", "countKraftSchedules", needs=SEE_TOPICS)
+async def count_schedules(request: web.Request, context: Context) -> ListReply[ScheduleCountList]:
+    """Count the pending and the overdue schedules of each topic that has any."""
     summaries = await client_of(request).summaries()
-    topics, rights = context_of(request).node.image.topics, client_rights()
+    topics, rights = context.node.image.topics, client_rights()
     rows = await collect(
         TopicScheduleCounts(
             topic_name=topic.name,
@@ -178,10 +186,18 @@ async def count_schedules(request: web.Request) -> web.StreamResponse:
     return await Links(request).reply(ScheduleCountList, "/schedules", sorted(rows, key=lambda row: row.topic_name))
 
 
-async def export_schedules(request: web.Request) -> web.Response:
-    query = query_of(request, ExportQuery)
+@route(
+    "GET",
+    CLUSTER + "/schedules:export",
+    "exportKraftSchedules",
+    needs=(on_topic(Operation.READ, Place.ANSWER),),
+    answers={200: {STORE_FILE: bytes}},
+    quota=READS,
+)
+async def export_schedules(request: web.Request, context: Context, query: ExportQuery) -> web.Response:
+    """Read the next part of all pending schedules, for a backup."""
     part = await client_of(request).export(query.shard, query.offset)
-    topics, rights = context_of(request).node.image.topics, client_rights()
+    topics, rights = context.node.image.topics, client_rights()
     pages = [
         page
         for page in part.pages
@@ -192,9 +208,23 @@ async def export_schedules(request: web.Request) -> web.Response:
     return body_reply(data, content_type=STORE_FILE)
 
 
-async def restore_schedules(request: web.Request) -> web.Response:
-    context, rights = context_of(request), client_rights()
-    topic, body = await find_topic(context, request), await read_body(request, context.settings)
+@route(
+    "POST",
+    SCHEDULES + ":restore",
+    "restoreKraftSchedules",
+    needs=(*WRITE_TOPIC, *ALTER_TOPIC),
+    second_copy=SecondCopy.HARMLESS,
+    body={OCTET_STREAM: bytes},
+    example={},
+    quota=WRITES,
+)
+async def restore_schedules(request: web.Request, context: Context, topic: Topic) -> RestoredSchedules:
+    """Add a page of schedules from a backup, except those whose ids are in use.
+
+    The client becomes the owner of the schedules, unless it has Alter on the cluster.
+    """
+    rights = client_rights()
+    body = await read_body(request, context.settings)
     try:
         schedules = await in_thread_if(len(body) > LONG_PAGE_BYTES, lambda: unpack_schedules(body))
     except (msgspec.DecodeError, UnicodeError, RefusedError) as error:
@@ -204,4 +234,4 @@ async def restore_schedules(request: web.Request) -> web.Response:
     # A schedule writes with its owner's rights, so only an administrator may name another owner.
     if not rights.may(Operation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME):
         schedules = [replace(one, owner=(rights.identity.principal, rights.identity.host)) for one in schedules]
-    return json_reply(RestoredSchedules(restored_count=await client_of(request).restore(topic, schedules)))
+    return RestoredSchedules(restored_count=await client_of(request).restore(topic, schedules))

@@ -2,13 +2,11 @@
 
 from aiohttp import web
 
+from api.http.access.needs import ALTER_CLUSTER, ALTER_CONFIGS, LOGIN
 from api.http.protocol.answers import Answer
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of, query_of
-from api.http.routing.paths import check_cluster
-from api.http.schemas.registry_requests import ask, audited_change
+from api.http.routing.path_templates import CLUSTER
+from api.http.schemas.registry_requests import ask, audited_change, registry_route
 from broker.schemas import calls
 from schemas.copies import RegistryPart
 
@@ -39,22 +37,37 @@ class HighestSchemaId(Answer):
     """The highest id that the registry has used, or 0 in a new registry. A new schema gets the next id."""
 
 
-async def get_highest_id(request: web.Request) -> web.Response:
-    check_cluster(context_of(request), request)
-    return json_reply(HighestSchemaId(highest_id=await ask(request, calls.GetHighestSchemaId())))
+@registry_route("GET", CLUSTER + "/schemas:highest-id", "getKraftHighestSchemaId", needs=LOGIN, media_types=())
+async def get_highest_id(request: web.Request) -> HighestSchemaId:
+    """Get the highest schema id that may be in use."""
+    return HighestSchemaId(highest_id=await ask(request, calls.GetHighestSchemaId()))
 
 
-async def get_export(request: web.Request) -> web.Response:
-    check_cluster(context_of(request), request)
-    exported = await ask(request, calls.ExportRegistry(query_of(request, ExportQuery).page))
-    return json_reply(RegistryPage(part=exported.part, next_page=exported.next_page))
+@registry_route("GET", CLUSTER + "/schemas:export", "exportKraftSchemas", needs=ALTER_CLUSTER, media_types=())
+async def get_export(request: web.Request, query: ExportQuery) -> RegistryPage:
+    """Export the whole registry, in pages."""
+    exported = await ask(request, calls.ExportRegistry(query.page))
+    return RegistryPage(part=exported.part, next_page=exported.next_page)
 
 
-async def post_import(request: web.Request) -> web.Response:
-    check_cluster(context_of(request), request)
-    query, part = query_of(request, ImportQuery), await json_body_of(request, RegistryPart)
-    with audited_change("import schemas", count=len(part.versions)) as change:
+@registry_route(
+    "POST",
+    CLUSTER + "/schemas:import",
+    "importKraftSchemas",
+    needs=ALTER_CONFIGS,
+    example={
+        "schemas": [{"schema_id": 100, "source": {"schema_type": "AVRO", "text": '"string"'}}],
+        "versions": [{"subject": "orders-key", "version": 1, "schema_id": 100}],
+    },
+    media_types=(),
+)
+async def post_import(request: web.Request, query: ImportQuery, body: RegistryPart) -> RegistryImport:
+    """Add schemas with their ids and versions.
+
+    Nothing is added if an id or a version means another schema here.
+    """
+    with audited_change("import schemas", count=len(body.versions)) as change:
         if query.validate_only:
             change.clear()
-        added = await ask(request, calls.ImportRegistry(part, query.validate_only))
-    return json_reply(RegistryImport(added_versions=added))
+        added = await ask(request, calls.ImportRegistry(body, query.validate_only))
+    return RegistryImport(added_versions=added)

@@ -4,22 +4,25 @@ These routes answer with the registry's error codes. The node's other routes use
 meanings.
 """
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import wraps
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, Unpack
 
 import msgspec
 from aiohttp import web
 
+from api.http.access.needs import Needs
 from api.http.protocol import json_guard
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import ApiError
-from api.http.protocol.query import parse_integer
+from api.http.protocol.media import REGISTRY_MEDIA_TYPES
+from api.http.protocol.query import LenientQuery, parse_integer
 from api.http.routing.context import context_of
+from api.http.routing.declaration import Details, Function, route
 from api.http.routing.declared_input import parse_json_body
 from api.http.routing.paths import path_text
-from api.http.routing.route import Handler
+from api.http.routing.route import Handler, SecondCopy
 from api.http.schemas.bodies import LevelUpdate, Unsupported
 from broker.access.changes import Fields, log_change
 from broker.calls.messages import Answer, BrokerCall
@@ -31,21 +34,52 @@ from schemas.subjects import subject_named
 from wire.errors import RefusedError
 
 T = TypeVar("T")
+_INVALID: Final = (
+    "the subject, version, schema, level or mode is invalid, or the change is not allowed: see `error_code`"
+)
 _unsupported: Final = msgspec.json.Decoder(Unsupported)
 _any_object: Final = msgspec.json.Decoder(dict[str, Any])
 
 
-def registry_route(handler: Callable[[web.Request], Awaitable[web.StreamResponse]]) -> Handler:
+def registry_route(
+    method: str,
+    path: str,
+    name: str,
+    *,
+    needs: Needs,
+    second_copy: SecondCopy | None = None,
+    media_types: Sequence[str] = REGISTRY_MEDIA_TYPES,
+    **details: Unpack[Details],
+) -> Callable[[Function], Function]:
+    """Declare a route as `route` does, with the registry's errors and media types. Unknown parameters are ignored."""
+    details.setdefault("query", LenientQuery)
+    details["errors"] = {422: _INVALID, **details.get("errors", {})}
+    # Every POST of the registry is safe to repeat: it checks, looks up, or adds only what is not there yet.
+    if second_copy is None and method != "GET":
+        second_copy = SecondCopy.FINDS_IT_DONE if method == "DELETE" else SecondCopy.HARMLESS
+    return route(
+        method,
+        path,
+        name,
+        needs=needs,
+        second_copy=second_copy,
+        media_types=media_types,
+        wrapper=_with_registry_errors,
+        **details,
+    )
+
+
+def _with_registry_errors(handler: Handler) -> Handler:
     """Wrap a handler so that a RegistryError is answered with the registry's own status and error code."""
 
     @wraps(handler)
-    async def route(request: web.Request) -> web.StreamResponse:
+    async def handle(request: web.Request) -> web.StreamResponse:
         try:
             return await handler(request)
         except RegistryError as error:
             raise ApiError(error.code.status, error.code.value, error.message) from None
 
-    return route
+    return handle
 
 
 def registry_of(request: web.Request) -> SchemaClient:

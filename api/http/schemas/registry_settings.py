@@ -9,15 +9,14 @@ from typing import Final, TypeVar
 from aiohttp import web
 from msgspec import UNSET, field
 
-from api.http.access.needs import ALTER_CONFIGS
+from api.http.access.needs import ALTER_CONFIGS, ALTER_SUBJECT, DESCRIBE_SUBJECT, LOGIN
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer
 from api.http.protocol.query import LenientQuery
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
+from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
-from api.http.schemas.bodies import CurrentLevel, CurrentMode, ModeUpdate, UpdatedLevel
-from api.http.schemas.registry_requests import ask, audited_change, body_of, config_of, subject_in
+from api.http.schemas.bodies import CurrentLevel, CurrentMode, LevelUpdate, ModeUpdate, UpdatedLevel
+from api.http.schemas.registry_requests import ask, audited_change, body_of, config_of, registry_route, subject_in
 from broker.schemas import calls
 from metadata.access.acls import CLUSTER_NAME
 from metadata.image import SAFEGUARDS_METADATA_VERSION
@@ -78,27 +77,72 @@ async def _settings(request: web.Request) -> SubjectSettings:
     return in_force if subject == GLOBAL or query_of(request, SettingQuery).default_to_global else own
 
 
-def _config_reply(settings: SubjectSettings) -> web.Response:
+def _current_level(settings: SubjectSettings) -> CurrentLevel:
     normalize = UNSET if settings.normalize is None else settings.normalize
-    return json_reply(CurrentLevel(compatibility_level=settings.level or UNSET, normalize=normalize))
+    return CurrentLevel(compatibility_level=settings.level or UNSET, normalize=normalize)
 
 
-async def get_level(request: web.Request) -> web.Response:
+@registry_route("GET", "/config", "getGlobalConfig", needs=LOGIN)
+async def get_default_level(request: web.Request) -> CurrentLevel:
+    """Show the default compatibility level."""
+    return await _get_level(request)
+
+
+@registry_route("GET", "/config/{subject}", "getSubjectConfig", needs=DESCRIBE_SUBJECT, query=SettingQuery)
+async def get_subject_level(request: web.Request) -> CurrentLevel:
+    """Show a subject's compatibility level."""
+    return await _get_level(request)
+
+
+async def _get_level(request: web.Request) -> CurrentLevel:
     settings = await _settings(request)
     if settings.level is None and settings.normalize is None:
         message = f"Subject {settings.subject!r} does not have subject-level compatibility configured"
         raise RegistryError(Code.NO_LEVEL, message)
-    return _config_reply(settings)
+    return _current_level(settings)
 
 
-async def get_mode(request: web.Request) -> web.Response:
+@registry_route("GET", "/mode", "getGlobalMode", needs=LOGIN)
+async def get_default_mode(request: web.Request) -> CurrentMode:
+    """Show the default mode of subjects."""
+    return await _get_mode(request)
+
+
+@registry_route("GET", "/mode/{subject}", "getSubjectMode", needs=DESCRIBE_SUBJECT, query=SettingQuery)
+async def get_subject_mode(request: web.Request) -> CurrentMode:
+    """Show the mode of a subject."""
+    return await _get_mode(request)
+
+
+async def _get_mode(request: web.Request) -> CurrentMode:
     settings = await _settings(request)
     if settings.mode is None:
         raise RegistryError(Code.NO_MODE, f"Subject {settings.subject!r} does not have subject-level mode configured")
-    return json_reply(CurrentMode(mode=settings.mode))
+    return CurrentMode(mode=settings.mode)
 
 
-async def put_level(request: web.Request) -> web.Response:
+@registry_route(
+    "PUT", "/config", "updateGlobalConfig", needs=ALTER_CONFIGS, body=LevelUpdate, example={"compatibility": "FULL"}
+)
+async def put_default_level(request: web.Request) -> UpdatedLevel:
+    """Set the default compatibility level."""
+    return await _put_level(request)
+
+
+@registry_route(
+    "PUT",
+    "/config/{subject}",
+    "updateSubjectConfig",
+    needs=ALTER_SUBJECT,
+    body=LevelUpdate,
+    example={"compatibility": "FULL"},
+)
+async def put_subject_level(request: web.Request) -> UpdatedLevel:
+    """Set a subject's compatibility level."""
+    return await _put_level(request)
+
+
+async def _put_level(request: web.Request) -> UpdatedLevel:
     """Set the compatibility level, `normalize` or both, as the body names them, and answer with the new values."""
     subject, body, updated = _subject(request), await config_of(request), UpdatedLevel()
     if (text := body.compatibility or body.compatibility_level) or body.normalize is None:
@@ -109,7 +153,7 @@ async def put_level(request: web.Request) -> web.Response:
     if body.normalize is not None:
         await _set_normalize(request, subject, normalize=body.normalize)
         updated.normalize = body.normalize
-    return json_reply(updated)
+    return updated
 
 
 async def _set_normalize(request: web.Request, subject: str, *, normalize: bool | None) -> None:
@@ -122,17 +166,46 @@ async def _set_normalize(request: web.Request, subject: str, *, normalize: bool 
             await ask(request, calls.SetSubjectNormalize(subject, normalize))
 
 
-async def put_mode(request: web.Request) -> web.Response:
-    query, subject, body = query_of(request, ModeQuery), _subject(request), await body_of(request, ModeUpdate)
+@registry_route("PUT", "/mode", "updateGlobalMode", needs=ALTER_CONFIGS, body=ModeUpdate, example={"mode": "READWRITE"})
+async def put_default_mode(request: web.Request, query: ModeQuery) -> CurrentMode:
+    """Set the default mode of subjects."""
+    return await _put_mode(request, query)
+
+
+@registry_route(
+    "PUT", "/mode/{subject}", "updateSubjectMode", needs=ALTER_SUBJECT, body=ModeUpdate, example={"mode": "READWRITE"}
+)
+async def put_subject_mode(request: web.Request, query: ModeQuery) -> CurrentMode:
+    """Set the mode of a subject.
+
+    IMPORT also needs `ALTER_CONFIGS` on the cluster.
+    """
+    return await _put_mode(request, query)
+
+
+async def _put_mode(request: web.Request, query: ModeQuery) -> CurrentMode:
+    subject, body = _subject(request), await body_of(request, ModeUpdate)
     mode = _choice(Mode, body.mode, Code.INVALID_MODE, "mode")
     if mode is Mode.IMPORT:
         client_rights().require(ALTER_CONFIGS[0], CLUSTER_NAME)
     with audited_change("set schema mode", subject=subject, mode=mode.value):
         await ask(request, calls.SetSubjectMode(subject, mode, query.force))
-    return json_reply(CurrentMode(mode=mode))
+    return CurrentMode(mode=mode)
 
 
-async def delete_level(request: web.Request) -> web.Response:
+@registry_route("DELETE", "/config", "deleteGlobalConfig", needs=ALTER_CONFIGS)
+async def delete_default_level(request: web.Request) -> CurrentLevel:
+    """Reset the default compatibility level to BACKWARD."""
+    return await _delete_level(request)
+
+
+@registry_route("DELETE", "/config/{subject}", "deleteSubjectConfig", needs=ALTER_SUBJECT)
+async def delete_subject_level(request: web.Request) -> CurrentLevel:
+    """Reset a subject's compatibility level to the default."""
+    return await _delete_level(request)
+
+
+async def _delete_level(request: web.Request) -> CurrentLevel:
     """Remove the compatibility level and `normalize`, and answer with the values that applied before."""
     subject = _subject(request)
     own, in_force = await ask(request, calls.GetSubjectSettings(subject))
@@ -143,10 +216,22 @@ async def delete_level(request: web.Request) -> web.Response:
         await _set_normalize(request, subject, normalize=None)
     if own.level is None and own.normalize is None and subject != GLOBAL:
         raise subject_not_found(subject)
-    return _config_reply(in_force)
+    return _current_level(in_force)
 
 
-async def delete_mode(request: web.Request) -> web.Response:
+@registry_route("DELETE", "/mode", "deleteGlobalMode", needs=ALTER_CONFIGS)
+async def delete_default_mode(request: web.Request) -> CurrentMode:
+    """Reset the default mode of subjects to READWRITE."""
+    return await _delete_mode(request)
+
+
+@registry_route("DELETE", "/mode/{subject}", "deleteSubjectMode", needs=ALTER_SUBJECT)
+async def delete_subject_mode(request: web.Request) -> CurrentMode:
+    """Reset a subject's mode to the default."""
+    return await _delete_mode(request)
+
+
+async def _delete_mode(request: web.Request) -> CurrentMode:
     """Remove the mode of a subject or of the registry, and answer with the mode that applied before."""
     subject = _subject(request)
     own, in_force = await ask(request, calls.GetSubjectSettings(subject))
@@ -156,22 +241,30 @@ async def delete_mode(request: web.Request) -> web.Response:
     elif subject != GLOBAL:
         raise subject_not_found(subject)
     assert in_force.mode is not None
-    return json_reply(CurrentMode(mode=in_force.mode))
+    return CurrentMode(mode=in_force.mode)
 
 
-async def list_contexts(_request: web.Request) -> web.Response:
-    return json_reply(["."])
+@registry_route("GET", "/contexts", "listSchemaContexts", needs=LOGIN)
+async def list_contexts() -> list[str]:
+    """List the contexts. Only the default context exists."""
+    return ["."]
 
 
-async def list_associations(_request: web.Request) -> web.Response:
-    return json_reply([])
+@registry_route("GET", "/associations/resources/{namespace}/{resource}", "listAssociations", needs=LOGIN)
+async def list_associations() -> list[str]:
+    """Return an empty list of associations, so that serializers use the topic's name."""
+    return []
 
 
-async def get_id(request: web.Request) -> web.Response:
-    cluster_id = context_of(request).node.cluster_id
+@registry_route("GET", "/v1/metadata/id", "getRegistryId", needs=LOGIN)
+async def get_id(context: Context) -> RegistryId:
+    """Show to which cluster the registry belongs."""
+    cluster_id = context.node.cluster_id
     clusters = RegistryClusters(kafka_cluster=cluster_id, schema_registry_cluster="schema-registry")
-    return json_reply(RegistryId(id=cluster_id, scope=RegistryScope(clusters=clusters)))
+    return RegistryId(id=cluster_id, scope=RegistryScope(clusters=clusters))
 
 
-async def get_version(_request: web.Request) -> web.Response:
-    return json_reply(RegistryVersion(version=API_VERSION, commit_id="kraft"))
+@registry_route("GET", "/v1/metadata/version", "getRegistryVersion", needs=LOGIN)
+async def get_version() -> RegistryVersion:
+    """Show which release of Confluent's API the registry follows."""
+    return RegistryVersion(version=API_VERSION, commit_id="kraft")

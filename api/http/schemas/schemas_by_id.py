@@ -6,30 +6,32 @@ from uuid import UUID
 from aiohttp import web
 from msgspec import field
 
+from api.http.access.needs import DESCRIBE_SCHEMA, LOGIN, READ_TOPIC, SEE_TOPICS
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import BAD_GATEWAY, NOT_FOUND, ApiError, bad_request
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.long_lists import array_reply
 from api.http.protocol.query import SHOWN_MAX, parse_integer
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.paths import find_topic
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import TOPIC
 from api.http.schemas.bodies import (
     DeletedQuery,
+    RegisteredSchema,
     SchemaQuery,
+    SchemaString,
     SubjectVersion,
     registered_schema,
     schema_string,
     schema_text,
 )
 from api.http.schemas.foreign_registry import ForeignRegistryError
-from api.http.schemas.registry_requests import ask, registry_of
+from api.http.schemas.registry_requests import ask, registry_of, registry_route
 from api.http.schemas.schema_rights import check_schema, visible_subjects
-from api.http.schemas.subjects import SubjectsQuery, text_reply
+from api.http.schemas.subjects import PLAIN_TEXT, SubjectsQuery, text_reply
 from broker.schemas import calls
 from broker.schemas.calls import KnownSchema
 from broker.steps import runs
+from metadata.image import Topic
 from schemas.errors import shorten
 from schemas.framing import SchemaKey
 from schemas.model import NUMBER_MAX, SCHEMA_TYPES, StoredSchema, StoredVersion
@@ -39,6 +41,7 @@ from schemas.subjects import subject_of
 LISTED_MAX: Final = 1_000
 SUBJECTS_AT_ONCE: Final = 200
 SCHEMAS_AT_ONCE: Final = 20
+SCHEMA: Final = "/schemas/ids/{schema_id}"
 
 
 class RecordSchema(Answer):
@@ -86,13 +89,32 @@ async def _find(request: web.Request, likely: str = "") -> KnownSchema:
     return known
 
 
-async def get_schema(request: web.Request) -> web.Response:
-    query = query_of(request, IdQuery)
-    return json_reply(schema_string((await _find(request, query.subject)).schema, query.format))
+@registry_route("GET", SCHEMA, "getSchemaById", needs=DESCRIBE_SCHEMA, path_values={"schema_id": 1})
+async def get_schema_by_id(request: web.Request, query: IdQuery) -> SchemaString:
+    """Get a schema by its id."""
+    return await _get_schema(request, query)
 
 
-async def get_schema_text(request: web.Request) -> web.Response:
-    query = query_of(request, IdQuery)
+@registry_route("GET", "/schemas/guids/{guid}", "getSchemaByGuid", needs=DESCRIBE_SCHEMA)
+async def get_schema_by_guid(request: web.Request, query: IdQuery) -> SchemaString:
+    """Get a schema by its GUID."""
+    return await _get_schema(request, query)
+
+
+async def _get_schema(request: web.Request, query: IdQuery) -> SchemaString:
+    return schema_string((await _find(request, query.subject)).schema, query.format)
+
+
+@registry_route(
+    "GET",
+    SCHEMA + "/schema",
+    "getSchemaTextById",
+    needs=DESCRIBE_SCHEMA,
+    path_values={"schema_id": 1},
+    answers={200: {PLAIN_TEXT: bytes}},
+)
+async def get_schema_text(request: web.Request, query: IdQuery) -> web.Response:
+    """Get only the text of a schema."""
     return text_reply(schema_text((await _find(request, query.subject)).schema, query.format))
 
 
@@ -102,20 +124,44 @@ async def _versions_with(request: web.Request, query: DeletedQuery) -> list[Stor
     return [one for one in versions if one.subject in visible and (query.deleted or not one.is_deleted)]
 
 
-async def list_subjects_with(request: web.Request) -> web.StreamResponse:
-    query = query_of(request, DeletedQuery)
+@registry_route(
+    "GET",
+    SCHEMA + "/subjects",
+    "listSchemaSubjects",
+    needs=DESCRIBE_SCHEMA,
+    path_values={"schema_id": 1},
+    answers={200: list[str]},
+)
+async def list_subjects_with(request: web.Request, query: DeletedQuery) -> web.StreamResponse:
+    """List the subjects that contain this schema."""
     subjects = dict.fromkeys(one.subject for one in await _versions_with(request, query))
     return await array_reply(request, query.page_of(list(subjects)))
 
 
-async def list_versions_with(request: web.Request) -> web.StreamResponse:
-    query = query_of(request, DeletedQuery)
+@registry_route(
+    "GET",
+    SCHEMA + "/versions",
+    "listSchemaVersions",
+    needs=DESCRIBE_SCHEMA,
+    path_values={"schema_id": 1},
+    answers={200: list[SubjectVersion]},
+)
+async def list_versions_with(request: web.Request, query: DeletedQuery) -> web.StreamResponse:
+    """List the versions that contain this schema."""
     versions = query.page_of(await _versions_with(request, query))
     return await array_reply(request, (SubjectVersion(subject=one.subject, version=one.version) for one in versions))
 
 
-async def list_schemas(request: web.Request) -> web.StreamResponse:
-    query = query_of(request, SchemasQuery)
+@registry_route(
+    "GET",
+    "/schemas",
+    "listSchemas",
+    needs=SEE_TOPICS,
+    about=f"At most {LISTED_MAX:,} at a time: continue with `offset`.",
+    answers={200: list[RegisteredSchema]},
+)
+async def list_schemas(request: web.Request, query: SchemasQuery) -> web.StreamResponse:
+    """List versions with their schemas."""
     end = query.offset + (query.limit if 0 < query.limit < LISTED_MAX else LISTED_MAX)
     versions: list[StoredVersion] = []
     for some in runs(
@@ -133,16 +179,26 @@ async def list_schemas(request: web.Request) -> web.StreamResponse:
     return await array_reply(request, listed)
 
 
-async def list_types(_request: web.Request) -> web.Response:
-    return json_reply(SCHEMA_TYPES)
+@registry_route("GET", "/schemas/types", "listSchemaTypes", needs=LOGIN)
+async def list_types() -> list[str]:
+    """List the formats of schemas."""
+    return list(SCHEMA_TYPES)
 
 
-async def get_record_schema(request: web.Request) -> web.Response:
-    """Answer with the schema that a topic's records name by this id, from the external registry if there is one.
-
-    Unlike the registry's own routes, this route uses the node's error codes.
-    """
-    topic, client = await find_topic(context_of(request), request), registry_of(request)
+@route(
+    "GET",
+    TOPIC + "/schemas/{schema_id}",
+    "getKraftRecordSchema",
+    needs=READ_TOPIC,
+    errors={
+        404: "the topic or the schema does not exist",
+        502: "the registry of `schema.registry.url` cannot be reached, or refuses the node",
+    },
+)
+async def get_record_schema(request: web.Request, topic: Topic) -> RecordSchema:
+    """Get the schema that a record names, and all schemas that it refers to."""
+    # Unlike the registry's own routes, this route uses the node's error codes, and asks an external registry too.
+    client = registry_of(request)
     text = request.match_info["schema_id"]
     schema_id = parse_integer(text)
     if schema_id is None or not 0 <= schema_id <= NUMBER_MAX:
@@ -156,6 +212,4 @@ async def get_record_schema(request: web.Request) -> web.Response:
     if not client.is_foreign:
         await check_schema(client, known, likely=subject_of(topic.name, is_key=False))
     source, references = known.schema.source, [file.text for file in known.definition.files[:-1]]
-    return json_reply(
-        RecordSchema(schema_id=schema_id, schema_type=source.schema_type, schema=source.text, references=references)
-    )
+    return RecordSchema(schema_id=schema_id, schema_type=source.schema_type, schema=source.text, references=references)

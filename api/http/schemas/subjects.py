@@ -1,27 +1,46 @@
 """`/subjects` and `/compatibility`: register, look up, check, list and delete the versions of subjects."""
 
+from typing import Final
+
 from aiohttp import web
 from msgspec import field
 
-from api.http.access.needs import ALTER_CONFIGS
+from api.http.access.needs import (
+    ALTER_CONFIGS,
+    ALTER_SUBJECT,
+    DESCRIBE_SCHEMA,
+    DESCRIBE_SUBJECT,
+    REGISTER_SCHEMA,
+    SEE_TOPICS,
+)
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import bad_request
 from api.http.protocol.long_lists import array_reply
 from api.http.protocol.query import LenientQuery
-from api.http.protocol.replies import body_reply, json_reply
-from api.http.routing.declared_input import query_of
+from api.http.protocol.replies import body_reply
+from api.http.routing.path_templates import SUBJECT
+from api.http.routing.route import SecondCopy
 from api.http.schemas.bodies import (
     CheckSchemaRequest,
     CompatibilityCheck,
     DeletedQuery,
     PageQuery,
+    RegisteredSchema,
     RegisterSchemaRequest,
     SchemaQuery,
     VersionQuery,
     registered_schema,
     schema_text,
 )
-from api.http.schemas.registry_requests import ask, audited_change, body_of, registry_of, subject_in, version_in
+from api.http.schemas.registry_requests import (
+    ask,
+    audited_change,
+    body_of,
+    registry_of,
+    registry_route,
+    subject_in,
+    version_in,
+)
 from api.http.schemas.schema_rights import check_references, check_version, visible_subjects
 from broker.schemas import calls
 from broker.schemas.calls import Deleted, Registered
@@ -34,6 +53,8 @@ from schemas.registry import subject_not_found
 from schemas.subjects import ALL_CONTEXTS, DEFAULT_CONTEXT
 
 PLAIN_TEXT = "text/plain"
+VERSION: Final = SUBJECT + "/versions/{version}"
+_A_SCHEMA: Final = '{"type":"record","name":"Order","fields":[{"name":"id","type":"long"}]}'
 
 
 class VersionsQuery(DeletedQuery):
@@ -73,36 +94,45 @@ class CheckQuery(LenientQuery):
     """Include the reasons in the answer if the schema is not compatible."""
 
 
-async def list_subjects(request: web.Request) -> web.StreamResponse:
-    query = query_of(request, SubjectsQuery)
+@registry_route("GET", "/subjects", "listSubjects", needs=SEE_TOPICS, answers={200: list[str]})
+async def list_subjects(request: web.Request, query: SubjectsQuery) -> web.StreamResponse:
+    """List the subjects."""
     subjects = await visible_subjects(await ask(request, calls.ListSubjects(query.prefix, query.selection)))
     return await array_reply(request, query.page_of(subjects))
 
 
-async def list_versions(request: web.Request) -> web.StreamResponse:
-    query, subject = query_of(request, VersionsQuery), subject_in(request)
+@registry_route("GET", SUBJECT + "/versions", "listSubjectVersions", needs=DESCRIBE_SUBJECT)
+async def list_versions(request: web.Request, query: VersionsQuery) -> list[int]:
+    """List the versions of a subject."""
+    subject = subject_in(request)
     if not (versions := await ask(request, calls.ListSubjectVersions([subject], query.selection))):
         raise subject_not_found(subject)
-    return json_reply([one.version for one in query.page_of(versions)])
+    return [one.version for one in query.page_of(versions)]
 
 
-async def _find_version(request: web.Request) -> tuple[Registered, str]:
-    query, subject, version = query_of(request, VersionQuery), subject_in(request), version_in(request)
+async def _find_version(request: web.Request, query: VersionQuery) -> Registered:
+    subject, version = subject_in(request), version_in(request)
     await check_version(registry_of(request), subject, version)
-    return await ask(request, calls.GetSubjectVersion(subject, version, query.deleted)), query.format
+    return await ask(request, calls.GetSubjectVersion(subject, version, query.deleted))
 
 
-def _reply(found: Registered, form: str) -> web.Response:
-    return json_reply(registered_schema(found.version, found.schema, form))
+def _registered(found: Registered, form: str) -> RegisteredSchema:
+    return registered_schema(found.version, found.schema, form)
 
 
-async def get_version(request: web.Request) -> web.Response:
-    return _reply(*await _find_version(request))
+@registry_route("GET", VERSION, "getSubjectVersion", needs=DESCRIBE_SCHEMA)
+async def get_version(request: web.Request, query: VersionQuery) -> RegisteredSchema:
+    """Get a version with its schema."""
+    return _registered(await _find_version(request, query), query.format)
 
 
-async def get_version_text(request: web.Request) -> web.Response:
-    found, form = await _find_version(request)
-    return text_reply(schema_text(found.schema, form))
+@registry_route(
+    "GET", VERSION + "/schema", "getSubjectVersionText", needs=DESCRIBE_SCHEMA, answers={200: {PLAIN_TEXT: bytes}}
+)
+async def get_version_text(request: web.Request, query: VersionQuery) -> web.Response:
+    """Get only the text of a version's schema."""
+    found = await _find_version(request, query)
+    return text_reply(schema_text(found.schema, query.format))
 
 
 def text_reply(text: str) -> web.Response:
@@ -111,20 +141,22 @@ def text_reply(text: str) -> web.Response:
     return body_reply(text.encode(), content_type=f"{PLAIN_TEXT}; charset=utf-8", headers=headers)
 
 
-async def get_version_with_metadata(request: web.Request) -> web.Response:
-    query = query_of(request, MetadataQuery)
+@registry_route("GET", SUBJECT + "/metadata", "getVersionByMetadata", needs=DESCRIBE_SUBJECT)
+async def get_version_with_metadata(request: web.Request, query: MetadataQuery) -> RegisteredSchema:
+    """Get the last version whose metadata has the given properties."""
     keys, values = (request.query.getall(name, []) for name in ("key", "value"))
     if len(keys) != len(values):
         raise bad_request("the query must have a value for each key")
     call = calls.GetSubjectVersion(subject_in(request), LATEST, query.deleted, dict(zip(keys, values, strict=True)))
-    return _reply(await ask(request, call), query.format)
+    return _registered(await ask(request, call), query.format)
 
 
-async def list_referring_ids(request: web.Request) -> web.Response:
-    query = query_of(request, PageQuery)
+@registry_route("GET", VERSION + "/referencedby", "listReferringSchemas", needs=DESCRIBE_SUBJECT)
+async def list_referring_ids(request: web.Request, query: PageQuery) -> list[int]:
+    """List the ids of the schemas that refer to a version."""
     versions = await ask(request, calls.ListReferringSchemas(subject_in(request), version_in(request)))
     visible = set(await visible_subjects([one.subject for one in versions]))
-    return json_reply(query.page_of(sorted({one.schema_id for one in versions if one.subject in visible})))
+    return query.page_of(sorted({one.schema_id for one in versions if one.subject in visible}))
 
 
 async def _check_given(request: web.Request, source: SchemaSource) -> SchemaSource:
@@ -134,14 +166,31 @@ async def _check_given(request: web.Request, source: SchemaSource) -> SchemaSour
     return source
 
 
-async def look_up(request: web.Request) -> web.Response:
-    query, subject = query_of(request, VersionQuery), subject_in(request)
+@registry_route(
+    "POST", SUBJECT, "lookUpSchema", needs=DESCRIBE_SUBJECT, body=RegisterSchemaRequest, example={"schema": _A_SCHEMA}
+)
+async def look_up(request: web.Request, query: VersionQuery) -> RegisteredSchema:
+    """Find a schema among the versions of a subject."""
+    subject = subject_in(request)
     source = await _check_given(request, (await body_of(request, RegisterSchemaRequest)).source())
-    return _reply(await ask(request, calls.LookUpSchema(subject, source, query.deleted)), query.format)
+    return _registered(await ask(request, calls.LookUpSchema(subject, source, query.deleted)), query.format)
 
 
-async def register(request: web.Request) -> web.Response:
-    query, subject = query_of(request, SchemaQuery), subject_in(request)
+@registry_route(
+    "POST",
+    SUBJECT + "/versions",
+    "registerSchema",
+    needs=REGISTER_SCHEMA,
+    body=RegisterSchemaRequest,
+    example={"schema": _A_SCHEMA},
+    errors={409: "the schema is not compatible: the message has each place and reason"},
+)
+async def register(request: web.Request, query: SchemaQuery) -> RegisteredSchema:
+    """Register a schema as the next version of a subject.
+
+    If the subject already has the schema, nothing is added.
+    """
+    subject = subject_in(request)
     body = await body_of(request, RegisterSchemaRequest)
     source = await _check_given(request, body.source())
     version, schema_id = (number if number and number > 0 else None for number in (body.version, body.id))
@@ -149,7 +198,7 @@ async def register(request: web.Request) -> web.Response:
         client_rights().require(ALTER_CONFIGS[0], CLUSTER_NAME)
     guid = None if schema_id is None or body.guid is None else str(body.guid)
     call = calls.RegisterSchema(subject, source, version, schema_id, guid, body.has_empty_metadata)
-    return _reply(await register_audited(registry_of(request), call), query.format)
+    return _registered(await register_audited(registry_of(request), call), query.format)
 
 
 async def register_audited(client: SchemaClient, call: calls.RegisterSchema) -> Registered:
@@ -166,19 +215,56 @@ async def register_audited(client: SchemaClient, call: calls.RegisterSchema) -> 
     return registered
 
 
-async def check(request: web.Request) -> web.Response:
-    query, subject = query_of(request, CheckQuery), subject_in(request)
+@registry_route(
+    "POST",
+    "/compatibility" + SUBJECT + "/versions",
+    "checkCompatibility",
+    needs=DESCRIBE_SUBJECT,
+    body=CheckSchemaRequest,
+    example={"schema": _A_SCHEMA},
+)
+async def check_against_subject(request: web.Request, query: CheckQuery) -> CompatibilityCheck:
+    """Check whether a schema could be registered."""
+    return await _check(request, query)
+
+
+@registry_route(
+    "POST",
+    "/compatibility" + VERSION,
+    "checkCompatibilityWithVersion",
+    needs=DESCRIBE_SUBJECT,
+    body=CheckSchemaRequest,
+    example={"schema": _A_SCHEMA},
+)
+async def check_against_version(request: web.Request, query: CheckQuery) -> CompatibilityCheck:
+    """Check a schema against one version."""
+    return await _check(request, query)
+
+
+async def _check(request: web.Request, query: CheckQuery) -> CompatibilityCheck:
+    subject = subject_in(request)
     version = version_in(request) if "version" in request.match_info else None
     body = await body_of(request, CheckSchemaRequest)
     source = await _check_given(request, body.source())
     drafts = {name: await _check_given(request, draft) for name, draft in body.draft_sources().items()}
     problems = await ask(request, calls.CheckSchema(subject, source, version, body.has_empty_metadata, drafts))
-    return json_reply(CompatibilityCheck(is_compatible=not problems, messages=problems if query.verbose else []))
+    return CompatibilityCheck(is_compatible=not problems, messages=problems if query.verbose else [])
 
 
-async def delete(request: web.Request) -> web.Response:
-    query, subject = query_of(request, DeletionQuery), subject_in(request)
+@registry_route("DELETE", VERSION, "deleteSubjectVersion", needs=ALTER_SUBJECT, second_copy=SecondCopy.RESOLVES_AGAIN)
+async def delete_version(request: web.Request, query: DeletionQuery) -> int:
+    """Delete a version."""
+    return (await _delete_versions(request, query))[0]
+
+
+@registry_route("DELETE", SUBJECT, "deleteSubject", needs=ALTER_SUBJECT)
+async def delete_subject(request: web.Request, query: DeletionQuery) -> list[int]:
+    """Delete all versions of a subject."""
+    return await _delete_versions(request, query)
+
+
+async def _delete_versions(request: web.Request, query: DeletionQuery) -> list[int]:
+    subject = subject_in(request)
     version = version_in(request) if "version" in request.match_info else None
     with audited_change("delete schemas", subject=subject, version=version, permanent=query.permanent):
-        numbers = await ask(request, calls.DeleteVersions(subject, version, query.permanent))
-    return json_reply(numbers if version is None else numbers[0])
+        return await ask(request, calls.DeleteVersions(subject, version, query.permanent))

@@ -11,6 +11,7 @@ from typing import Annotated, Final, Literal
 from aiohttp import web
 from msgspec import Meta, structs
 
+from api.http.access.needs import SEE_OFFSETS
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
@@ -19,9 +20,11 @@ from api.http.protocol.group_errors import share_errors, share_group_not_found
 from api.http.protocol.long_lists import list_reply
 from api.http.protocol.query import SHOWN_MAX, Query
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
+from api.http.routing.context import Context
 from api.http.routing.coordinating import GroupRequest, at_coordinator
+from api.http.routing.declaration import route
 from api.http.routing.declared_input import query_of
+from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.shares.dead_letters import CALL_S, DeadLetter, find_job_and_letter
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import NOT_STARTED, SharedPartition
@@ -86,8 +89,21 @@ class JobList(Answer):
     """The partitions whose jobs are missing, because their leaders have not answered."""
 
 
-async def get_jobs(request: web.Request) -> web.StreamResponse:
-    check_version(context_of(request).node.image, CONTINUITY_METADATA_VERSION, "a list of jobs")
+@route(
+    "GET",
+    SHARE_GROUP + "/jobs",
+    "listKraftShareGroupJobs",
+    needs=SEE_OFFSETS,
+    query=JobQuery,
+    path_values=A_SHARE_GROUP,
+    answers={200: JobList},
+)
+async def get_jobs(request: web.Request, context: Context) -> web.StreamResponse:
+    """List the running and delayed jobs, or show the state of one record.
+
+    The list leaves out jobs that were never given to a worker. The route needs metadata version 7.
+    """
+    check_version(context.node.image, CONTINUITY_METADATA_VERSION, "a list of jobs")
     return await at_coordinator(request, _answer, wait_s=CALL_S, not_found=share_group_not_found)
 
 

@@ -1,18 +1,20 @@
 """`Q/offsets:restore`: sets a share group's state to the state from a checkpoint, or from the source of a mirror."""
 
+from functools import partial
 from itertools import pairwise
 from typing import Annotated, Final, Literal
 
-from aiohttp import web
 from msgspec import Meta, Struct, structs
 
+from api.http.access.needs import READ_IN_GROUP
 from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, find_topic_partition, topic_by_name
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField
-from api.http.protocol.group_errors import share_errors
-from api.http.protocol.replies import no_content
+from api.http.protocol.group_errors import IF_IN_USE, share_errors
 from api.http.routing.coordinating import GroupRequest, at_coordinator
-from api.http.routing.declared_input import parse_json_body
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
+from api.http.routing.route import SecondCopy
 from broker.access.audit import REQUESTER
 from broker.groups.share.settings import safe_presets
 from broker.groups.share.state import RecordState, SharedPartition, ShareState, StoredRange, WaitingLetters
@@ -70,15 +72,23 @@ class ShareGroupRestore(Struct, forbid_unknown_fields=True):
     """If true, a partition is changed only if that moves its first unfinished offset forward."""
 
 
-async def post_restore(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _restore, makes_topic=True)
+@route(
+    "POST",
+    SHARE_GROUP + "/offsets:restore",
+    "restoreKraftShareGroupOffsets",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    via=partial(at_coordinator, makes_topic=True),
+    example={"partitions": [{"topic_name": "orders", "partition_id": 0, "next_offset": 0}]},
+    path_values=A_SHARE_GROUP,
+    errors=IF_IN_USE,
+)
+async def post_restore(received: GroupRequest, body: ShareGroupRestore) -> None:
+    """Mark jobs as finished in a share group that has no workers, as `kraft restore` does."""
+    await restore_wanted(received, body)
 
 
-async def _restore(received: GroupRequest) -> web.StreamResponse:
-    return await restore_wanted(received, await parse_json_body(received.request, ShareGroupRestore, received.body))
-
-
-async def restore_wanted(received: GroupRequest, wanted: ShareGroupRestore) -> web.StreamResponse:
+async def restore_wanted(received: GroupRequest, wanted: ShareGroupRestore) -> None:
     context, group_id = received.context, received.group_id
     check_groups(context.node.image, "a share group")
     if sum(len(one.unfinished) + len(one.waiting_letters) for one in wanted.partitions) > RANGES_MAX:
@@ -97,7 +107,6 @@ async def restore_wanted(received: GroupRequest, wanted: ShareGroupRestore) -> w
             await context.node.shares.coordinator.restore(
                 group_id, states, REQUESTER.get(), presets, only_forward=wanted.only_forward
             )
-    return no_content()
 
 
 def _state(restored: RestoredPartition) -> ShareState:

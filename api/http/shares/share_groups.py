@@ -7,20 +7,25 @@ from urllib.parse import quote
 from aiohttp import web
 from msgspec import structs
 
+from api.http.access.needs import READ_IN_GROUP, SEE_GROUPS, SEE_OFFSETS, on_group
 from api.http.groups.consumer_groups import delete_share_group
-from api.http.groups.group_listing import list_facts
-from api.http.groups.group_offsets import reset_offsets
+from api.http.groups.group_listing import GroupQuery, list_facts
+from api.http.groups.group_offsets import GroupOffsetReset, ResetOffsetDataList, reset_offsets
 from api.http.groups.group_resources import GroupFacts, StateName, facts_of
 from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
 from api.http.protocol.answers import Answer, Listing, Relationship, Resource
-from api.http.protocol.group_errors import share_errors, share_group_not_found
+from api.http.protocol.group_errors import IF_IN_USE, share_errors, share_group_not_found
 from api.http.protocol.long_lists import list_reply
 from api.http.routing.coordinating import GroupRequest, at_coordinator
-from api.http.routing.resources import Links
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import A_SHARE_GROUP, CLUSTER, SHARE_GROUP
+from api.http.routing.resources import Links, ListReply
+from api.http.routing.route import SecondCopy
 from broker.groups.group import GroupType
 from broker.groups.share.settings import values_in_force
 from broker.shares.coordinator_driver import PartitionView
 from broker.shares.http_workers import WORKERS_MAX
+from metadata.access.acls import Operation
 
 PATH: Final = "/share-groups"
 
@@ -104,17 +109,32 @@ def _entry(links: Links, facts: GroupFacts) -> ShareGroupEntry:
     )
 
 
-async def list_share_groups(request: web.Request) -> web.StreamResponse:
+@route(
+    "GET",
+    CLUSTER + "/share-groups",
+    "listKraftShareGroups",
+    needs=SEE_GROUPS,
+    query=GroupQuery,
+    errors={503: "a coordinator does not answer, and the list would be incomplete: try again"},
+)
+async def list_share_groups(request: web.Request) -> ListReply[ShareGroupList]:
+    """List the share groups, in pages if you give a `limit`."""
     page, following = await list_facts(request, PATH, GroupType.SHARE)
     links = Links(request)
     return await links.reply(ShareGroupList, PATH, (_entry(links, one) for one in page), following=following)
 
 
-async def get_share_group(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, _describe, not_found=share_group_not_found)
-
-
-async def _describe(received: GroupRequest) -> web.StreamResponse:
+@route(
+    "GET",
+    SHARE_GROUP,
+    "getKraftShareGroup",
+    needs=SEE_OFFSETS,
+    via=partial(at_coordinator, not_found=share_group_not_found),
+    path_values=A_SHARE_GROUP,
+    answers={200: ShareGroupData},
+)
+async def get_share_group(received: GroupRequest) -> web.StreamResponse:
+    """Show a share group's jobs by state, and its settings."""
     node, group_id = received.context.node, received.group_id
     with share_errors(group_id):
         group = node.shares.coordinator.group(group_id)
@@ -154,9 +174,37 @@ def _http_workers(views: list[PartitionView]) -> list[HttpWorkerData]:
     ]
 
 
-async def post_reset(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, partial(reset_offsets, is_share=True), makes_topic=True)
+@route(
+    "POST",
+    SHARE_GROUP + "/offsets:reset",
+    "resetKraftShareGroupOffsets",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.RESOLVES_AGAIN,
+    via=partial(at_coordinator, makes_topic=True),
+    example={"topics": ["orders"], "to": "earliest", "dry_run": True},
+    path_values=A_SHARE_GROUP,
+    answers={200: ResetOffsetDataList},
+    errors=IF_IN_USE,
+)
+async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> web.StreamResponse:
+    """Reset the offsets of a share group that has no workers.
+
+    The body is the same as for consumer groups. Every record from the new offset on becomes a job again, and earlier
+    records count as finished. A group that does not exist is created.
+    """
+    return await reset_offsets(received, body, is_share=True)
 
 
-async def delete(request: web.Request) -> web.StreamResponse:
-    return await at_coordinator(request, delete_share_group, not_found=share_group_not_found)
+@route(
+    "DELETE",
+    SHARE_GROUP,
+    "deleteKraftShareGroup",
+    needs=(on_group(Operation.DELETE),),
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    via=partial(at_coordinator, not_found=share_group_not_found),
+    path_values=A_SHARE_GROUP,
+    errors=IF_IN_USE,
+)
+async def delete(received: GroupRequest) -> None:
+    """Delete a share group; its topic of dead letters stays."""
+    await delete_share_group(received)

@@ -16,7 +16,8 @@ from typing import Annotated, Any, Final, NamedTuple
 from aiohttp import web
 from msgspec import Meta, structs
 
-from api.http.access.quotas import ClientQuota
+from api.http.access.needs import READ_TOPIC
+from api.http.access.quotas import READS, ClientQuota
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import RETRIABLE, TOPIC_NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import TimestampField
@@ -25,14 +26,16 @@ from api.http.protocol.media import EVENT_STREAM, NDJSON, negotiate
 from api.http.protocol.sending import check_connected
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.batch_records import RecordRuns
-from api.http.reads.leader_reads import EARLIEST, LATEST, Batches
+from api.http.reads.leader_reads import EARLIEST, LATEST, READ_ERRORS, Batches
 from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.reads.record_rendering import DecodedForm, FetchedRecord, Form, convert_records, records_v3
 from api.http.reads.record_shapes import JsonShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import Details, route
 from api.http.routing.declared_input import query_of
-from api.http.routing.paths import check_topic_id, find_partition, find_topic, topic_id_header
+from api.http.routing.path_templates import PARTITION, TOPIC
+from api.http.routing.paths import ABOUT_TOPIC_ID, check_topic_id, find_partition, topic_id_header
 from api.http.streams import events
 from api.http.streams.events import LAST_EVENT_ID
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
@@ -51,6 +54,7 @@ QUOTA_LOOK_S: Final = 1.0
 RECORDS_AT_ONCE: Final = 200
 FINISHED: Final = "finished"
 DRAINING: Final = "node stops"
+_EVENT: Final = FetchedRecord | events.StreamEvent
 
 
 class StreamQuery(SearchQuery):
@@ -91,9 +95,38 @@ class _EndedError(Exception):
     """Ends a stream normally. The exception's argument is the `reason` of the stream's last event."""
 
 
-async def get_stream(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    topic = await find_topic(context, request)
+_STREAM: Final[Details] = {
+    "query": StreamQuery,
+    "headers": {events.LAST_EVENT_ID: "The `id` of the last event that the client has: the stream continues there."},
+    "example": {"offset": "earliest", "timeout": 0},
+    "answers": {200: {EVENT_STREAM: _EVENT, NDJSON: _EVENT}},
+    "answer_headers": ABOUT_TOPIC_ID,
+    "errors": {416: READ_ERRORS[416]},
+    "quota": READS,
+    "is_stream": True,
+}
+"""What the routes for a topic and for a partition have in common."""
+
+
+@route("GET", TOPIC + "/records:stream", "streamRecords", needs=READ_TOPIC, **_STREAM)
+async def stream_topic(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+    """Follow or search the records of a topic.
+
+    Sends records as they are written, as Server-Sent Events or as lines of JSON.
+    """
+    return await _stream(request, context, topic)
+
+
+@route("GET", PARTITION + "/records:stream", "streamPartitionRecords", needs=READ_TOPIC, **_STREAM)
+async def stream_partition(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+    """Follow or search the records of a partition.
+
+    Sends records as they are written, as Server-Sent Events or as lines of JSON.
+    """
+    return await _stream(request, context, topic)
+
+
+async def _stream(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
     is_whole = "partition" not in request.match_info
     media_type = negotiate(request, EVENT_STREAM, NDJSON)
     query = query_of(request, StreamQuery)

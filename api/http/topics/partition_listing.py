@@ -11,12 +11,14 @@ from typing import Annotated, Final, Literal, NamedTuple, TypeAlias
 from aiohttp import web
 from msgspec import Meta
 
+from api.http.access.needs import SEE_TOPICS
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import bad_request, topic_not_found
 from api.http.protocol.query import SHOWN_MAX, Query, parse_integer
-from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.paths import check_cluster, is_forwarded
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links, next_path
 from api.http.topics.partition_resources import Condition, PartitionDataList, condition_of
 from api.http.topics.partition_states import StateQuery, partition_states, states_reply
@@ -115,10 +117,9 @@ async def take_page(
     return found, None
 
 
-async def list_partitions(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    check_cluster(context, request)
-    query = query_of(request, PartitionQuery)
+@route("GET", CLUSTER + "/partitions", "listKafkaAllPartitions", needs=SEE_TOPICS, answers={200: PartitionDataList})
+async def list_partitions(request: web.Request, context: Context, query: PartitionQuery) -> web.StreamResponse:
+    """List the partitions of all topics, in pages."""
     page = page_of(query)
     matches = _filter(context, query)
     image = context.node.image

@@ -6,6 +6,7 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, UnsetType
 
+from api.http.access.needs import DESCRIBE_TOPIC
 from api.http.protocol.answers import Resource
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import TimestampField
@@ -14,9 +15,17 @@ from api.http.protocol.replies import json_reply
 from api.http.reads.isolation import READ_COMMITTED, Isolation, IsolationQuery, forwarded_isolation
 from api.http.reads.leader_reads import store_wait_s
 from api.http.routing.context import Context, context_of
-from api.http.routing.declared_input import query_of
+from api.http.routing.declaration import route
 from api.http.routing.leading import Target, at_leader
-from api.http.routing.paths import find_partition, find_topic, is_forwarded, leader_headers, redirect_to_leader
+from api.http.routing.path_templates import PARTITION, TOPIC
+from api.http.routing.paths import (
+    ABOUT_LEADER,
+    find_partition,
+    find_topic,
+    is_forwarded,
+    leader_headers,
+    redirect_to_leader,
+)
 from api.http.routing.resources import Links
 from api.http.topics.partition_resources import (
     PartitionData,
@@ -60,9 +69,9 @@ class PartitionWithOffsetsData(Resource, tag="KafkaPartitionWithOffsets"):
     """
 
 
-async def list_partitions(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    topic = await find_topic(context, request)
+@route("GET", TOPIC + "/partitions", "listKafkaPartitions", needs=DESCRIBE_TOPIC, answers={200: PartitionDataList})
+async def list_partitions(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+    """List the partitions of a topic."""
     path = f"/topics/{topic.name}/partitions"
     partitions = [(topic, index) for index in range(len(topic.partitions))]
     states = await partition_states(
@@ -75,10 +84,16 @@ async def list_partitions(request: web.Request) -> web.StreamResponse:
     return await links.reply(PartitionDataList, path, data)
 
 
-async def get_partition(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    partition = find_partition(request, topic)
+@route(
+    "GET",
+    PARTITION,
+    "getKafkaPartition",
+    needs=DESCRIBE_TOPIC,
+    answers={200: PartitionData},
+    answer_headers=ABOUT_LEADER,
+)
+async def get_partition(request: web.Request, context: Context, topic: Topic, partition: int) -> web.Response:
+    """Describe a partition: leader, replicas, offsets, size."""
     states = await _states_of_one(request, topic, partition)
     if is_forwarded(request):
         return states_reply(states)
@@ -98,12 +113,16 @@ async def _states_of_one(request: web.Request, topic: Topic, partition: int) -> 
     )
 
 
-async def list_replicas(request: web.Request) -> web.Response:
+@route("GET", PARTITION + "/replicas", "listKafkaReplicas", needs=DESCRIBE_TOPIC)
+async def list_replicas(request: web.Request) -> ReplicaDataList:
+    """List the replicas of a partition, and how far each is behind."""
     replicas, links, path = await _replicas(request)
-    return json_reply(links.list_of(ReplicaDataList, path, replicas))
+    return links.list_of(ReplicaDataList, path, replicas)
 
 
-async def get_replica(request: web.Request) -> web.Response:
+@route("GET", PARTITION + "/replicas/{broker_id}", "getKafkaReplica", needs=DESCRIBE_TOPIC)
+async def get_replica(request: web.Request) -> ReplicaData:
+    """Describe the replica of a partition on one broker."""
     text = request.match_info["broker_id"]
     broker_id = parse_integer(text)
     if broker_id is None:
@@ -111,7 +130,7 @@ async def get_replica(request: web.Request) -> web.Response:
     replicas, _, path = await _replicas(request)
     for replica in replicas:
         if replica.broker_id == broker_id:
-            return json_reply(replica)
+            return replica
     raise ApiError(404, NOT_FOUND, f"broker {broker_id} has no replica of this partition: see {path}")
 
 
@@ -130,12 +149,18 @@ async def _replicas(request: web.Request) -> tuple[list[ReplicaData], Links, str
     return found, links, f"/topics/{topic.name}/partitions/{index}/replicas"
 
 
-async def get_offset(request: web.Request) -> web.Response:
-    """Answer with a partition's earliest and latest offset, and with the offset for `?timestamp=` if that is given."""
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    partition = find_partition(request, topic)
-    query = query_of(request, OffsetQuery)
+@route(
+    "GET",
+    PARTITION + "/offset",
+    "listKafkaPartitionOffsets",
+    needs=DESCRIBE_TOPIC,
+    answers={200: PartitionWithOffsetsData},
+    answer_headers=ABOUT_LEADER,
+)
+async def get_offset(
+    request: web.Request, context: Context, topic: Topic, partition: int, query: OffsetQuery
+) -> web.Response:
+    """Show the earliest and the latest offset of a partition, or the first offset from a time on."""
     if query.redirect:
         redirect_to_leader(context, request, topic, partition)
     found, leader = await offsets_body(request, topic, partition, query.timestamp, query.isolation)

@@ -10,19 +10,22 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import DELETE_TOPIC
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, Outcome
 from api.http.protocol.node_headers import TOPIC_ID
 from api.http.protocol.replies import json_reply
 from api.http.reads.isolation import READ_UNCOMMITTED, forwarded_isolation
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
 from api.http.routing.forwarding import RelayedRequest
 from api.http.routing.leading import Target, at_leader
-from api.http.routing.paths import find_partition, find_topic, is_forwarded, leader_headers
+from api.http.routing.path_templates import PARTITION
+from api.http.routing.paths import ABOUT_LEADER, is_forwarded, leader_headers
+from api.http.routing.route import SecondCopy
 from broker.record_deletion import UP_TO_HIGH_WATERMARK, delete_records
 from broker.replication.replica import Replica
-from metadata.image import Broker
+from metadata.image import Broker, Topic
 from metadata.integers import MAX_INT64
 from wire.identifiers import uuid_to_text
 
@@ -42,12 +45,23 @@ class TrimmedPartition(Answer):
     high_watermark: int
 
 
-async def post_trim(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    partition = find_partition(request, topic)
-    wanted = await json_body_of(request, Trim)
-    before_offset = UP_TO_HIGH_WATERMARK if wanted.before_offset is None else wanted.before_offset
+@route(
+    "POST",
+    PARTITION + "/records:trim",
+    "trimKafkaPartition",
+    needs=DELETE_TOPIC,
+    second_copy=SecondCopy.RESOLVES_AGAIN,
+    example={"before_offset": None},
+    answers={200: TrimmedPartition},
+    answer_headers=ABOUT_LEADER,
+    errors={416: "`before_offset` is beyond the records that can be read"},
+)
+async def post_trim(request: web.Request, context: Context, topic: Topic, partition: int, body: Trim) -> web.Response:
+    """Delete the oldest records of a partition.
+
+    Deletes the records below `before_offset`, or all records if `before_offset` is null.
+    """
+    before_offset = UP_TO_HIGH_WATERMARK if body.before_offset is None else body.before_offset
     node, timeout_s = context.node, context.settings.admin_timeout_s
 
     async def locally(replica: Replica, leader: Broker) -> tuple[TrimmedPartition | msgspec.Raw, Broker]:

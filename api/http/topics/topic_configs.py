@@ -6,19 +6,22 @@ from typing import Annotated, Final
 from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
+from api.http.access.needs import ALTER_TOPIC_CONFIGS, DESCRIBE_TOPIC_CONFIGS, SEE_TOPIC_CONFIGS
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Listing
 from api.http.protocol.config_changes import (
     Alteration,
+    AlteredConfigs,
     ConfigData,
+    ConfigValue,
 )
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply
 from api.http.routing.config_routes import ConfigRoutes, fields_of
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.paths import check_cluster, find_topic
+from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER, TOPIC
 from api.http.routing.resources import Links, next_path
+from api.http.routing.route import SecondCopy
 from broker.configuration.config_warnings import warning_of
 from broker.node import Node
 from metadata.access.acls import ResourceType
@@ -49,12 +52,8 @@ class TopicConfigDataList(Listing, tag="KafkaTopicConfigList"):
     data: list[TopicConfigData]
 
 
-class TopicConfigs(ConfigRoutes[Topic]):
-    listing = TopicConfigDataList
+class TopicConfigs(ConfigRoutes[Topic, TopicConfigData]):
     find_config = staticmethod(find_config)
-
-    async def owner(self, request: web.Request) -> Topic:
-        return await find_topic(context_of(request), request)
 
     def path(self, owner: Topic, /) -> str:
         return f"/topics/{owner.name}/configs"
@@ -81,11 +80,9 @@ def _warning(node: Node, entry: ConfigEntry) -> str | UnsetType:
     return UNSET if warning is None else warning
 
 
-async def list_all_configs(request: web.Request) -> web.Response:
-    """Answer with one page of the settings of all topics that the client may see, sorted by topic name."""
-    context = context_of(request)
-    check_cluster(context, request)
-    query = query_of(request, TopicConfigsQuery)
+@route("GET", CLUSTER + "/topics/-/configs", "listKafkaAllTopicConfigs", needs=SEE_TOPIC_CONFIGS)
+async def list_all_configs(request: web.Request, context: Context, query: TopicConfigsQuery) -> TopicConfigDataList:
+    """List the settings of all topics, in pages."""
     limit = min(query.limit, TOPICS_MAX)
     links, rights = Links(request), client_rights()
     topics = [one for one in context.node.image.topics.values() if one.name > query.after]
@@ -98,4 +95,54 @@ async def list_all_configs(request: web.Request) -> web.Response:
         await asyncio.sleep(0)
     path = "/topics/-/configs"
     following = next_path(path, request, topics[limit - 1].name) if len(topics) > limit else None
-    return json_reply(links.list_of(TopicConfigDataList, path, data, following=following))
+    return links.list_of(TopicConfigDataList, path, data, following=following)
+
+
+@route("GET", TOPIC + "/configs", "listKafkaTopicConfigs", needs=DESCRIBE_TOPIC_CONFIGS)
+async def list_configs(request: web.Request, topic: Topic) -> TopicConfigDataList:
+    """List the settings of a topic."""
+    return await of_topic.list_all(request, TopicConfigDataList, topic)
+
+
+@route(
+    "POST",
+    TOPIC + "/configs:alter",
+    "updateKafkaTopicConfigBatch",
+    needs=ALTER_TOPIC_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+    example={"data": [{"name": "flush.ms", "value": "1000"}, {"name": "retention.ms", "operation": "DELETE"}]},
+)
+async def alter_configs(request: web.Request, topic: Topic, body: AlteredConfigs) -> None:
+    """Change several settings of a topic, all or none."""
+    await of_topic.alter(request, topic, body)
+
+
+@route("GET", TOPIC + "/configs/{config}", "getKafkaTopicConfig", needs=DESCRIBE_TOPIC_CONFIGS)
+async def get_config(request: web.Request, topic: Topic) -> TopicConfigData:
+    """Show a setting of a topic."""
+    return await of_topic.get(request, topic)
+
+
+@route(
+    "PUT",
+    TOPIC + "/configs/{config}",
+    "updateKafkaTopicConfig",
+    needs=ALTER_TOPIC_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+    example={"value": "3600000"},
+)
+async def put_config(request: web.Request, topic: Topic, body: ConfigValue) -> None:
+    """Change a setting of a topic."""
+    await of_topic.put(request, topic, body)
+
+
+@route(
+    "DELETE",
+    TOPIC + "/configs/{config}",
+    "deleteKafkaTopicConfig",
+    needs=ALTER_TOPIC_CONFIGS,
+    second_copy=SecondCopy.HARMLESS,
+)
+async def delete_config(request: web.Request, topic: Topic) -> None:
+    """Reset a setting of a topic to the brokers' default."""
+    await of_topic.delete(request, topic)

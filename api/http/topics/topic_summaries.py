@@ -11,12 +11,15 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Struct, UnsetType
 
+from api.http.access.needs import SEE_TOPICS
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
 from api.http.routing.other_brokers import ask_others
-from api.http.routing.paths import check_cluster, is_forwarded
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links
 from broker.node import Node
 from metadata.access.acls import Operation, ResourceType
@@ -73,9 +76,11 @@ class _Answered(Struct):
 _decoder: Final = msgspec.json.Decoder(_Answered)
 
 
-async def list_summaries(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
+@route(
+    "GET", CLUSTER + "/topics/-/summaries", "listKraftTopicSummaries", needs=SEE_TOPICS, answers={200: TopicSummaryList}
+)
+async def list_summaries(request: web.Request, context: Context) -> web.Response:
+    """List all topics with size, retention and state."""
     led = await _led_topics(context.node)
     if is_forwarded(request):
         return json_reply(_Answered(list(led.values())))

@@ -6,16 +6,19 @@ from uuid import UUID
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from api.http.access.needs import ALTER_TOPIC, CREATE_TOPIC, DELETE_TOPIC, DESCRIBE_TOPIC, SEE_TOPICS
 from api.http.access.quotas import changing_partitions
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.config_values import ConfigText, config_text
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply, no_content
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of, query_of
-from api.http.routing.paths import check_cluster, check_topic_id, find_topic
-from api.http.routing.resources import Links
+from api.http.protocol.replies import json_reply
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER, TOPIC
+from api.http.routing.paths import check_topic_id
+from api.http.routing.resources import Links, ListReply
+from api.http.routing.route import SecondCopy
 from broker.controller.partition_admin import ordered_assignments
 from broker.steps import keep
 from metadata.access.acls import ResourceType
@@ -126,10 +129,10 @@ def _topic_body(links: Links, topic: Topic, *, with_operations: bool = False) ->
     return resource
 
 
-async def list_topics(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    check_cluster(context, request)
-    with_operations = query_of(request, TopicQuery).include_authorized_operations
+@route("GET", CLUSTER + "/topics", "listKafkaTopics", needs=SEE_TOPICS)
+async def list_topics(request: web.Request, context: Context, query: TopicQuery) -> ListReply[TopicDataList]:
+    """List the topics."""
+    with_operations = query.include_authorized_operations
     links = Links(request)
     rights = client_rights()
     topics = await keep(lambda one: rights.may_see(ResourceType.TOPIC, one.name), context.node.image.topics.values())
@@ -138,41 +141,56 @@ async def list_topics(request: web.Request) -> web.StreamResponse:
     return await links.reply(TopicDataList, "/topics", data)
 
 
-async def get_topic(request: web.Request) -> web.Response:
-    topic = await find_topic(context_of(request), request)
-    with_operations = query_of(request, TopicQuery).include_authorized_operations
-    return json_reply(_topic_body(Links(request), topic, with_operations=with_operations))
+@route("GET", TOPIC, "getKafkaTopic", needs=DESCRIBE_TOPIC)
+async def get_topic(request: web.Request, topic: Topic, query: TopicQuery) -> TopicData:
+    """Describe a topic."""
+    return _topic_body(Links(request), topic, with_operations=query.include_authorized_operations)
 
 
-async def create_topic(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    wanted = await json_body_of(request, NewTopic)
-    name = wanted.topic_name
+@route(
+    "POST",
+    CLUSTER + "/topics",
+    "createKafkaTopic",
+    needs=CREATE_TOPIC,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    example={
+        "topic_name": "payments",
+        "partitions_count": 3,
+        "configs": [{"name": "retention.ms", "value": "3600000"}],
+    },
+    answers={201: TopicData, 200: TopicData},
+    answer_headers={"Location": "Of a new topic: its address."},
+)
+async def create_topic(request: web.Request, context: Context, body: NewTopic) -> web.Response:
+    """Create a topic.
+
+    With `validate_only`, the node only checks the request and says what it would create.
+    """
+    name = body.topic_name
     client_rights().check(ResourceType.TOPIC, [name])
     check_name(name)
-    configs = tuple(ConfigChange(name=c.name, value=config_text("value", c.value)) for c in wanted.configs or ())
+    configs = tuple(ConfigChange(name=c.name, value=config_text("value", c.value)) for c in body.configs or ())
     asked = CreateTopicRequest(
         name=name,
-        partitions_count=wanted.partitions_count,
-        replication_factor=wanted.replication_factor,
-        replicas_assignments=_assignments(wanted.replicas_assignments),
+        partitions_count=body.partitions_count,
+        replication_factor=body.replication_factor,
+        replicas_assignments=_assignments(body.replicas_assignments),
         configs=configs,
-        validate_only=wanted.validate_only,
+        validate_only=body.validate_only,
     )
-    count = len(wanted.replicas_assignments or ()) or wanted.partitions_count or context.node.config.num_partitions
-    with changing_partitions(0 if wanted.validate_only else count):
+    count = len(body.replicas_assignments or ()) or body.partitions_count or context.node.config.num_partitions
+    with changing_partitions(0 if body.validate_only else count):
         answer = await context.admin(asked)
     assert isinstance(answer, TopicCreated), answer
     links = Links(request)
     created = topic_resource(
         links,
         name,
-        topic_id=None if wanted.validate_only else answer.topic_id,
+        topic_id=None if body.validate_only else answer.topic_id,
         partitions_count=answer.partitions_count,
         replication_factor=answer.replication_factor,
     )
-    if wanted.validate_only:
+    if body.validate_only:
         return json_reply(created)
     return json_reply(created, status=201, headers={"Location": links.url(f"/topics/{name}")})
 
@@ -187,20 +205,28 @@ def _assignments(
     return ordered_assignments(given, field="replicas_assignments")
 
 
-async def grow_topic(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    wanted = await json_body_of(request, GrownTopic)
-    with changing_partitions(max(wanted.partitions_count - len(topic.partitions), 0)):
-        await context.admin(CreatePartitionsRequest(name=topic.name, partitions_count=wanted.partitions_count))
+@route(
+    "PATCH",
+    TOPIC,
+    "updatePartitionCountKafkaTopic",
+    needs=ALTER_TOPIC,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    example={"partitions_count": 6},
+)
+async def grow_topic(request: web.Request, context: Context, topic: Topic, body: GrownTopic) -> TopicData:
+    """Add partitions to a topic.
+
+    Records with a key may go to another partition from then on.
+    """
+    with changing_partitions(max(body.partitions_count - len(topic.partitions), 0)):
+        await context.admin(CreatePartitionsRequest(name=topic.name, partitions_count=body.partitions_count))
     grown = context.node.image.topics.get(topic.topic_id, topic)
-    return json_reply(_topic_body(Links(request), grown))
+    return _topic_body(Links(request), grown)
 
 
-async def delete_topic(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    check_topic_id(topic, query_of(request, TopicDeletionQuery).topic_id)
+@route("DELETE", TOPIC, "deleteKafkaTopic", needs=DELETE_TOPIC, second_copy=SecondCopy.FINDS_IT_DONE)
+async def delete_topic(context: Context, topic: Topic, query: TopicDeletionQuery) -> None:
+    """Delete a topic with its records."""
+    check_topic_id(topic, query.topic_id)
     with changing_partitions(len(topic.partitions)):
         await context.admin(DeleteTopicRequest(name=topic.name, topic_id=topic.topic_id))
-    return no_content()

@@ -8,14 +8,15 @@ from typing import Final
 from aiohttp import web
 from msgspec import Struct
 
+from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import RETRIABLE, ApiError
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of
-from api.http.routing.paths import check_cluster, find_partition, find_topic
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER, PARTITION
 from api.http.routing.resources import Links
+from api.http.routing.route import SecondCopy
 from api.http.transactions.transactional_ids import transaction_errors
 from broker.access.changes import audited
 from broker.health.trouble_reasons import hanging_advice
@@ -23,6 +24,7 @@ from broker.transactions.hanging import Hanging
 from broker.transactions.orphans import ABORT_WAIT_S, AbortOrphan
 from metadata.access.acls import Operation, ResourceType
 from metadata.bounds import ProducerIdField
+from metadata.image import Topic
 
 PATH: Final = "/hanging-transactions"
 
@@ -65,21 +67,33 @@ class AbortedOrphanData(Answer):
     first_offset: int
 
 
-async def list_hanging(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
+@route("GET", CLUSTER + "/hanging-transactions", "listKraftHangingTransactions", needs=DESCRIBE_CLUSTER)
+async def list_hanging(request: web.Request, context: Context) -> HangingTransactionDataList:
+    """List the transactions that do not end by themselves, with advice for each.
+
+    Brokers check every 5 s, and report a transaction that has been hanging for 30 s.
+    """
     found, unanswered = await context.node.hanging_watch.list_all()
     page = Links(request).list_of(HangingTransactionDataList, PATH, [_resource(one) for one in found.first])
     page.total_count, page.unanswered = found.total_count, unanswered
-    return json_reply(page)
+    return page
 
 
-async def abort_orphan(request: web.Request) -> web.Response:
-    """Have the partition's leader abort the open transaction of the producer that the body names."""
-    context = context_of(request)
-    producer_id = (await json_body_of(request, OrphanToAbort)).producer_id
-    topic = await find_topic(context, request)
-    partition = find_partition(request, topic)
+@route(
+    "POST",
+    PARTITION + "/hanging-transactions:abort",
+    "abortKraftHangingTransaction",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    example={"producer_id": 7},
+    errors={409: "A coordinator has the transaction, or its producer still writes."},
+)
+async def abort_orphan(context: Context, body: OrphanToAbort, topic: Topic, partition: int) -> AbortedOrphanData:
+    """Abort a transaction in one partition, if no coordinator knows the transaction.
+
+    Answers 503 while any coordinator is unreachable, because it may have committed the transaction.
+    """
+    producer_id = body.producer_id
     name = f"{topic.name}-{partition}"
     leader = context.node.image.leader_of(topic, partition)
     if leader is None:
@@ -87,8 +101,8 @@ async def abort_orphan(request: web.Request) -> web.Response:
     call = AbortOrphan(topic.topic_id, partition, producer_id)
     with transaction_errors(), audited({"change": "abort transaction", "partition": name, "producer_id": producer_id}):
         offset = await context.node.calls.call(leader.broker_id, call, timeout_s=ABORT_WAIT_S)
-    return json_reply(
-        AbortedOrphanData(topic_name=topic.name, partition_id=partition, producer_id=producer_id, first_offset=offset)
+    return AbortedOrphanData(
+        topic_name=topic.name, partition_id=partition, producer_id=producer_id, first_offset=offset
     )
 
 

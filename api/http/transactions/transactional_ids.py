@@ -8,15 +8,17 @@ from urllib.parse import quote
 from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
+from api.http.access.needs import Need, Place
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.protocol.errors import EXISTS, NOT_FOUND, RETRIABLE, ApiError, Outcome
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.paths import check_cluster, path_text
+from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.paths import path_text
 from api.http.routing.resources import Links, next_path
+from api.http.routing.route import SecondCopy
 from api.http.topics.partition_resources import condition_of
 from broker.access.changes import audited
 from broker.errors import OutcomeUnknownError
@@ -37,6 +39,7 @@ _STATES: Final[dict[str | None, frozenset[State]]] = {
     "open": ENDING | {State.ONGOING},
     **{state.label: frozenset({state}) for state in State},
 }
+TRANSACTION: Final = CLUSTER + "/transactions/{transactional_id}"
 
 
 class TransactionQuery(Query):
@@ -100,10 +103,15 @@ def transaction_errors() -> Iterator[None]:
         raise
 
 
-async def list_transactions(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    query, links = query_of(request, TransactionQuery), Links(request)
+@route(
+    "GET",
+    CLUSTER + "/transactions",
+    "listKraftTransactions",
+    needs=(Need(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, Place.ANSWER),),
+)
+async def list_transactions(request: web.Request, context: Context, query: TransactionQuery) -> TransactionDataList:
+    """List transactional ids with their states, in pages."""
+    links = Links(request)
     selection = Selection(
         client=client_rights().identity,
         states=_STATES[query.state],
@@ -116,19 +124,29 @@ async def list_transactions(request: web.Request) -> web.Response:
     data = [_resource(links, entry, context.node.clock.wall_ms()) for entry in found.entries]
     page = links.list_of(TransactionDataList, PATH, data, following=following)
     page.total_count, page.unanswered = found.total_count, list(_by_reason(found.unanswered))
-    return json_reply(page)
+    return page
 
 
-async def get_transaction(request: web.Request) -> web.Response:
-    return _reply(request, await _find(request))
+@route("GET", TRANSACTION, "getKraftTransaction", needs=(Need(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID),))
+async def get_transaction(request: web.Request) -> TransactionData:
+    """Show a transactional id with the partitions of its transaction."""
+    return _with_partitions(request, await _find(request))
 
 
-async def abort_transaction(request: web.Request) -> web.Response:
-    """Abort the ongoing transaction of the id in the path, and answer with the id's new state.
+@route(
+    "POST",
+    TRANSACTION + "/abort",
+    "abortKraftTransaction",
+    needs=(Need(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, or_on_cluster=Operation.ALTER),),
+    second_copy=SecondCopy.ACTS_AGAIN,
+    errors={409: "The transaction is committed, or none has begun."},
+)
+async def abort_transaction(request: web.Request, context: Context) -> TransactionData:
+    """Abort the ongoing transaction, as its timeout would.
 
-    The answer waits up to `END_WAIT_MS` for the markers. If they take longer, the state is `PrepareAbort`.
+    The state `PrepareAbort` means that the abort is decided, but some markers are not yet written.
     """
-    found, transactions = await _find(request), context_of(request).node.transactions
+    found, transactions = await _find(request), context.node.transactions
     name = found.transaction.transactional_id
     try:
         with transaction_errors(), audited({"change": "abort transaction", "name": name}):
@@ -140,17 +158,16 @@ async def abort_transaction(request: web.Request) -> web.Response:
     # The abort is decided, so a failure to wait for its markers must not fail the request.
     with suppress(RefusedError, OutcomeUnknownError):
         aborted = await transactions.call_coordinator(name, AwaitEnd(name, END_WAIT_MS))
-    return _reply(request, found._replace(transaction=aborted))
+    return _with_partitions(request, found._replace(transaction=aborted))
 
 
 async def _find(request: web.Request) -> Entry:
     context = context_of(request)
-    check_cluster(context, request)
     with transaction_errors():
         return await context.node.transaction_search.describe(path_text(request, "transactional_id"))
 
 
-def _reply(request: web.Request, entry: Entry) -> web.Response:
+def _with_partitions(request: web.Request, entry: Entry) -> TransactionData:
     node, rights = context_of(request).node, client_rights()
     resource = _resource(Links(request), entry, node.clock.wall_ms())
     resource.partitions = [
@@ -158,7 +175,7 @@ def _reply(request: web.Request, entry: Entry) -> web.Response:
         for one in sorted(entry.transaction.partitions)
         if rights.may(Operation.DESCRIBE, ResourceType.TOPIC, one.topic)
     ]
-    return json_reply(resource)
+    return resource
 
 
 def _resource(links: Links, entry: Entry, now_ms: int) -> TransactionData:

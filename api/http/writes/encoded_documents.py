@@ -2,16 +2,17 @@
 
 from typing import Annotated, Final
 
-from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from api.http.access.needs import WRITE_TOPIC
 from api.http.protocol.answers import Answer
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import json_body_of
-from api.http.routing.paths import find_topic
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import TOPIC
+from api.http.routing.route import SecondCopy
 from api.http.writes.records_v3 import SchemaIdField
 from api.http.writes.schema_encoding import SchemaChoice, choose_schema, encode_documents
+from metadata.image import Topic
 
 DOCUMENTS_MAX: Final = 10_000
 
@@ -36,10 +37,18 @@ class EncodeResponse(Answer):
     results: list[EncodedDocument]
 
 
-async def post_encode(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic, client = await find_topic(context, request), context.node.schemas
-    body = await json_body_of(request, EncodeRequest)
+@route(
+    "POST",
+    TOPIC + "/records:encode",
+    "encodeKraftRecords",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.HARMLESS,
+    example={"documents": ["eyJpZCI6MX0="]},
+    errors={422: "the schema does not exist"},
+)
+async def post_encode(context: Context, topic: Topic, body: EncodeRequest) -> EncodeResponse:
+    """Encode JSON by a schema, without writing it."""
+    client = context.node.schemas
     subject = f"{topic.name}-value" if body.subject is None else body.subject
     known, _, _ = await choose_schema(
         client, SchemaChoice(topic.name, is_key=False, schema_id=body.schema_id, subject=subject)
@@ -48,4 +57,4 @@ async def post_encode(request: web.Request) -> web.Response:
         EncodedDocument(error=one) if isinstance(one, str) else EncodedDocument(data=one)
         for one in await encode_documents(client, known, body.documents)
     ]
-    return json_reply(EncodeResponse(schema_id=known.schema.schema_id, results=results))
+    return EncodeResponse(schema_id=known.schema.schema_id, results=results)

@@ -6,16 +6,15 @@ refused in every partition to which the new epoch has written.
 
 from typing import Annotated
 
-from aiohttp import web
 from msgspec import Meta, Struct
 
+from api.http.access.needs import WRITE_ANY_TOPIC
 from api.http.protocol.answers import Answer
-from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import bad_request
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import parse_json_body
-from api.http.routing.paths import check_cluster
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER
+from api.http.routing.route import SecondCopy
 from api.http.writes.idempotence import MAX_EPOCH
 from metadata.integers import MAX_INT64
 
@@ -33,18 +32,27 @@ class ProducerData(Answer, tag_field="kind", tag="KraftProducer"):
     producer_epoch: int
 
 
-async def post_producers(request: web.Request) -> web.Response:
-    context = context_of(request)
-    check_cluster(context, request)
-    known = await parse_json_body(request, KnownProducer, await read_body(request, context.settings) or b"{}")
-    if (known.producer_id is None) != (known.producer_epoch is None):
+@route(
+    "POST",
+    CLUSTER + "/producers",
+    "createProducer",
+    needs=WRITE_ANY_TOPIC,
+    second_copy=SecondCopy.HARMLESS,
+    body_is_optional=True,
+    example={},
+)
+async def post_producers(context: Context, body: KnownProducer) -> ProducerData:
+    """Get the id and epoch of an idempotent producer, or raise its epoch.
+
+    Sequences start at 0 with each epoch, and records of older epochs are refused.
+    """
+    if (body.producer_id is None) != (body.producer_epoch is None):
         raise bad_request("producer_id and producer_epoch belong together: give both to raise the epoch, or neither")
     producer_ids, timeout_s = context.node.producer_ids, context.settings.admin_timeout_s
-    if known.producer_id is None or known.producer_epoch is None:
+    if body.producer_id is None or body.producer_epoch is None:
         producer = await producer_ids.allocate(timeout_s=timeout_s)
     else:
-        producer = await producer_ids.renew(known.producer_id, known.producer_epoch, timeout_s=timeout_s)
-    created = ProducerData(
+        producer = await producer_ids.renew(body.producer_id, body.producer_epoch, timeout_s=timeout_s)
+    return ProducerData(
         cluster_id=context.node.cluster_id, producer_id=producer.producer_id, producer_epoch=producer.epoch
     )
-    return json_reply(created)

@@ -6,11 +6,13 @@ receipt for each document.
 
 from collections.abc import Awaitable, Callable
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
 from aiohttp import hdrs, web
 from msgspec import UNSET, Struct, UnsetType
 
+from api.http.access.needs import WRITE_TOPIC
+from api.http.access.quotas import WRITES
 from api.http.protocol import json_guard
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import BATCH, ApiError, bad_request, from_refusal
@@ -18,31 +20,64 @@ from api.http.protocol.fields import PartitionField
 from api.http.protocol.media import JSON, MSGPACK, NDJSON, OCTET_STREAM, RECORD_BATCH, content_type, media_type_error
 from api.http.protocol.node_headers import SENT_MS
 from api.http.protocol.replies import body_reply, json_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import query_of
+from api.http.routing.context import Context
+from api.http.routing.declaration import Details, route
+from api.http.routing.path_templates import PARTITION, TOPIC
 from api.http.routing.paths import (
+    ABOUT_LEADER,
     check_partition,
     find_partition,
-    find_topic,
     is_forwarded,
     leader_headers,
     redirect_to_leader,
 )
-from api.http.writes.idempotence import PRODUCER_SEQ, not_as_stream
+from api.http.routing.route import SecondCopy
+from api.http.writes.idempotence import ABOUT_HEADERS, PRODUCER_SEQ, not_as_stream
 from api.http.writes.leader_appends import RECORD_OVERHEAD_BYTES, append_batches
 from api.http.writes.one_record import named_partition, write_fields, write_one
 from api.http.writes.record_stream import post_stream, receipts_of, split_documents
-from api.http.writes.records_v2 import fields_in_steps, json_content, packed_content, packed_decoder
-from api.http.writes.records_v3 import decode_record
-from api.http.writes.request_writes import Produce, ProduceQuery, check_count, open_produce, produce_route, write
+from api.http.writes.records_v2 import (
+    OffsetsV2,
+    PackedRecords,
+    fields_in_steps,
+    json_content,
+    packed_content,
+    packed_decoder,
+)
+from api.http.writes.records_v3 import A_RECORD, ProduceRequest, ProduceResponse, decode_record
+from api.http.writes.request_writes import (
+    PRODUCE_ERRORS,
+    Produce,
+    ProduceQuery,
+    check_count,
+    open_produce,
+    produce_route,
+    write,
+)
 from api.http.writes.v2_answers import offsets_reply
 from broker.appends.clock_skew import correct_timestamps
 from broker.batch_checks import BatchSample, check_readable
 from broker.steps import collect
+from metadata.image import Topic
 from wire.errors import RefusedError
 from wire.record_batch import RecordBatch, RecordFields, iterate_batches
 
 BATCHES_MAX: Final = 2_000
+_ABOUT_BODIES: Final = """\
+| body | writes |
+|---|---|
+| `application/json` | a record; or several one after another, each with a line in the answer, while the body goes on |
+| `application/octet-stream` | one record, whose value are these bytes |
+| `application/x-ndjson` | a record for each line, which is its value |
+| `application/msgpack` | records without base64 |
+| `application/vnd.kafka.recordbatch` | Kafka's record batches as they are, to one partition |"""
+_BODIES: Final = {
+    JSON: ProduceRequest,
+    NDJSON: Any,
+    MSGPACK: PackedRecords,
+    OCTET_STREAM: bytes,
+    RECORD_BATCH: bytes,
+}
 
 
 class PartitionProduceQuery(ProduceQuery):
@@ -73,20 +108,52 @@ class RecordBatchResponse(Struct, gc=False, forbid_unknown_fields=True, kw_only=
     """True if an earlier request had already appended the batch, at these offsets. Otherwise the field is left out."""
 
 
-@produce_route
-async def post_to_partition(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    query = query_of(request, PartitionProduceQuery)
+_RECEIPTS: Final = ProduceResponse | OffsetsV2 | RecordBatchResponse
+
+
+_PRODUCE: Final[Details] = {
+    "about": _ABOUT_BODIES,
+    "headers": ABOUT_HEADERS,
+    "body": _BODIES,
+    "example": A_RECORD,
+    "answers": {200: _RECEIPTS},
+    "answer_headers": ABOUT_LEADER,
+    "errors": PRODUCE_ERRORS,
+    "quota": WRITES,
+}
+"""What the routes for a topic and for a partition have in common."""
+
+
+@route(
+    "POST",
+    PARTITION + "/records",
+    "produceRecordToPartition",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    wrapper=produce_route,
+    **_PRODUCE,
+)
+async def post_to_partition(
+    request: web.Request, context: Context, topic: Topic, query: PartitionProduceQuery
+) -> web.StreamResponse:
+    """Write one or more records to a partition."""
     produce = open_produce(context, request, topic, query)
     return await _post(produce, content_type(request), find_partition(request, topic), query.key)
 
 
-@produce_route
-async def post_to_topic(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    query = query_of(request, TopicProduceQuery)
+@route(
+    "POST",
+    TOPIC + "/records",
+    "produceRecord",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    wrapper=produce_route,
+    **_PRODUCE,
+)
+async def post_to_topic(
+    request: web.Request, context: Context, topic: Topic, query: TopicProduceQuery
+) -> web.StreamResponse:
+    """Write one or more records to a topic."""
     produce = open_produce(context, request, topic, query)
     media_type, partition = content_type(request), query.partition_id
     if partition is not None and media_type == JSON:

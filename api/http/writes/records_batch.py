@@ -10,44 +10,66 @@ from copy import copy
 from itertools import compress
 from typing import TYPE_CHECKING
 
+from aiohttp import web
 from msgspec.json import encode
 
+from api.http.access.needs import WRITE_TOPIC
+from api.http.access.quotas import WRITES
 from api.http.protocol import json_guard
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import BATCH, ApiError, Outcome, SchemaDataError
 from api.http.protocol.fields import date_time
 from api.http.protocol.replies import body_reply
-from api.http.routing.context import context_of
-from api.http.routing.declared_input import query_of
-from api.http.routing.paths import find_topic
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import TOPIC
+from api.http.routing.paths import ABOUT_LEADER
+from api.http.routing.route import SecondCopy
 from api.http.writes.batch_entries import BatchEntries
+from api.http.writes.idempotence import ABOUT_HEADERS
 from api.http.writes.json_rows import join_rows, json_column, text_column
 from api.http.writes.records_v3 import (
+    A_RECORD,
     STORED,
+    ProduceBatchRequest,
     ProduceBatchResponse,
     ProduceBatchResponseFailureEntry,
     batch_decoder,
     failure,
     schema_batch_decoder,
 )
-from api.http.writes.request_writes import ProduceQuery, check_count, open_produce, produce_route, write
+from api.http.writes.request_writes import PRODUCE_ERRORS, ProduceQuery, check_count, open_produce, produce_route, write
 from api.http.writes.schema_encoding import encode_records, stored_bytes
+from metadata.image import Topic
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-
-    from aiohttp import web
 
     from api.http.writes.json_rows import Column
     from api.http.writes.records_v3 import ReceiptTime
     from api.http.writes.request_writes import Produce, WriteResult
 
 
-@produce_route
-async def post_records_batch(request: web.Request) -> web.StreamResponse:
-    context = context_of(request)
-    topic = await find_topic(context, request)
-    produce = open_produce(context, request, topic, query_of(request, ProduceQuery))
+@route(
+    "POST",
+    TOPIC + "/records:batch",
+    "produceRecordsBatch",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.RECOGNIZED_BY_ID,
+    wrapper=produce_route,
+    headers=ABOUT_HEADERS,
+    body=ProduceBatchRequest,
+    example={"entries": [{"id": "1", **A_RECORD}, {"id": "2", "value": {"type": "STRING", "data": "text"}}]},
+    answers={207: ProduceBatchResponse},
+    answer_headers=ABOUT_LEADER,
+    errors=PRODUCE_ERRORS,
+    quota=WRITES,
+)
+async def post_records_batch(
+    request: web.Request, context: Context, topic: Topic, query: ProduceQuery
+) -> web.StreamResponse:
+    """Write many records, each with its own outcome."""
+    produce = open_produce(context, request, topic, query)
     body = await read_body(request, context.settings)
     try:
         batch = await json_guard.decode_unchecked(batch_decoder, body)

@@ -32,6 +32,7 @@ STORED: Final = frozenset({"data"})
 _NULL: Final = b"null"
 SchemaIdField = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
 VersionField = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
+A_RECORD: Final = {"key": {"type": "STRING", "data": "k"}, "value": {"type": "JSON", "data": {"n": 1}}}
 
 
 # The structs that requests are parsed into omit their defaults, and no client can send such a default explicitly. That

@@ -12,16 +12,23 @@ from typing import Final
 
 from aiohttp import web
 
+from api.http.access.needs import WRITE_TOPIC
+from api.http.access.quotas import WRITES
 from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import METHOD_NOT_ALLOWED, ApiError, Outcome, bad_request
+from api.http.protocol.media import OCTET_STREAM
 from api.http.protocol.query import SHOWN_MAX
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import context_of
-from api.http.routing.paths import find_topic
+from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import TOPIC
+from api.http.routing.paths import ABOUT_LEADER
+from api.http.routing.route import SecondCopy
 from api.http.writes.one_record import write_fields
-from api.http.writes.request_writes import ProduceQuery, open_produce, produce_route
+from api.http.writes.records_v3 import ProduceResponse
+from api.http.writes.request_writes import PRODUCE_ERRORS, ProduceQuery, open_produce, produce_route
 from api.http.writes.webhook_query import WebhookQuery, has_senders_parameters, parse_webhook_query
+from metadata.image import Topic
 
 ALWAYS_STORED: Final = frozenset({b"content-type", b"content-encoding"})
 """The request headers that are always stored with the record, because a consumer can't read the value without them."""
@@ -39,10 +46,18 @@ class WebhookCheck(Answer):
     """The topic in which a POST to this URL is stored."""
 
 
-async def check_webhook(request: web.Request) -> web.Response:
-    """Answer the GET or HEAD with which a sender checks the URL. It succeeds if a POST would be taken."""
-    context = context_of(request)
-    topic = await find_topic(context, request)
+@route(
+    "GET",
+    TOPIC + "/webhook",
+    "checkKraftWebhook",
+    needs=WRITE_TOPIC,
+    query=WebhookQuery,
+    example={"headers": "X-Signature"},
+    errors={405: "the request has a body or parameters of the sender, so it may be an event, which needs a POST"},
+)
+async def check_webhook(request: web.Request, context: Context, topic: Topic) -> WebhookCheck:
+    """Check a webhook's URL, as senders do before they accept it. Nothing is stored."""
+    # The check succeeds if a POST would be accepted.
     if request.body_exists or has_senders_parameters(request):
         raise ApiError(
             405,
@@ -54,13 +69,29 @@ async def check_webhook(request: web.Request) -> web.Response:
         )
     _wanted_headers(parse_webhook_query(request))
     open_produce(context, request, topic, ProduceQuery(acks="all"))
-    return json_reply(WebhookCheck(topic_name=topic.name))
+    return WebhookCheck(topic_name=topic.name)
 
 
-@produce_route
-async def post_webhook(request: web.Request) -> web.Response:
-    context = context_of(request)
-    topic = await find_topic(context, request)
+@route(
+    "POST",
+    TOPIC + "/webhook",
+    "produceKraftWebhook",
+    needs=WRITE_TOPIC,
+    second_copy=SecondCopy.ACTS_AGAIN,
+    wrapper=produce_route,
+    query=WebhookQuery,
+    body={OCTET_STREAM: bytes},
+    example={"headers": "X-Signature"},
+    answers={200: ProduceResponse},
+    answer_headers=ABOUT_LEADER,
+    errors={413: PRODUCE_ERRORS[413]},
+    quota=WRITES,
+)
+async def post_webhook(request: web.Request, context: Context, topic: Topic) -> web.Response:
+    """Store a body of any type as one record, byte for byte.
+
+    The record has the request's `content-type` and `content-encoding`, and the `headers` that you name.
+    """
     wanted, key_name = _wanted_headers(parse_webhook_query(request))
     produce = open_produce(context, request, topic, ProduceQuery(acks="all"))
     body = await read_body(request, context.settings, inflates=False)

@@ -75,3 +75,19 @@ def _value(name: str, kind: inspect.Type, names: Names) -> Any:
 
 def _is_choice(kind: inspect.Type) -> bool:
     return isinstance(kind, inspect.UnionType) and isinstance(kind.types[0], inspect.LiteralType)
+
+
+def may_match_one_path(first: str, second: str) -> bool:
+    """Return whether some request fits both paths. A last parameter with the pattern `.+` takes all further parts."""
+    shorter, longer = sorted((first.split("/"), second.split("/")), key=len)
+    if len(shorter) != len(longer) and not shorter[-1].endswith(":.+}"):
+        return False
+    return all(_may_be_equal(ours, theirs) for ours, theirs in zip(shorter, longer, strict=False))
+
+
+def _may_be_equal(ours: str, theirs: str) -> bool:
+    """Each is a name, or a parameter that a suffix such as `:alter` may follow."""
+    if "{" in ours and "{" in theirs:
+        return ours.partition("}")[2].endswith(theirs.partition("}")[2]) or ours.endswith("}")
+    pattern, name = (ours, theirs) if "{" in ours else (theirs, ours)
+    return name.endswith(pattern.partition("}")[2]) if "{" in pattern else name == pattern

@@ -49,7 +49,7 @@ async def test_load_balancers_may_ask_for_liveness_under_any_name(api):
     """These routes say nothing about the cluster."""
     opened = [route.path for route in routes() if route.is_open]
     console = ["/console/operations.js", "/console", "/docs", "/console/{path:.+}"]
-    assert ["/healthz", "/readyz", "/caughtupz", "/openapi.json", *console] == opened
+    assert {"/healthz", "/readyz", "/caughtupz", "/openapi.json", *console} == set(opened)
     for path in opened:
         answer = await api("GET", path.replace("{path:.+}", "main.js"), headers={"Host": "www.example.com"})
         assert (302 if path == "/docs" else 200) == answer.status

@@ -1,4 +1,4 @@
-"""Every route for every kind of client, made from the route table: a new route is tested as soon as it is listed.
+"""Every route for every kind of client, made from the declarations: a new route is tested as soon as it exists.
 
 Node 2 gets the requests, and forwards those about the topic to node 1.
 """

@@ -1,4 +1,4 @@
-"""L6: a node that has lost the quorum keeps no request waiting, on any route of the route table."""
+"""L6: a node that has lost the quorum keeps no request waiting, on any route."""
 
 import asyncio
 

@@ -1,1 +1,0 @@
-"""The declarations of the routes, one table for each kind of resource."""
