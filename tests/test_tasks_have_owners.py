@@ -11,7 +11,7 @@ STARTERS = {"create_task", "ensure_future", "run_coroutine_threadsafe", "Task"}
 
 AWAITED_BY_THEIR_CALLER = {
     "api/http/routing/context.py": {"poll"},
-    "api/http/routing/coordinating.py": {"while_connected"},
+    "api/http/forwarding/coordinating.py": {"while_connected"},
     "api/http/shares/acquire.py": {"_ask"},
     "api/http/streams/stream.py": {"_send"},
     "api/kafka/connection.py": {"_add_answer", "_write_answers"},

@@ -11,16 +11,16 @@ Invariants: bad input is never answered with 500. A failure is never answered wi
 from __future__ import annotations
 
 import re
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import hdrs, web
 
 from api.http.access.cross_origin import allow_origins
 from api.http.access.login import quiet_challenge
-from api.http.atomic.calls import CommitConsumed, OffsetsRefusal
 from api.http.atomic.transactional_ids import TRANSACTIONAL_IDS, TransactionalIds
+from api.http.broker_calls import serve_calls
 from api.http.consumers.instances import INSTANCES, Instances
+from api.http.forwarding.forwarder import FORWARDER, Forwarder
 from api.http.groups.lag_history import LAG_HISTORY, LagHistory
 from api.http.listener import GuardedConnection
 from api.http.metrics.group_series import GROUP_SERIES, GroupSeries
@@ -41,14 +41,12 @@ from api.http.protocol.kept_reply import KEPT
 from api.http.protocol.media import EVENT_STREAM, label_v2
 from api.http.protocol.replies import GZIP_BYTES_MIN, NO_STORE, compress, error_reply
 from api.http.protocol.sending import LARGE_BYTES, send
-from api.http.reads.leader_reads import FetchedBatches, FetchRecords, fetch_batches
 from api.http.routes import STAGES
 from api.http.routing.admission import admit
 from api.http.routing.context import CONTEXT, Context, context_of
 from api.http.routing.dispatch import DISPATCHER, Dispatcher
 from api.http.routing.expected_cluster import CLUSTER_HEADER, check_expected_cluster, name_cluster
 from api.http.routing.paths import is_forwarded
-from api.http.routing.record_link import RelayedError
 from api.http.routing.route import READING_METHODS, route_of
 from api.http.routing.without_metadata import doubt_absence, doubt_login
 from api.http.schemas.foreign_registry import RegistryOverHttp
@@ -56,11 +54,8 @@ from api.http.streams.events import HEADERS, LAST_EVENT_ID, try_again_event
 from api.http.streams.search import SEARCH_TURNS, SearchTurns
 from api.http.streams.tails import TAILS, Tails
 from api.http.writes.joined_writes import JOINED_WRITES, JoinedWrites
-from broker.appends.outside_transaction import AppendRecords, append_records, check_led_here
-from broker.appends.transaction_calls import AppendInTransaction, AwaitStable, append_in_transaction, await_stable
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
-from metadata.access.acls import Operation
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -81,12 +76,12 @@ _POSITION: Final = re.compile(r"[0-9a-z,]*")
 def create_app(node: Node, settings: HttpSettings) -> web.Application:
     """Create the application of one node. One or several `HttpListener` objects serve it."""
     app = web.Application(client_max_size=settings.body_bytes_max)
-    context = app[CONTEXT] = Context(node, settings)
+    context = app[CONTEXT] = Context(app, node, settings)
+    forwarder = app[FORWARDER] = Forwarder(node, settings, context.node_signature)
     instances = app[INSTANCES] = Instances(context)
     transactional_ids = app[TRANSACTIONAL_IDS] = TransactionalIds(context)
     joined_writes = app[JOINED_WRITES] = JoinedWrites(context)
     serve_calls(context, instances)
-    _serve_record_calls(context)
     app[TAILS] = Tails(context)
     app[SEARCH_TURNS] = SearchTurns()
     app[GROUP_SERIES] = GroupSeries(context)
@@ -106,21 +101,10 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
         await instances.close()
         loop_delay.close()
         await foreign_registry.close()
-        await context.close()
+        await forwarder.close()
 
     app.on_cleanup.append(close)
     return app
-
-
-def _serve_record_calls(context: Context) -> None:
-    """Serve the writes and reads that other nodes forward over the record link.
-
-    Their bytes count against this node's limit of bytes in flight, as those of HTTP requests do.
-    """
-    incoming = context.node.calls.records.incoming
-    incoming.serve(AppendRecords, partial(append_records, context.node, context.in_flight))
-    incoming.serve(FetchRecords, partial(answer_fetch, context))
-    incoming.on_backlog_change = context.in_flight.change_answers
 
 
 async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -225,48 +209,6 @@ def _from_aiohttp(request: web.Request, error: web.HTTPException | web.RequestPa
             404, NOT_FOUND, f"there is nothing at {request.path[:200]!r}: see the routes under /v3/clusters"
         )
     return ApiError(error.status, error.status, error.text or error.reason)
-
-
-def serve_calls(context: Context, instances: Instances) -> None:
-    """Register the calls that atomic batches send to this node as a partition's leader or a group's coordinator.
-
-    Every node serves them from its start, so this module imports the rest of the package only when a call needs it.
-    """
-    serve = context.node.calls.incoming.serve
-    serve(AppendInTransaction, partial(append_in_transaction, context.node, context.in_flight))
-    serve(AwaitStable, partial(await_stable, context.node))
-    serve(CommitConsumed, partial(_commit_consumed, context, instances))
-
-
-async def _commit_consumed(context: Context, instances: Instances, asked: CommitConsumed) -> OffsetsRefusal | None:
-    from api.http.atomic.offsets import commit_consumed  # noqa: PLC0415 - see the module's docstring
-
-    return await commit_consumed(context, instances, asked)
-
-
-async def answer_fetch(context: Context, call: FetchRecords) -> FetchedBatches | RelayedError:
-    """Fetch from a partition that this node leads, for another node. An ApiError is returned as a `RelayedError`."""
-    topic = check_led_here(context.node, call.topic_id, call.partition, (call.client,), Operation.READ)
-    try:
-        found = await fetch_batches(context, topic, call.partition, call.wanted, may_forward=False)
-        in_flight = context.in_flight
-        in_flight.check(len(found.data), in_flight.answer_bytes, in_flight.answer_bytes_max)
-    except ApiError as error:
-        return RelayedError.of(error)
-    except (RefusedError, AssertionError):
-        raise
-    except Exception:  # noqa: BLE001 - as for a client's request, it costs this fetch and not the node
-        logger(api="http").exception("unhandled error in forwarded fetch", topic=topic.name)
-        return RelayedError.of(ApiError(500, SERVER_ERROR, "internal error: see the log of the partition's leader"))
-    return FetchedBatches(
-        memoryview(found.data),
-        found.start_offset,
-        found.next_offset,
-        found.high_watermark,
-        found.log_start_offset,
-        found.log_end_offset,
-        found.last_stable_offset,
-    )
 
 
 def try_again_reply(request: web.Request, error: ApiError) -> web.Response | None:

@@ -6,6 +6,7 @@ import pytest
 from msgspec import structs
 
 from api.http.consumers.instances import INSTANCES
+from api.http.forwarding.forwarder import forwarder_of
 from api.http.groups import lag_history
 from api.http.protocol.errors import ApiError
 from api.http.routing.context import CONTEXT
@@ -55,4 +56,4 @@ async def test_a_broker_with_an_invalid_host_is_unreachable_and_no_bug_of_the_no
         served = api.cluster.nodes[0]
         broker = structs.replace(served.node.image.brokers[1], http=Endpoint("empty..label", 1))
         with pytest.raises(ApiError, match=r"broker 1 at .* cannot be reached"):
-            await served.http._app[CONTEXT].forwarder.get(broker, "/topics", timeout_s=30, as_node=True)
+            await forwarder_of(served.http._app[CONTEXT]).get(broker, "/topics", timeout_s=30, as_node=True)

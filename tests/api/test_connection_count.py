@@ -8,6 +8,7 @@ import aiohttp
 import pytest
 
 from api.connection_count import FOR_NODES_MAX, PROBES_MAX, REPORTED_S, UNIDENTIFIED_MAX, ConnectionCount
+from api.http.forwarding.forwarder import forwarder_of
 from api.http.protocol.errors import ApiError
 from api.http.routes import STAGES
 from api.http.routing.context import CONTEXT
@@ -159,7 +160,7 @@ async def test_a_full_node_answers_probes_and_other_nodes_and_no_new_http_client
         writer.write(2 * b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert 1 == (await reader.read()).count(b"HTTP/1.1")
         writer.close()
-        forwarder = other.http._app[CONTEXT].forwarder
+        forwarder = forwarder_of(other.http._app[CONTEXT])
         for _ in range(2):
             answer = await forwarder.get(other.node.image.brokers[1], "/brokers/1", timeout_s=30)
             assert (200, None) == (answer.status, answer.headers.get("Connection"))

@@ -7,7 +7,7 @@ import threading
 import aiohttp
 import pytest
 
-from api.http.routing.forwarding import NodeResolver
+from api.http.forwarding.forwarder import NodeResolver
 from broker.replication import leader_connection
 from metadata.image import Endpoint
 from runtime.sockets import host_names

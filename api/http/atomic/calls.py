@@ -4,8 +4,8 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, field
 
+from api.http.forwarding.coordinating import GROUP_ID_LENGTH_MAX
 from api.http.protocol.fields import OffsetField, PartitionField
-from api.http.routing.coordinating import GROUP_ID_LENGTH_MAX
 from broker.calls.messages import BrokerCall
 from broker.producer import Producer
 

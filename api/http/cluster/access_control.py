@@ -14,6 +14,7 @@ from aiohttp import web
 from msgspec import Struct, structs
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, unreported
+from api.http.forwarding.forwarder import forwarder_of
 from api.http.protocol.answers import Resource
 from api.http.protocol.errors import LOCKED_OUT, ApiError
 from api.http.routing.context import Context
@@ -112,7 +113,7 @@ async def _state(request: web.Request, context: Context) -> AccessControlData:
 async def _refusals_of(context: Context, broker: Broker) -> list[Refusal]:
     """Return the refusals that another broker has counted, or an empty list if the broker does not answer."""
     try:
-        answer = await context.forwarder.get(broker, "/access-control", timeout_s=ASK_TIMEOUT_S)
+        answer = await forwarder_of(context).get(broker, "/access-control", timeout_s=ASK_TIMEOUT_S)
         return _decoder.decode(answer.body).refusals
     except (ApiError, msgspec.DecodeError):
         return []

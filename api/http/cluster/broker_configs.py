@@ -13,6 +13,9 @@ from aiohttp import web
 from msgspec import Struct
 
 from api.http.access.needs import ALTER_CONFIGS, DESCRIBE_CONFIGS
+from api.http.forwarding.forwarder import RelayedRequest, forwarder_of
+from api.http.forwarding.leading import check_within_reach
+from api.http.forwarding.other_brokers import check_receiver
 from api.http.protocol.answers import Listing
 from api.http.protocol.config_changes import (
     Alteration,
@@ -25,9 +28,6 @@ from api.http.protocol.replies import body_reply, json_reply
 from api.http.routing.config_routes import ConfigRoutes, Data
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
-from api.http.routing.forwarding import RelayedRequest
-from api.http.routing.leading import check_within_reach
-from api.http.routing.other_brokers import check_receiver
 from api.http.routing.path_templates import BROKER, CLUSTER
 from api.http.routing.public_url import address_headers
 from api.http.routing.resources import Links
@@ -152,7 +152,7 @@ async def _relay(request: web.Request, broker: Broker, path: str) -> bytes:
     check_receiver(request, broker)
     check_within_reach(context_of(request), broker)
     relayed = RelayedRequest("GET", path, address_headers(request), b"", ASK_TIMEOUT_S, is_repeatable=True)
-    return (await context_of(request).forwarder.relay(broker, relayed)).body
+    return (await forwarder_of(context_of(request)).relay(broker, relayed)).body
 
 
 def _fields(links: Links, path: str, entry: BrokerConfigEntry) -> dict[str, Any]:

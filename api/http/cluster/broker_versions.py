@@ -10,10 +10,10 @@ from aiohttp import web
 from msgspec import Struct
 
 from api.http.access.needs import DESCRIBE_CLUSTER
+from api.http.forwarding.other_brokers import ask_others
 from api.http.protocol.answers import Answer, Listing
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
-from api.http.routing.other_brokers import ask_others
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links
 from kraft_log.core.release import VERSION

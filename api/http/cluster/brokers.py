@@ -13,6 +13,7 @@ from aiohttp import web
 from msgspec import UNSET, Struct, UnsetType
 
 from api.http.access.needs import ALTER_CLUSTER, LOGIN
+from api.http.forwarding.forwarder import forwarder_of
 from api.http.protocol.answers import Answer, Listing, Relationship, Resource
 from api.http.protocol.errors import ApiError
 from api.http.protocol.media import V2_MEDIA_TYPES
@@ -247,7 +248,7 @@ def _merge(one: Lag | None, other: Lag) -> Lag:
 
 async def _request_lags(context: Context, broker: Broker) -> Lags:
     try:
-        answer = await context.forwarder.get(broker, "/brokers", query={"lag": "1"}, timeout_s=ASK_TIMEOUT_S)
+        answer = await forwarder_of(context).get(broker, "/brokers", query={"lag": "1"}, timeout_s=ASK_TIMEOUT_S)
         return {lag.broker_id: lag for lag in _decoder.decode(answer.body).data}
     except (ApiError, msgspec.DecodeError):
         return {}

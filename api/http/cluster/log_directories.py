@@ -10,10 +10,10 @@ from aiohttp import web
 from msgspec import Struct
 
 from api.http.access.needs import DESCRIBE_CLUSTER
+from api.http.forwarding.other_brokers import ask, check_receiver, read_each
 from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
-from api.http.routing.other_brokers import ask, check_receiver, read_each
 from api.http.routing.path_templates import BROKER, CLUSTER
 from api.http.routing.resources import Links
 from broker.disks.log_directories import DirectoryState

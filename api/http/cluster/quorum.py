@@ -11,6 +11,7 @@ from aiohttp import web
 from msgspec import Struct
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
+from api.http.forwarding.forwarder import forwarder_of
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import EXISTS, NOT_FOUND, ApiError, bad_request
 from api.http.protocol.replies import json_reply
@@ -127,7 +128,7 @@ async def get_quorum(request: web.Request, context: Context) -> web.Response:
     leader = None if leader_id is None else node.image.brokers.get(leader_id)
     if leader is not None and leader_id != node.broker_id and not is_forwarded(request):
         with contextlib.suppress(ApiError):
-            answer = await context.forwarder.get(leader, "/quorum", timeout_s=LEADER_TIMEOUT_S)
+            answer = await forwarder_of(context).get(leader, "/quorum", timeout_s=LEADER_TIMEOUT_S)
             return json_reply(msgspec.Raw(answer.body))
     return json_reply(_quorum(node, node.quorum.status()))
 

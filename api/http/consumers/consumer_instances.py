@@ -20,6 +20,7 @@ from api.http.consumers.consumer_instance import ConsumerInstance
 from api.http.consumers.instance_settings import InstanceSettings, NewInstance, check_settings, parse_settings
 from api.http.consumers.instances import INSTANCES
 from api.http.consumers.request_order import IncarnationQuery, NumberedQuery, numbers_in, origin_of
+from api.http.forwarding.coordinating import GroupRequest, at_coordinator, client_host, confirm_coordinator
 from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, find_topic_partition
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, bad_request
@@ -31,7 +32,6 @@ from api.http.protocol.group_errors import (
 )
 from api.http.protocol.replies import json_reply, no_content
 from api.http.routing.context import Context
-from api.http.routing.coordinating import GroupRequest, at_coordinator, client_host, confirm_coordinator
 from api.http.routing.declaration import route
 from api.http.routing.declared_input import parse_json_body, query_of
 from api.http.routing.path_templates import INSTANCE

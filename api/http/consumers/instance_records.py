@@ -27,6 +27,7 @@ from api.http.access.rights import client_rights
 from api.http.consumers.consumer_instances import at_instance
 from api.http.consumers.polled_records import CONTENT
 from api.http.consumers.request_order import NumberedQuery
+from api.http.forwarding.coordinating import while_connected
 from api.http.protocol.errors import (
     DAMAGED,
     OFFSET_OUT_OF_RANGE,
@@ -49,7 +50,6 @@ from api.http.reads.record_rendering import (
 from api.http.reads.record_shapes import DecodedShapeV2, JsonShape, PolledPackedShape, Shape, ShapeV2
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context
-from api.http.routing.coordinating import while_connected
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import INSTANCE
 from api.http.routing.route import SecondCopy
@@ -58,8 +58,8 @@ from metadata.access.acls import ResourceType
 
 if TYPE_CHECKING:
     from api.http.consumers.consumer_instance import ConsumerInstance
+    from api.http.forwarding.coordinating import GroupRequest
     from api.http.reads.leader_reads import Batches
-    from api.http.routing.coordinating import GroupRequest
     from broker.groups.offsets import TopicPartition
 
 OUT_OF_RANGE: Final = 416

@@ -12,6 +12,8 @@ from msgspec import Meta
 
 from api.http.access.needs import ALTER_TOPIC, READ_TOPIC, WRITE_TOPIC
 from api.http.access.quotas import READS, WRITES
+from api.http.forwarding.forwarder import GRACE_S, RelayedRequest, forwarder_of
+from api.http.forwarding.leading import Target, WriteKind, at_leader
 from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import OTHER_HISTORY, RETRIABLE, ApiError, StaleRouteError, bad_request
@@ -23,8 +25,6 @@ from api.http.protocol.replies import body_reply, json_reply
 from api.http.reads.leader_reads import HIGH_WATERMARK, LAST_STABLE_OFFSET, LOG_START_OFFSET
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
-from api.http.routing.forwarding import GRACE_S, RelayedRequest
-from api.http.routing.leading import Target, WriteKind, at_leader
 from api.http.routing.path_templates import PARTITION
 from api.http.routing.paths import (
     ABOUT_LEADER,
@@ -132,7 +132,7 @@ async def get_batches(request: web.Request, query: ObjectQuery) -> web.Response:
 
     async def remotely(leader: Broker) -> tuple[bytes, dict[str, str]]:
         path, asked = f"/topics/{topic.name}/partitions/{partition}/batches", dict(request.query)
-        answer = await context.forwarder.get(
+        answer = await forwarder_of(context).get(
             leader, path, query=asked, topic_id=topic.topic_id, accept=STORE_FILE, timeout_s=WAIT_S
         )
         # A leader of release 0.2.0 does not send all of these headers.
@@ -226,7 +226,7 @@ async def post_batches(request: web.Request, query: CopyQuery) -> web.Response:
         headers = {"Content-Type": RECORD_BATCH, TOPIC_ID: uuid_to_text(topic.topic_id)}
         path = request.rel_url.raw_path_qs
         relayed = RelayedRequest("POST", path, headers, body, WAIT_S + GRACE_S, is_repeatable=False)
-        return msgspec.Raw((await context.forwarder.relay(leader, relayed)).body), leader
+        return msgspec.Raw((await forwarder_of(context).relay(leader, relayed)).body), leader
 
     receipt, leader = await at_leader(target, locally=locally, remotely=remotely, wait_s=WAIT_S, write=WriteKind.PLAIN)
     return json_reply(receipt, headers=leader_headers(context, leader))

@@ -11,6 +11,7 @@ from msgspec import Meta, Struct
 
 from api.http.access.needs import READ_IN_NAMED_GROUP
 from api.http.copying.named_groups import named_group_request
+from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.groups.group_offsets import (
     OFFSETS_MAX,
     OffsetField,
@@ -24,7 +25,6 @@ from api.http.protocol.fields import PartitionField
 from api.http.protocol.group_errors import share_errors
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
-from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.declaration import route
 from api.http.routing.declared_input import parse_json_body
 from api.http.routing.path_templates import CLUSTER

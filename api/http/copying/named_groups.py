@@ -8,6 +8,7 @@ from aiohttp import web
 
 from api.http.access.needs import NAME_DEAD_LETTERS, READ_IN_NAMED_GROUP, Place, on_group
 from api.http.access.rights import client_rights
+from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.groups import group_configs
 from api.http.groups.group_offsets import GroupOffsetCommit, commit_wanted
 from api.http.protocol.bodies import read_body
@@ -15,7 +16,6 @@ from api.http.protocol.config_changes import AlteredConfigs, alteration_of
 from api.http.protocol.errors import bad_request
 from api.http.protocol.replies import no_content
 from api.http.routing.context import Context, context_of
-from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.declaration import route
 from api.http.routing.declared_input import parse_json_body
 from api.http.routing.path_templates import CLUSTER

@@ -3,6 +3,7 @@
 from typing import Final
 
 from api.http.access.needs import DESCRIBE_GROUP, on_group
+from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.groups.group_resources import (
     ConsumerData,
     ConsumerDataList,
@@ -17,7 +18,6 @@ from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.errors import NOT_FOUND, PARTITION_NOT_FOUND, ApiError
 from api.http.protocol.group_errors import IF_HAS_MEMBERS, coordinator_error, group_not_found, share_errors
 from api.http.protocol.query import SHOWN_MAX, parse_integer
-from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import GROUP
 from api.http.routing.paths import path_text

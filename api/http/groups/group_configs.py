@@ -11,6 +11,7 @@ from aiohttp import web
 
 from api.http.access.needs import NAME_DEAD_LETTERS, on_group
 from api.http.access.rights import client_rights
+from api.http.forwarding.coordinating import group_of
 from api.http.protocol.answers import Listing
 from api.http.protocol.config_changes import (
     Alteration,
@@ -20,7 +21,6 @@ from api.http.protocol.config_changes import (
 )
 from api.http.routing.config_routes import ConfigRoutes, fields_of
 from api.http.routing.context import context_of
-from api.http.routing.coordinating import group_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links

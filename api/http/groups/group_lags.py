@@ -13,6 +13,7 @@ from msgspec import UNSET, UnsetType
 
 from api.http.access.needs import DESCRIBE_GROUP, DESCRIBE_TOPIC, SEE_OFFSETS
 from api.http.access.rights import client_rights
+from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.groups.consumer_groups import find_group
 from api.http.groups.group_resources import consumer_path, group_path
 from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
@@ -20,7 +21,6 @@ from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.errors import PARTITION_NOT_FOUND, ApiError
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.routing.context import Context
-from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import GROUP
 from api.http.routing.resources import Links, ListReply

@@ -19,6 +19,7 @@ from msgspec import Meta, Struct
 
 from api.http.access.needs import READ_IN_GROUP, SEE_OFFSETS, Place, on_group, on_topic
 from api.http.access.rights import client_rights
+from api.http.forwarding.coordinating import GroupRequest, at_coordinator, confirm_coordinator
 from api.http.groups.consumer_groups import find_group
 from api.http.groups.group_resources import group_path
 from api.http.protocol.answers import Listing, Resource
@@ -34,7 +35,6 @@ from api.http.protocol.group_errors import (
 )
 from api.http.protocol.long_lists import list_reply
 from api.http.routing.context import Context
-from api.http.routing.coordinating import GroupRequest, at_coordinator, confirm_coordinator
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import GROUP
 from api.http.routing.paths import check_partition

@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 
 from api.http.access.needs import SEE_LAGS
 from api.http.access.rights import client_rights
+from api.http.forwarding.other_brokers import ANSWER_S, ask, read_each
 from api.http.groups.group_resources import StateName
 from api.http.groups.lag_history import LAG_HISTORY, TOPICS_AT_ONCE, GroupProgress, GroupTopic, progress_of, read_lags
 from api.http.protocol.answers import Answer, Listing, ListMetadata
@@ -20,7 +21,6 @@ from api.http.protocol.query import Query
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
-from api.http.routing.other_brokers import ANSWER_S, ask, read_each
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links

@@ -13,12 +13,12 @@ from msgspec import Meta, Struct
 
 from api.http.access.needs import DESCRIBE_TOPIC, SEE_TOPICS
 from api.http.access.rights import client_rights
+from api.http.forwarding.other_brokers import ask_others
 from api.http.metrics.broker_rates import per_second
 from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.protocol.query import Query
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
-from api.http.routing.other_brokers import ask_others
 from api.http.routing.path_templates import CLUSTER, TOPIC
 from api.http.routing.resources import Links
 from broker.traffic_history import TopicsSpan, TopicTraffic

@@ -21,12 +21,13 @@ from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
 
 from msgspec import Struct
 
+from api.http.forwarding.forwarder import forwarder_of
+from api.http.forwarding.leading import Target, at_leader, stale_route_error
+from api.http.forwarding.record_link import RelayedError, current_client, may_use_link, needs_http
 from api.http.protocol.errors import RETRIABLE, ApiError
 from api.http.protocol.media import RECORD_BATCH
 from api.http.reads.isolation import READ_COMMITTED, Isolation, forwarded_isolation, visible_slice
-from api.http.routing.leading import Target, at_leader, stale_route_error
 from api.http.routing.paths import ABOUT_LEADER, leader_headers
-from api.http.routing.record_link import RelayedError, current_client, may_use_link, needs_http
 from broker.access.identity import Identity  # noqa: TC001 - msgspec reads the annotations
 from broker.calls.messages import BrokerCall
 from broker.errors import CutOffError, OutcomeUnknownError, StoreUnavailableError
@@ -169,7 +170,7 @@ class FetchedBatches(Struct, frozen=True, array_like=True, tag=0):
 
 
 class FetchRecords(BrokerCall[FetchedBatches | RelayedError], frozen=True, array_like=True):
-    """A fetch that a node forwards over the record link; `api/http/app.py` answers it."""
+    """A fetch that a node forwards over the record link; `api/http/broker_calls.py` answers it."""
 
     topic_id: UUID
     partition: int
@@ -446,7 +447,7 @@ async def _fetch_over_link(target: Target, leader: Broker, wanted: FetchQuery, t
 
 async def _fetch_over_http(target: Target, leader: Broker, wanted: FetchQuery, timeout_s: float) -> Batches:
     context, topic, partition, _ = target
-    request = context.forwarder.get(
+    request = forwarder_of(context).get(
         leader,
         f"/topics/{topic.name}/partitions/{partition}/records",
         query=forwarded_query(context.node.image, wanted),

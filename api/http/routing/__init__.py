@@ -1,1 +1,1 @@
-"""Brings each request to its handler, and to the node that must serve it: a partition's leader or a coordinator."""
+"""Declares routes, brings each request to its handler on this node, and finds what the request's path names."""

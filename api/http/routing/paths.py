@@ -24,7 +24,6 @@ from api.http.protocol.errors import (
 )
 from api.http.protocol.node_headers import FORWARDED, TOPIC_ID
 from api.http.protocol.query import parse_integer
-from api.http.routing.forwarding import url_host
 from metadata.topic_names import check_name
 from wire.identifiers import uuid_from_text, uuid_to_text
 from wire.text import AS_JAVA
@@ -161,6 +160,10 @@ def broker_url(context: Context, broker: Broker) -> str:
 @lru_cache(maxsize=1024)
 def _url(scheme: str, at: Endpoint) -> str:
     return f"{scheme}://{url_host(at.host)}:{at.port}"
+
+
+def url_host(host: str) -> str:
+    return f"[{host}]" if ":" in host else host
 
 
 def leader_headers(context: Context, leader: Broker | None) -> dict[str, str]:

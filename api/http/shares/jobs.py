@@ -13,6 +13,7 @@ from msgspec import Meta, structs
 
 from api.http.access.needs import SEE_OFFSETS
 from api.http.access.rights import client_rights
+from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField
@@ -21,7 +22,6 @@ from api.http.protocol.long_lists import list_reply
 from api.http.protocol.query import SHOWN_MAX, Query
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
-from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.declaration import route
 from api.http.routing.declared_input import query_of
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP

@@ -7,11 +7,11 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta, Struct, structs
 
 from api.http.access.needs import READ_IN_GROUP
+from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.groups.group_offsets import OFFSETS_MAX, OffsetField, find_topic_partition, topic_by_name
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import PartitionField
 from api.http.protocol.group_errors import IF_IN_USE, share_errors
-from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.routing.route import SecondCopy

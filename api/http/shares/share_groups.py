@@ -8,6 +8,7 @@ from aiohttp import web
 from msgspec import structs
 
 from api.http.access.needs import READ_IN_GROUP, SEE_GROUPS, SEE_OFFSETS, on_group
+from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.groups.consumer_groups import delete_share_group
 from api.http.groups.group_listing import GroupQuery, list_facts
 from api.http.groups.group_offsets import GroupOffsetReset, ResetOffsetDataList, reset_offsets
@@ -16,7 +17,6 @@ from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
 from api.http.protocol.answers import Answer, Listing, Relationship, Resource
 from api.http.protocol.group_errors import IF_IN_USE, share_errors, share_group_not_found
 from api.http.protocol.long_lists import list_reply
-from api.http.routing.coordinating import GroupRequest, at_coordinator
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, CLUSTER, SHARE_GROUP
 from api.http.routing.resources import Links, ListReply

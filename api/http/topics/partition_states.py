@@ -17,6 +17,7 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct
 
+from api.http.forwarding.forwarder import forwarder_of
 from api.http.protocol.errors import ApiError
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
@@ -186,7 +187,7 @@ def states_reply(states: States) -> web.Response:
 
 async def _request_states(context: Context, broker: Broker, state_query: StateQuery) -> list[PartitionState]:
     try:
-        answer = await context.forwarder.get(
+        answer = await forwarder_of(context).get(
             broker,
             state_query.path,
             query=state_query.query,

@@ -7,6 +7,8 @@ from aiohttp import web
 from msgspec import UNSET, UnsetType
 
 from api.http.access.needs import DESCRIBE_TOPIC
+from api.http.forwarding.forwarder import forwarder_of
+from api.http.forwarding.leading import Target, at_leader
 from api.http.protocol.answers import Resource
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import TimestampField
@@ -16,7 +18,6 @@ from api.http.reads.isolation import READ_COMMITTED, Isolation, IsolationQuery, 
 from api.http.reads.leader_reads import store_wait_s
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
-from api.http.routing.leading import Target, at_leader
 from api.http.routing.path_templates import PARTITION, TOPIC
 from api.http.routing.paths import (
     ABOUT_LEADER,
@@ -222,7 +223,9 @@ async def offsets_at_leader(
         path = f"/topics/{topic.name}/partitions/{partition}/offset"
         store_s = store_wait_s(context.node.image, topic, partition, None, timestamp_ms)
         timeout_s = context.settings.fetch_timeout_s + store_s
-        answer = await context.forwarder.get(leader, path, query=query, topic_id=topic.topic_id, timeout_s=timeout_s)
+        answer = await forwarder_of(context).get(
+            leader, path, query=query, topic_id=topic.topic_id, timeout_s=timeout_s
+        )
         return msgspec.json.decode(answer.body, type=dict[str, Any]), leader
 
     target = Target(context, topic, partition, may_forward)

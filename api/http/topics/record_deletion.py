@@ -11,6 +11,8 @@ from aiohttp import web
 from msgspec import Meta, Struct
 
 from api.http.access.needs import DELETE_TOPIC
+from api.http.forwarding.forwarder import RelayedRequest, forwarder_of
+from api.http.forwarding.leading import Target, at_leader
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, Outcome
 from api.http.protocol.node_headers import TOPIC_ID
@@ -18,8 +20,6 @@ from api.http.protocol.replies import json_reply
 from api.http.reads.isolation import READ_UNCOMMITTED, forwarded_isolation
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
-from api.http.routing.forwarding import RelayedRequest
-from api.http.routing.leading import Target, at_leader
 from api.http.routing.path_templates import PARTITION
 from api.http.routing.paths import ABOUT_LEADER, is_forwarded, leader_headers
 from api.http.routing.route import SecondCopy
@@ -88,7 +88,7 @@ async def post_trim(request: web.Request, context: Context, topic: Topic, partit
             "POST", path, headers, msgspec.json.encode(Trim(offset)), timeout_s + GRACE_S, is_repeatable=True
         )
         try:
-            answer = await context.forwarder.relay(leader, relayed)
+            answer = await forwarder_of(context).relay(leader, relayed)
         except ApiError as error:
             # After a clear refusal the next leader is asked for the end again, because it may have more records (S23).
             if error.outcome is Outcome.UNKNOWN:
@@ -106,7 +106,7 @@ async def post_trim(request: web.Request, context: Context, topic: Topic, partit
 async def _ask_for_end(target: Target, leader: Broker) -> int:
     """Return the leader's high watermark. The node asks as itself, so that a trim needs no further right."""
     context, topic, partition, _ = target
-    answer = await context.forwarder.get(
+    answer = await forwarder_of(context).get(
         leader,
         f"/topics/{topic.name}/partitions/{partition}/offset",
         query=forwarded_isolation(context.node.image, READ_UNCOMMITTED),

@@ -13,11 +13,11 @@ from msgspec import UNSET, Struct, UnsetType
 
 from api.http.access.needs import SEE_TOPICS
 from api.http.access.rights import client_rights
+from api.http.forwarding.other_brokers import ask_others
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
-from api.http.routing.other_brokers import ask_others
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links

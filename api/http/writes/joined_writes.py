@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import web
 from msgspec import Struct
 
+from api.http.forwarding.record_link import current_client
 from api.http.protocol.errors import PASSING_STATUSES, ApiError, Outcome, invalid_records
 from api.http.protocol.in_flight import count_request_bytes
-from api.http.routing.record_link import current_client
 from api.http.writes.leader_appends import (
     AppendedRecords,
     ProduceOptions,

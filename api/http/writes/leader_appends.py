@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Final, TypedDict
 
 import msgspec
 
+from api.http.forwarding.forwarder import forwarder_of
+from api.http.forwarding.leading import Target, WriteKind, at_leader, while_it_leads
+from api.http.forwarding.record_link import current_client, may_use_link, needs_http
 from api.http.protocol.errors import RETRIABLE, ApiError, Outcome, bad_request, too_large_error
 from api.http.protocol.in_flight import request_bytes
-from api.http.routing.leading import Target, WriteKind, at_leader, while_it_leads
-from api.http.routing.record_link import current_client, may_use_link, needs_http
 from api.http.writes.idempotence import PRODUCER_SEQ
 from broker.appends.clock_skew import correct_after_clock_change
 from broker.appends.outside_transaction import AppendRecords, append_at
@@ -32,8 +33,8 @@ from wire.record_batch import HEADER_BYTES, Compression, build_batch, read_heade
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from api.http.forwarding.forwarder import ForwardedAnswer
     from api.http.routing.context import Context
-    from api.http.routing.forwarding import ForwardedAnswer
     from api.http.writes.idempotence import ProducerStamp
     from broker.access.identity import Identity
     from broker.replication.replica import Replica
@@ -307,7 +308,9 @@ async def _forward(context: Context, leader: Broker, topic: Topic, call: AppendR
     query = {"acks": str(call.acks), "timeout": str(call.timeout_ms)}
     if call.expected_offset is not None:
         query["expected_offset"] = str(call.expected_offset)
-    answer = await context.forwarder.append(leader, topic, call.partition, call.batches, query, sent_ms=call.sent_ms)
+    answer = await forwarder_of(context).append(
+        leader, topic, call.partition, call.batches, query, sent_ms=call.sent_ms
+    )
     return _decode_receipt(answer, leader)
 
 

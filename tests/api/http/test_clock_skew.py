@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from api.http.routing.forwarding import FORWARDED, SENT_MS
+from api.http.forwarding.forwarder import FORWARDED, SENT_MS
 from broker.appends.clock_skew import correct_timestamps
 from broker.clock import SystemClock
 from wire.record_batch import BASE_TIMESTAMP_AT, build_batch, iterate_batches, shift_timestamps

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 from confluent_kafka import Consumer
 
+from api.http.forwarding import coordinating
 from api.http.protocol.errors import THROTTLED, ApiError
-from api.http.routing import coordinating
 from tests.api.http.instance_client import Client, instance_of
 from tests.api.http.real_groups import C, group_cluster
 from tests.waiting import until

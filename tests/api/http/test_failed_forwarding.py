@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from functools import partial
 
-from api.http.routing import forwarding
+from api.http.forwarding import forwarder
 from broker.health.conditions import Condition
 from broker.replication import unserved_clients
 from tests.api.http.real_groups import C, group_cluster
@@ -48,7 +48,7 @@ async def test_h2_every_kind_of_failure_to_forward_is_reported_with_its_address(
             (is_foreign, "answered 404 without an error code"),
             (node.image.brokers[1].http.port, "is another node"),
         ):
-            monkeypatch.setattr(forwarding, "_address_of", partial(address_with_port, port))
+            monkeypatch.setattr(forwarder, "_address_of", partial(address_with_port, port))
             for path in "2/configs", "-/versions":  # a relayed request, and a question to every broker
                 monkeypatch.setattr(node.unserved, "_refusals", {})
                 await api("GET", f"{C}/brokers/{path}")

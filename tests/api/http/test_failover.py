@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from api.http.forwarding.forwarder import forwarder_of
 from broker.errors import OutcomeUnknownError
 from metadata.requests import Heartbeat
 from tests.api.http.conftest import Api, quick
@@ -130,7 +131,7 @@ async def paused_leader(api: Api) -> AsyncIterator[Api]:
     await api.cluster.listeners[0].stop()
     async with await asyncio.start_server(silent, "127.0.0.1", port):
         yield api
-        await api.cluster.context(3).forwarder.close()
+        await forwarder_of(api.cluster.context(3)).close()
         await asyncio.gather(*(writer.wait_closed() for writer in writers), return_exceptions=True)
 
 

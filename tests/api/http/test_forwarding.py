@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 import msgspec
 import pytest
 
+from api.http.forwarding.forwarder import forwarder_of
 from api.http.settings import HttpSettings
 from broker.errors import OutcomeUnknownError
 from tests.api.http.conftest import Api, quick, waits_for_leaders
@@ -172,7 +173,7 @@ async def test_a_connection_that_breaks_after_the_records_left_is_unknown_and_no
 
 async def test_a_leader_that_answers_nothing_is_unknown_at_the_timeout(led_by_two, monkeypatch):
     api = led_by_two
-    monkeypatch.setattr("api.http.routing.forwarding.GRACE_S", 0.05)
+    monkeypatch.setattr("api.http.forwarding.forwarder.GRACE_S", 0.05)
 
     async def silent(reader, writer):
         await reader.read()
@@ -225,7 +226,7 @@ async def test_records_for_a_topic_of_the_same_name_but_another_id_are_not_taken
 async def test_the_way_to_others_is_made_only_when_needed(api):
     await api.topic()
     await api("POST", RECORDS, json={})
-    assert api.cluster.context(1).forwarder._session is None
+    assert forwarder_of(api.cluster.context(1))._session is None
 
 
 class TestSmallBody:
@@ -261,7 +262,7 @@ async def silent_leader(led_by_two: Api) -> AsyncIterator[Api]:
     await led_by_two.cluster.listeners[1].stop()
     async with await asyncio.start_server(silent, "127.0.0.1", port):
         yield led_by_two
-    await led_by_two.cluster.context(1).forwarder.close()
+    await forwarder_of(led_by_two.cluster.context(1)).close()
     await asyncio.gather(*(writer.wait_closed() for writer in writers), return_exceptions=True)
 
 

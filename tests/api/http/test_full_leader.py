@@ -10,7 +10,7 @@ from tests.waiting import until
 @pytest.fixture
 async def api(tmp_path, monkeypatch):
     monkeypatch.setattr("logstore.files.disk.SPACE_CHECK_MS", 0)
-    monkeypatch.setattr("api.http.routing.leading.HANDOVER_WAIT_S", 60.0)
+    monkeypatch.setattr("api.http.forwarding.leading.HANDOVER_WAIT_S", 60.0)
     monkeypatch.setattr("broker.appends.in_transaction.HANDOVER_WAIT_S", 60.0)
     async with transaction_cluster(tmp_path) as made:
         await made.replicated("t", [[1, 2]], min_insync_replicas="1")

@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack
 import pytest
 import pytest_asyncio
 
-from api.http.routing.forwarding import Forwarder
+from api.http.forwarding.forwarder import Forwarder
 from api.http.settings import HttpSettings
 from api.http.writes import joined_writes
 from metadata.access.access_state import AccessControl

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from api.http.access.quotas import CLIENT_ID
-from api.http.routing.forwarding import FORWARDED
+from api.http.forwarding.forwarder import FORWARDED
 from api.http.streams import stream
 from tests.api.http.quota_requests import QUOTAS, limit, write
 from tests.api.http.raw_connection import RawConnection

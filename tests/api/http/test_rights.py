@@ -10,9 +10,9 @@ import pytest
 import pytest_asyncio
 
 from api.http.access.needs import Place
+from api.http.forwarding.forwarder import Forwarder
 from api.http.protocol.errors import NODE_ONLY, ApiError
 from api.http.routes import routes
-from api.http.routing.forwarding import Forwarder
 from api.http.shares.receipts import ReceiptLock, receipt_prefix
 from archive.schedule_pages import decode_export
 from broker.groups.share.state import SharedPartition

@@ -7,8 +7,8 @@ import pytest
 import pytest_asyncio
 from msgspec import structs
 
+from api.http.forwarding.forwarder import Forwarder
 from api.http.routes import routes
-from api.http.routing.forwarding import Forwarder
 from api.http.shares import dead_letters
 from tests.api.http.queues import HttpQueue
 from tests.api.http.real_groups import C, group_cluster

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from msgspec import DecodeError
 
+from api.http.forwarding.forwarder import forwarder_of
 from api.http.protocol.errors import RETRIABLE, ApiError, StaleRouteError
 from api.http.routing.context import context_of
 from api.http.routing.paths import is_forwarded
@@ -48,7 +49,7 @@ async def ask(
 
     `path` is relative to the cluster's URL.
     """
-    answer = await context.forwarder.get(broker, path, query=query, timeout_s=timeout_s)
+    answer = await forwarder_of(context).get(broker, path, query=query, timeout_s=timeout_s)
     try:
         return decoder.decode(answer.body)
     except DecodeError:

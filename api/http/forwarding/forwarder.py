@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import aiohttp
 import msgspec
+from aiohttp import web
 from aiohttp.abc import AbstractResolver, ResolveResult
 from yarl import URL
 
@@ -35,6 +36,7 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE
 from api.http.protocol.node_headers import FORWARDED, SENT_MS, TOPIC_ID
 from api.http.protocol.pinned_aiohttp import send_only_once
+from api.http.routing.paths import url_host
 from runtime.sockets.dead_peers import watch_for_dead_peer
 from runtime.sockets.host_names import addresses_of
 from wire.identifiers import uuid_to_text
@@ -46,6 +48,7 @@ if TYPE_CHECKING:
     from aiohttp.connector import Connection
 
     from api.http.access.node_signature import NodeSignature
+    from api.http.routing.context import Context
     from api.http.settings import HttpSettings
     from broker.node import Node
     from metadata.image import Broker, Topic
@@ -313,6 +316,13 @@ class Forwarder:
         return self._session
 
 
+FORWARDER: Final = web.AppKey("forwarder", Forwarder)
+
+
+def forwarder_of(context: Context) -> Forwarder:
+    return context.app[FORWARDER]
+
+
 async def _read(response: aiohttp.ClientResponse, call: Call) -> bytes:
     """Read the whole body of another node's answer.
 
@@ -330,10 +340,6 @@ async def _read(response: aiohttp.ClientResponse, call: Call) -> bytes:
 
 def _address_of(broker: Broker) -> str:
     return f"{url_host(broker.http.host)}:{broker.http.port}"
-
-
-def url_host(host: str) -> str:
-    return f"[{host}]" if ":" in host else host
 
 
 def _error_text(error: BaseException) -> str:

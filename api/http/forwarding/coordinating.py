@@ -13,6 +13,8 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from api.http.access.rights import client_rights
+from api.http.forwarding.forwarder import RelayedRequest, forwarder_of
+from api.http.forwarding.leading import check_within_reach
 from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import ApiError, Outcome, StaleRouteError, bad_request
 from api.http.protocol.group_errors import (
@@ -26,8 +28,6 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.node_headers import CLIENT_HOST
 from api.http.protocol.replies import body_reply, no_content
 from api.http.routing.context import context_of
-from api.http.routing.forwarding import RelayedRequest
-from api.http.routing.leading import check_within_reach
 from api.http.routing.paths import is_forwarded, path_text
 from api.http.routing.public_url import address_headers
 from api.http.routing.route import route_of
@@ -195,7 +195,7 @@ async def _forward(
     headers |= {**address_headers(request), CLIENT_HOST: client_host()}
     path = request.rel_url.raw_path_qs
     relayed = RelayedRequest(request.method, path, headers, body, timeout_s, is_repeatable)
-    answering = context.forwarder.relay(coordinator, relayed)
+    answering = forwarder_of(context).relay(coordinator, relayed)
     answer = await (answering if is_repeatable else while_connected(request, answering))
     if not answer.body:
         return no_content()
