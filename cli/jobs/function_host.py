@@ -34,7 +34,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from kraft_log.core.blocking_runtime import BlockingRuntime
+from kraft_log.core.blocking_runtime import JobThreads
 from kraft_log.core.handlers import Verdict, await_function, call_function, check_function, job_name, log
 from kraft_log.records import Job
 
@@ -130,7 +130,7 @@ class _Host:
     """Runs the jobs that arrive on the socket, and sends their verdicts."""
 
     def __init__(
-        self, function: Callable[[Job], object], link: socket.socket, runner: asyncio.Runner, *, uses_threads: bool
+        self, function: Callable[[Job], object], link: socket.socket, runner: asyncio.Runner, slots_count: int
     ) -> None:
         self._function = function
         self._is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
@@ -138,7 +138,7 @@ class _Host:
         self._sending = threading.Lock()
         self._runner = runner
         self._loop = runner.get_loop()
-        self._uses_threads = uses_threads
+        self._uses_threads = slots_count > 1
         self._needs_loop = False
         self._is_closed = False
         self._main_jobs: deque[_RunningJob] = deque()
@@ -148,7 +148,7 @@ class _Host:
         self._loop_has_news = asyncio.Event()
         self._executor = _Executor()
         self._loop.set_default_executor(self._executor)
-        self._threads = BlockingRuntime()
+        self._threads = JobThreads(slots_count)
         self._jobs: dict[int, _RunningJob] = {}
 
     def serve(self) -> None:
@@ -347,10 +347,10 @@ def _load(name: str) -> Any:
 def main() -> None:
     """Serve the command.
 
-    The arguments are the function's name, the socket's descriptor, `quiet` or `loud`, and `main` or `threads`.
+    The arguments are the function's name, the socket's descriptor, `quiet` or `loud`, and the number of slots.
     """
     name, descriptor, is_quiet = sys.argv[1], int(sys.argv[2]), sys.argv[3] == "quiet"
-    uses_threads = sys.argv[4] == "threads"
+    slots_count = int(sys.argv[4])
     del sys.argv[1:]
     os.set_inheritable(descriptor, False)  # noqa: FBT003 - the function takes no keyword
     sys.path.insert(0, str(Path.cwd()))
@@ -367,7 +367,7 @@ def main() -> None:
             handler.setFormatter(logging.Formatter("kraft: %(message)s"))
         # With a factory, the loop does not become the thread's current loop, which a blocking function might close.
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-            _Host(function, link, runner, uses_threads=uses_threads).serve()
+            _Host(function, link, runner, slots_count).serve()
 
 
 if __name__ == "__main__":

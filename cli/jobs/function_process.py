@@ -151,7 +151,7 @@ class FunctionProcess:
         with other_end:
             loudness, descriptor = "quiet" if call.is_quiet else "loud", other_end.fileno()
             arguments = [sys.executable, "-P", function_host.__file__, call.function, str(descriptor), loudness]
-            arguments.append("main" if call.slots_count == 1 else "threads")
+            arguments.append(str(call.slots_count))
             self._process = crew.processes.start(arguments, call.environment, pass_fds=[descriptor])
         if self._process is None:
             self._is_over.set()

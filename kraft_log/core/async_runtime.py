@@ -244,7 +244,7 @@ class AsyncRuntime:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def sibling(self) -> AsyncRuntime:
+    def for_jobs(self, slots_count: int) -> AsyncRuntime:  # noqa: ARG002 - tasks need no limit
         """Return a new runtime with its own tasks and connections. The caller must close it."""
         return AsyncRuntime()
 

@@ -278,9 +278,9 @@ class BlockingRuntime:
                 else:
                     return
 
-    def sibling(self) -> BlockingRuntime:
-        """Return a new runtime with its own threads and connections. The caller must close it."""
-        return BlockingRuntime()
+    def for_jobs(self, slots_count: int) -> JobThreads:
+        """Return a new runtime with up to one thread for each slot. The caller must close it."""
+        return JobThreads(slots_count)
 
     async def close(self) -> None:
         """Close the idle connections and end the idle threads, as `release` does."""
@@ -300,6 +300,48 @@ class BlockingRuntime:
         with contextlib.suppress(IndexError):
             while True:
                 self._idle_threads.pop().put(None)
+
+
+class JobThreads(BlockingRuntime):
+    """The runtime for a worker's jobs. It starts at most one thread for each slot, and keeps them until it is closed.
+
+    Libraries such as Django keep a database connection for each thread, and do not close it when the thread ends.
+    """
+
+    def __init__(self, slots_count: int) -> None:
+        super().__init__()
+        self._slots_count = slots_count
+        self._inbox: queue.SimpleQueue[Coroutine[Any, Any, None] | None] = queue.SimpleQueue()
+        self._counting = threading.Lock()
+        self._threads_count = 0
+        self._unfinished_count = 0
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        """Run the coroutine in the next free thread. The returned function for cancelling does nothing."""
+        with self._counting:
+            # If all slots have a busy thread, one of these threads has just reported the end of its job.
+            if self._threads_count <= self._unfinished_count and self._threads_count < self._slots_count:
+                try:
+                    threading.Thread(target=self._serve_jobs, name="kraft", daemon=True).start()
+                except RuntimeError:  # the process may have no more threads
+                    work.close()
+                    raise
+                self._threads_count += 1
+            self._unfinished_count += 1
+        self._inbox.put(work)
+        return lambda: None
+
+    def _serve_jobs(self) -> None:
+        while (work := self._inbox.get()) is not None:
+            run(work)
+            with self._counting:
+                self._unfinished_count -= 1
+
+    async def close(self) -> None:
+        """Let each thread end after its present job."""
+        for _ in range(self._threads_count):
+            self._inbox.put(None)
+        self.release()
 
 
 def _read_stream(response: http.client.HTTPResponse, deadline_s: float) -> bytes:

@@ -100,8 +100,8 @@ class Runtime(Protocol):
     def spawn(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
         """Run the coroutine in the background, and return a function that cancels it. Threads can't be cancelled."""
 
-    def sibling(self) -> Runtime:
-        """Return a runtime that shares no thread with this one; the caller closes it."""
+    def for_jobs(self, slots_count: int) -> Runtime:
+        """Return a runtime for this many jobs at a time, which shares no thread with this one. The caller closes it."""
 
     async def close(self) -> None: ...
 

@@ -118,7 +118,7 @@ async def work(session: Session, order: WorkOrder, function: Callable[[Job], obj
     """Call the function for each job. This implements `Client.work`."""
     # The function gets a runtime of its own, so that it uses no more threads, and so no more thread-local resources
     # such as database connections, than there are slots.
-    runtime = session.runtime.sibling()
+    runtime = session.runtime.for_jobs(order.concurrency)
     try:
         await Worker(session, order, FunctionHandler(function, runtime), stop).run()
     finally:

@@ -295,3 +295,33 @@ async def test_a_cancelled_worker_gives_its_jobs_back_at_once(kraft_cluster, top
             await worker
         await asyncio.wait_for(kraft.work(topic, handle, group=topic, drain=True), 20)  # a lock lasts 30 s
     assert [1, 1] == deliveries
+
+
+def test_an_idle_worker_keeps_its_threads_until_it_ends(kraft_client, topic, monkeypatch):
+    """A thread that ends leaves its database connection open, and its successor opens another."""
+    monkeypatch.setattr("kraft_log.core.blocking_runtime.IDLE_THREAD_S", 0)
+    kraft_client.send_many(topic, range(12))
+    together, threads = threading.Barrier(2, timeout=30), set()
+
+    def handle(_):
+        threads.add(threading.current_thread())
+        together.wait()
+
+    kraft_client.work(topic, handle, group=topic, concurrency=2, drain=True)
+    assert 2 == len(threads)
+    wait_until(lambda: not any(thread.is_alive() for thread in threads), "the worker's threads have ended")
+
+
+def test_a_job_waits_for_the_thread_that_has_just_freed_its_slot():
+    runtime, threads, may_end = BlockingRuntime().for_jobs(1), [], threading.Event()
+
+    async def job():
+        threads.append(threading.current_thread())
+        may_end.wait(30)
+
+    runtime.spawn(job())
+    runtime.spawn(job())
+    may_end.set()
+    wait_until(lambda: len(threads) == 2)
+    run(runtime.close())
+    assert threads[0] is threads[1]
