@@ -413,7 +413,7 @@ def seek(
     if rows or invocation.is_machine_readable:
         print_rows(invocation, _SEEK_COLUMNS, rows)
     if not rows:
-        invocation.notice(f"Group {name} has no committed offsets there.")
+        invocation.notice(f"Group {printable(name)} has no committed offsets there.")
     elif dry_run:
         invocation.notice("A dry run: nothing was changed.")
     elif not is_queue and all(row["old_offset"] is None for row in rows):  # the group may be new

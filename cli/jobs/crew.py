@@ -18,6 +18,7 @@ from cli.jobs.guarded_processes import GuardedProcesses
 from cli.jobs.worker_sessions import ClusterAccess, WorkerSession
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
+from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
 from kraft_log.core.blocking_runtime import run
 from kraft_log.core.handlers import Handler, log
@@ -51,7 +52,7 @@ class _Notices(logging.Handler):
         self._invocation = invocation
 
     def emit(self, record: logging.LogRecord) -> None:
-        self._invocation.notice(f"kraft: {record.getMessage()}")
+        self._invocation.notice(f"kraft: {printable(record.getMessage())}")
 
 
 class Crew:

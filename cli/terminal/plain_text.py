@@ -15,7 +15,9 @@ import click
 _PLAIN: Final = re.compile(rb"[\n\t -~]*")
 _LINE_PARTS: Final = re.compile(r"[^\n\t]+")
 _STYLE: Final = re.compile(r"(\x1b\[[0-9;]*m)")
-_CONTROL: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\ud80d\ud81b]")
+_CONTROL: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud80d\ud81b]")
+"""Control characters, and the characters that separate lines or change the direction of text. The escapes of the latter
+are also valid in JSON."""
 _OWN_CONTROLS: Final = {chr(0xD80D): "\r", chr(0xD81B): "\x1b"}
 """Stand-ins for the control characters of Kraft's own output. They are halves of surrogate pairs, which UTF-8 can't
 encode, so no name or message from a cluster, a file or the command line contains them."""

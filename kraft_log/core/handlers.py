@@ -68,6 +68,7 @@ class FunctionHandler:
         check_function(function)
         if inspect.iscoroutinefunction(function) and not runtime.can_await:
             raise TypeError("the handler is async: use AsyncClient")
+        enable_log()
         self._function = function
         self._runtime = runtime
         self._has_blocked_loop = False
@@ -146,20 +147,36 @@ def _unusable(reason: str) -> Verdict:
 
 
 def _verdict_after(error: BaseException, job: Job) -> Verdict:
-    """Return the verdict on a job whose function has raised `error`, and log the error unless it is a `Retry`."""
+    """Return the verdict on a job whose function has raised `error`, and log it unless it is a planned retry."""
     text = ""
     with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case
         text = str(error)[:REASON_LENGTH_MAX].encode(errors="replace").decode()
+    enable_log()
     if isinstance(error, Reject):
-        log.warning("%s: rejected: %s", job_name(job), text)
+        log.warning("%s: rejected: %s", job_name(job), escaped(text))
         return Verdict("reject", text or "rejected")
     if isinstance(error, Retry):
+        if job.is_last_delivery:
+            log.warning("%s: given up, because it has no delivery left for a retry: %s", job_name(job), escaped(text))
         delay_s = getattr(error, "delay_s", None)  # a subclass may not have called `Retry.__init__`
         delay_ms = None if delay_s is None else round(delay_s * 1000)
         return Verdict("release", text or "its handler asked for a retry", delay_ms, is_ordinary_failure=True)
     log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=error)
     reason = f"{type(error).__name__}: {text}".removesuffix(": ")
     return Verdict("release", reason, is_ordinary_failure=not isinstance(error, MemoryError))
+
+
+def enable_log() -> None:
+    """Undo that `logging.config` has disabled the worker's logger, as it does by default with each that it does not name.
+
+    An application that wants less of this log names the logger, and gives it a level.
+    """
+    log.disabled = False
+
+
+def escaped(text: str) -> str:
+    r"""Return text that may come from a record with escapes such as `\x1b` for the characters that are not printable."""
+    return "".join(one if one.isprintable() else one.encode("unicode_escape").decode() for one in text)
 
 
 def job_name(job: Job) -> str:

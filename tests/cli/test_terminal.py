@@ -65,7 +65,7 @@ def test_a_command_that_forgets_to_escape_a_name_cannot_command_the_terminal(enc
         import click
         from cli.terminal.output import outlet, print_data
         from cli.terminal.plain_text import styled
-        name = "a\x1b]0;title\x07\r\x9b"
+        name = "a\x1b]0;title\x07\r\x9b\u202e\u2066"
         with outlet("stdout", is_needed=True), outlet("stderr", is_needed=False):
             click.echo(name, err=True)
             print(styled(name, bold=True))
@@ -73,9 +73,9 @@ def test_a_command_that_forgets_to_escape_a_name_cannot_command_the_terminal(enc
     """
     environment = os.environ | {"PYTHONIOENCODING": encoding}
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, env=environment, check=True)
-    escaped = rb"a\x1b]0;title\x07\r\x9b"
+    escaped = rb"a\x1b]0;title\x07\r\x9b\u202e\u2066"
     assert escaped + b"\n" == ended.stderr
-    assert b"\x1b[1m" + escaped + b"\x1b[0m\n" + "a\x1b]0;title\x07\r\x9b\n".encode() == ended.stdout
+    assert b"\x1b[1m" + escaped + b"\x1b[0m\n" + "a\x1b]0;title\x07\r\x9b\u202e\u2066\n".encode() == ended.stdout
 
 
 @pytest.mark.long

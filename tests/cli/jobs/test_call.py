@@ -8,9 +8,12 @@ from pathlib import Path
 import pytest
 
 APPLICATION = """
+import logging.config
 import os
 import schemas
-from kraft_log import Client, Reject
+from kraft_log import Client, Reject, Retry
+
+logging.config.dictConfig({"version": 1})  # disables all loggers that exist
 
 def blocking(job):
     if job.text == "bad":
@@ -19,6 +22,10 @@ def blocking(job):
 
 async def awaited(job):
     blocking(job)
+
+def quotes(job):
+    logging.config.dictConfig({"version": 1})
+    raise (Reject, Retry, ValueError)[job.offset](job.text)
 
 def yields(job):
     yield
@@ -54,6 +61,20 @@ def test_one_interpreter_runs_all_jobs(work, kraft_client, topic, function):
     assert (0, f"kraft: {topic}-0 offset 1, delivery 1: rejected: no address\n") == (worker.returncode, errors)
     first, second = (record.text for record in kraft_client.read(f"{topic}-done"))
     assert (first, "application") == (second, first.split()[0])
+
+
+def test_failures_are_logged_in_spite_of_dict_config_and_without_the_escape_sequences_of_records(
+    work, kraft_client, topic
+):
+    kraft_client.api.update_group_config_batch(topic, {"data": [{"name": "share.delivery.count.limit", "value": "1"}]})
+    kraft_client.send_many(topic, ["Zoë\x1b]0;title\x07\x9b\u202e\nkraft: forged"] * 3)
+    with work("--call", "api:quotes", "--drain") as worker:
+        lines = worker.communicate(timeout=60)[1].split("\n")
+    shown = r"Zoë\x1b]0;title\x07\x9b\u202e"
+    assert all(line.isprintable() for line in lines)
+    assert lines[0].endswith(rf"rejected: {shown}\nkraft: forged")
+    assert lines[1].endswith(rf"given up, because it has no delivery left for a retry: {shown}\nkraft: forged")
+    assert f"ValueError: {shown}" in lines
 
 
 @pytest.mark.long
