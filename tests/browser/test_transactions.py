@@ -8,7 +8,8 @@ from tests.api.http.real_groups import group_cluster
 from tests.broker.nodes import PATIENT
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]
-NAME = "billing/<b>{1}</b>?%2F"
+NAME = "billing/<b>{1}</b>?%2F\x1b\u202e"
+SHOWN_NAME = "billing/<b>{1}</b>?%2F\u20391b\u203a\u2039202e\u203a"
 
 
 async def abort(tab):
@@ -34,8 +35,9 @@ async def test_transactions_are_found_and_aborted(tab, tmp_path, monkeypatch):
         await expect(tab.get_by_text("producer 4242 hangs")).to_have_count(0)
         await tab.get_by_role("button", name="Open", exact=True).click()
         await expect(tab.get_by_role("row", name="shipping")).to_have_count(0)
-        await tab.get_by_role("link", name=NAME).click()
+        await tab.get_by_role("link", name=SHOWN_NAME).click()
         await expect(tab.get_by_role("row", name="orders-0")).to_be_visible()
+        assert "\u202e" not in await tab.content()
         await abort(tab)
         await expect(tab.get_by_text("CompleteAbort")).to_be_visible()
         assert 6 == transactions.replica("orders").last_stable_offset

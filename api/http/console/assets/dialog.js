@@ -1,6 +1,6 @@
 // Dialogs that ask for something. Escape closes them, and the browser keeps the focus inside.
 
-import { element, show } from "./elements.js";
+import { element, show, visible } from "./elements.js";
 import { notice } from "./notices.js";
 
 /**
@@ -50,7 +50,7 @@ export function openForm({ title, fields, action, submit, buttons = [], isDanger
 /** Asks before something that cannot be undone; with `nameToType` the user types that name first. */
 export function confirmDeed({ title, text, action, nameToType = null, submit, dismissal }) {
   const typed = nameToType === null ? null : element("input", { autocomplete: "off", required: true, autofocus: true });
-  typed?.addEventListener("input", () => typed.setCustomValidity(typed.value === nameToType ? "" : `Type ${nameToType}`));
+  typed?.addEventListener("input", () => typed.setCustomValidity(visible(typed.value) === visible(nameToType) ? "" : `Type ${visible(nameToType)}`));
   const fields = [
     element("p", {}, text),
     typed && element("label", { class: "field" }, element("span", {}, "Type ", element("code", {}, nameToType), " to go on"), typed),

@@ -3,7 +3,6 @@
 import { element } from "./elements.js";
 import { counted } from "./format.js";
 import { createLines } from "./lines.js";
-import { visible } from "./octets.js";
 
 const EDITS_MAX = 2000;
 const AROUND = 4; // equal lines beside a change
@@ -53,7 +52,7 @@ export function createDifferences(before, after) {
   const view = createLines("Differences", (index) => {
     if (typeof shown[index] === "number") return element("div", { class: "muted" }, `  ⋯ ${counted(shown[index], "equal line")}`);
     const [sign, line] = shown[index];
-    return element("div", { class: KINDS[sign] }, `${sign} ${visible(line)}`);
+    return element("div", { class: KINDS[sign] }, `${sign} ${line}`);
   });
   view.setCount(shown.length);
   return [element("small", {}, `${counted(added, "line")} added, ${counted(removed, "line")} removed`), view.root];

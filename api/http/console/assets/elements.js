@@ -1,6 +1,9 @@
 // Builds elements. Text is always text: nothing here, and nothing that uses it, parses markup.
+// What cannot be seen gets a sign here, so that no name or record looks like another one.
 
 const SVG = "http://www.w3.org/2000/svg";
+const SHOWN_ATTRIBUTES = ["title", "aria-label", "placeholder"];
+const HIDDEN = /(?![\t\n\u200c\u200d\ufe00-\ufe0f])[\p{Cc}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu; // not what joins letters
 
 /**
  * `element("button", {class: "primary", onclick: save}, "Save")`. Functions are listeners; `style` and `dataset` take
@@ -22,15 +25,25 @@ function fill(node, properties, children) {
     if (typeof value === "function") node.addEventListener(name.slice(2), value);
     else if (name === "style" || name === "dataset") Object.assign(node[name], value);
     else if (name === "value" || value === true) node[name] = value;
-    else node.setAttribute(name, value);
+    else node.setAttribute(name, SHOWN_ATTRIBUTES.includes(name) ? visible(String(value)) : value);
   }
-  node.append(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
+  node.append(...shownChildren(children));
   return node;
+}
+
+function shownChildren(children) {
+  const present = children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false);
+  return present.map((child) => (typeof child === "string" ? visible(child) : child));
+}
+
+/** Characters that control a terminal, hide themselves or turn the text around, as their numbers: ‹1b›. */
+export function visible(text) {
+  return text.replace(HIDDEN, (character) => `‹${character.codePointAt(0).toString(16).padStart(2, "0")}›`);
 }
 
 /** Replaces what a node contains. */
 export function show(node, ...children) {
-  node.replaceChildren(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
+  node.replaceChildren(...shownChildren(children));
   return node;
 }
 

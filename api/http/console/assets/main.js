@@ -7,7 +7,7 @@
 
 import { HOME, pageAddress } from "./addresses.js";
 import { connection, findNode, nameOf, watchNodes } from "./connection.js";
-import { element, emptyState, isPlainClick, show } from "./elements.js";
+import { element, emptyState, isPlainClick, show, visible } from "./elements.js";
 import { health, showHealthIn, watchHealth } from "./health.js";
 import { errorNotice, notice } from "./notices.js";
 import { learnNodes, login, logIn, logOut } from "./request.js";
@@ -34,7 +34,7 @@ const route = {
   },
   go,
   setTitle(title) {
-    document.title = `${title} · Kraft`;
+    document.title = `${visible(title)} · Kraft`;
   },
   keep(changes) {
     const query = this.query;

@@ -2,7 +2,6 @@
 
 import { element } from "./elements.js";
 import { beginsAsDocument, fieldsOf, stringOf } from "./json_text.js";
-import { visible } from "./octets.js";
 
 const MATCHES_MAX = 1000;
 const CONDITION = /^((?:"[^"]*"|'[^']*'|[^:=!<>])*)(!=|[<>]=?|[:=]+)?(.*)$/s;
@@ -48,14 +47,14 @@ function placesOf(wanted, text, hasCase) {
   return found;
 }
 
-/** The nodes of a part of a text, with its matches marked and its hidden characters made visible. */
+/** The nodes of a part of a text, with its matches marked. */
 export function marked(text, matches, start = 0, end = text.length) {
   const nodes = [];
   let at = start;
   for (const [from, to] of matches) {
     if (to <= at || from >= end) continue;
     const first = Math.max(from, at);
-    nodes.push(visible(text.slice(at, first)), element("mark", {}, visible(text.slice(first, (at = Math.min(to, end))))));
+    nodes.push(text.slice(at, first), element("mark", {}, text.slice(first, (at = Math.min(to, end)))));
   }
-  return [...nodes, visible(text.slice(at, end))];
+  return [...nodes, text.slice(at, end)];
 }

@@ -1,10 +1,9 @@
-// The bytes of keys and values, and their text. What cannot be seen gets a sign, so that no text looks like another one.
+// The bytes of keys and values, and their text.
 
 import { isJson } from "./json_text.js";
 
 const SCHEMA_BYTES = 5;
 const SCHEMA_ID_MAX = 10_000_000; // registries count from 1; a larger number is part of other bytes
-const HIDDEN = /(?![\t\n\u200c\u200d\ufe00-\ufe0f])[\p{Cc}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu; // not what joins letters
 
 /** The bytes of a key or value as the API has it, `{type, data}`; null for none. */
 export function octetsOf(part) {
@@ -38,11 +37,6 @@ export function jsonAfterSchema(octets) {
 }
 
 export const withoutSchema = (octets) => octets.subarray(SCHEMA_BYTES);
-
-/** Characters that control a terminal, hide themselves or turn the text around, as their numbers: ‹1b›. */
-export function visible(text) {
-  return text.replace(HIDDEN, (character) => `‹${character.codePointAt(0).toString(16).padStart(2, "0")}›`);
-}
 
 export function fromBase64(text) {
   const characters = atob(text);

@@ -4,7 +4,6 @@ import { recordAddress } from "./addresses.js";
 import { badge, element, pane, select, show } from "./elements.js";
 import { count, duration } from "./format.js";
 import { errorNotice, notice } from "./notices.js";
-import { visible } from "./octets.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
 
@@ -14,7 +13,7 @@ const KINDS = { running: "good", delayed: "warning", dying: "bad", dead: "bad" }
 /** A link to the record of a job. */
 export const jobLink = (topic, partition, offset) => element("a", { href: recordAddress(topic, partition, offset) }, `${topic}-${partition} at ${offset}`);
 
-const textCell = (text) => (text ? element("span", { title: visible(text) }, visible(text)) : "–");
+const textCell = (text) => (text ? element("span", { title: text }, text) : "–");
 
 function timeText({ running_ms, next_try_ms }) {
   if (running_ms !== null) return `for ${duration(running_ms)}`;
@@ -92,6 +91,6 @@ function stateNotice({ jobs: [job], deliveries_max }) {
     job.reason,
     job.note,
   ];
-  const text = visible(facts.filter(Boolean).join(" · "));
+  const text = facts.filter(Boolean).join(" · ");
   return notice("", element("span", {}, jobLink(job.topic_name, job.partition_id, job.offset), " ", badge(job.state, KINDS[job.state]), " ", text));
 }

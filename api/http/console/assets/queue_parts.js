@@ -5,7 +5,7 @@ import { confirmDeed } from "./dialog.js";
 import { element, pane, show } from "./elements.js";
 import { count, counted, duration, zonedTime } from "./format.js";
 import { announce, errorNotice, notice } from "./notices.js";
-import { hex, octetsOf, visible } from "./octets.js";
+import { hex, octetsOf } from "./octets.js";
 import { jobLink } from "./queue_jobs.js";
 import { call, orElse } from "./request.js";
 import { plainTable } from "./table.js";
@@ -34,7 +34,7 @@ export async function settingsPane(group, signal) {
 /** The beginning of a key or value. The link of its letter leads to the whole record, with its decoders. */
 function contentText(part) {
   if (!part) return "–";
-  return (part.type === "STRING" ? visible(part.data) : hex(octetsOf(part))) + (part.size ? "…" : "");
+  return (part.type === "STRING" ? part.data : hex(octetsOf(part))) + (part.size ? "…" : "");
 }
 
 /** Returns `{root, update(queue, signal)}`. `onChange` runs after letters were tried again or discarded. */
@@ -76,7 +76,7 @@ export function createDeadLetters(group, onChange) {
       jobLink(letter.job_topic_name, letter.job_partition_id, letter.job_offset),
       contentText(letter.key),
       contentText(letter.value),
-      element("span", { title: letter.worker && visible(letter.worker) }, zonedTime(letter.failure_timestamp)),
+      element("span", { title: letter.worker && letter.worker }, zonedTime(letter.failure_timestamp)),
       count(letter.delivery_count),
       [letter.reason, letter.problem && `(${letter.problem})`].filter(Boolean).join(" ") || "–",
       [element("button", { type: "button", onclick: () => retryChosen(letter) }, "Try again"), " ", element("button", { type: "button", onclick: () => discard(letter) }, "Discard")],

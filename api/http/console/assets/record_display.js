@@ -7,7 +7,6 @@ import { DECODERS } from "./decoders.js";
 import { openForm } from "./dialog.js";
 import { element, searchBox, select } from "./elements.js";
 import { timeZone } from "./format.js";
-import { visible } from "./octets.js";
 
 const NAMES = ["key_as", "value_as", "column"];
 const storageKey = (topic) => `kraft.display ${HOME} ${topic}`;
@@ -65,7 +64,7 @@ async function askForColumns(before, found) {
   const chosen = new Set(before);
   const labels = [...new Set([...before, ...found])].map((path) => {
     const onchange = ({ target }) => (target.checked ? chosen.add(path) : chosen.delete(path));
-    return element("label", { class: "check mono" }, element("input", { type: "checkbox", checked: chosen.has(path), onchange }), visible(path));
+    return element("label", { class: "check mono" }, element("input", { type: "checkbox", checked: chosen.has(path), onchange }), path);
   });
   const search = searchBox("Search fields", "", () => labels.forEach((one) => (one.hidden = !one.textContent.toLowerCase().includes(search.value.toLowerCase()))));
   const none = element("p", { class: "muted" }, "The values in the list have no fields: they are not JSON, and not written with a schema.");

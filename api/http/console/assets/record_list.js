@@ -6,7 +6,7 @@ import { count, instantOf, time, timeZone } from "./format.js";
 import { fieldsOf, stringOf } from "./json_text.js";
 import { createLazyCells } from "./lazy_cells.js";
 import { marked, matchesIn } from "./matches.js";
-import { hex, visible } from "./octets.js";
+import { hex } from "./octets.js";
 import { isBackwards } from "./record_query.js";
 import { readStored } from "./record_reader.js";
 import { createTable } from "./table.js";
@@ -39,7 +39,7 @@ export function createRecordList({ topic, partitions, query, display, signal }, 
       partitions.length > 1 && { title: "Part.", cell: (record) => count(record.partition_id), isNumber: true, width: "min(54px, 12vw)" },
       { title: "Offset", cell: (record) => count(record.offset), isNumber: true, width: widthOf("offset") },
       { title: "Key", cell: (record) => partCell(record, "key"), width: `min(${widthOf("key")}, 24vw)`, class: "mono" },
-      ...display.columns.map((path, index) => ({ title: visible(path), hint: path, cell: (record) => fieldCell(record, path), order: (record) => orderOf(fieldOf(record, path)), width: widthOf(index), class: "mono" })),
+      ...display.columns.map((path, index) => ({ title: path, hint: path, cell: (record) => fieldCell(record, path), order: (record) => orderOf(fieldOf(record, path)), width: widthOf(index), class: "mono" })),
       { title: "Value", cell: (record) => partCell(record, "value"), class: "mono" },
     ];
     table = createTable({ label: "Records", columns: columns.filter(Boolean), onOpen, onMove, empty: "No records here" });

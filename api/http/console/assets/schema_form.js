@@ -5,7 +5,6 @@ import { createDifferences } from "./differences.js";
 import { element, field, select, show } from "./elements.js";
 import { indented, isJson } from "./json_text.js";
 import { announce, errorNotice, notice } from "./notices.js";
-import { visible } from "./octets.js";
 import { call } from "./request.js";
 
 export const TYPES = new Map([["AVRO", "Avro"], ["PROTOBUF", "Protobuf"], ["JSON", "JSON Schema"]]);
@@ -82,6 +81,6 @@ export async function registerSchema({ subject = "", like = null, latest = null 
     file,
   );
   const buttons = [["Open a file", () => file.click()], ["Check", check]].map(([label, onclick]) => element("button", { type: "button", onclick }, label));
-  await openForm({ title: like ? `New version of ${visible(subject)}` : "Register schema", fields, buttons, action: "Register", submit, isWide: true });
+  await openForm({ title: like ? `New version of ${subject}` : "Register schema", fields, buttons, action: "Register", submit, isWide: true });
   return made;
 }

@@ -5,7 +5,6 @@ import { element, emptyState, pageHead, searchBox, show, trail } from "./element
 import { keepLoaded } from "./figures.js";
 import { count, counted, time } from "./format.js";
 import { createLazyCells } from "./lazy_cells.js";
-import { visible } from "./octets.js";
 import { call } from "./request.js";
 import { registerSchema, TYPES } from "./schema_form.js";
 import { debounce } from "./store.js";
@@ -24,7 +23,7 @@ export function open(root, route, signal) {
 function openSubject(root, route, subject, signal) {
   route.setTitle(subject);
   const view = createSubjectView(subject, route, signal, { onDelete: () => route.go(pageAddress("schemas")) });
-  show(root, pageHead(trail(title, pageAddress("schemas"), visible(subject))), view);
+  show(root, pageHead(trail(title, pageAddress("schemas"), subject)), view);
 }
 
 function openList(root, route, signal) {
@@ -39,7 +38,7 @@ function openList(root, route, signal) {
     empty: "No subject has this in its name",
     onOpen: (subject) => route.go(subjectAddress(subject)),
     columns: [
-      { title: "Subject", cell: (subject) => element("a", { href: subjectAddress(subject) }, visible(subject)), order: (subject) => subject },
+      { title: "Subject", cell: (subject) => element("a", { href: subjectAddress(subject) }, subject), order: (subject) => subject },
       { title: "Type", cell: latest((one) => TYPES.get(one.schemaType)), width: "min(130px, 28vw)" },
       { title: "Version", cell: latest((one) => count(one.version)), isNumber: true, width: "80px", hint: "The latest" },
       { title: "Id", cell: latest((one) => String(one.id)), isNumber: true, isWide: true, width: "80px" },

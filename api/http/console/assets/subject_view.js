@@ -11,7 +11,6 @@ import { isJson } from "./json_text.js";
 import { createJsonView } from "./json_view.js";
 import { createLines } from "./lines.js";
 import { announce, attempt } from "./notices.js";
-import { visible } from "./octets.js";
 import { call } from "./request.js";
 import { comparedText, registerSchema, schemaText, TYPES } from "./schema_form.js";
 
@@ -58,7 +57,7 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
 
     async function remove() {
       const text = "Records that were written with it can still be read. Producers that do not register schemas themselves can no longer use it.";
-      if (!(await confirmDeed({ title: `Delete version ${shown.version} of ${visible(subject)}`, text, action: "Delete version", submit: () => ask("deleteSubjectVersion", { version: shown.version }) }))) return;
+      if (!(await confirmDeed({ title: `Delete version ${shown.version} of ${subject}`, text, action: "Delete version", submit: () => ask("deleteSubjectVersion", { version: shown.version }) }))) return;
       announce(`Version ${shown.version} is deleted.`);
       versions.length > 1 ? load({ version: null, against: null }) : onDelete();
     }
@@ -79,7 +78,7 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
       const chosen = select({ onchange: explain }, Object.keys(LEVELS).flatMap((one) => (one === "NONE" ? one : [one, `${one}_TRANSITIVE`])), level);
       explain();
       const submit = () => ask("updateSubjectConfig", {}, { compatibility: chosen.value });
-      if (await openForm({ title: `Compatibility of ${visible(subject)}`, fields: field("Level", chosen, meaning), action: "Save", submit })) load();
+      if (await openForm({ title: `Compatibility of ${subject}`, fields: field("Level", chosen, meaning), action: "Save", submit })) load();
     }
 
     return tiles([
@@ -106,7 +105,7 @@ export function openSchemaOfRecord(topic, id) {
 }
 
 function referencesOf({ references }) {
-  const line = ({ name, subject, version }) => [element("dt", {}, "Refers to ", element("code", {}, visible(name))), element("dd", {}, element("a", { href: subjectAddress(subject, version) }, `${visible(subject)}, version ${version}`))];
+  const line = ({ name, subject, version }) => [element("dt", {}, "Refers to ", element("code", {}, name)), element("dd", {}, element("a", { href: subjectAddress(subject, version) }, `${subject}, version ${version}`))];
   return references?.length > 0 && element("dl", { class: "facts" }, references.map(line));
 }
 
@@ -114,7 +113,7 @@ function createSchemaView({ schema, schemaType }) {
   if (schemaType !== "PROTOBUF" && isJson(schema)) return createJsonView(schema);
   const lines = schema.split(/\r?\n/);
   const view = createLines("Schema", (index) => {
-    const parts = visible(lines[index]).split(PROTO_TOKEN); // the text between tokens, then each group
+    const parts = lines[index].split(PROTO_TOKEN); // the text between tokens, then each group
     const colourOf = (at) => PROTO_COLOURS[(at % (PROTO_COLOURS.length + 1)) - 1];
     return element("div", {}, parts.map((part, at) => (part && colourOf(at) ? element("span", { class: colourOf(at) }, part) : part)));
   });

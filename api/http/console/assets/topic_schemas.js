@@ -2,7 +2,6 @@
 
 import { choice, element, emptyState, show } from "./elements.js";
 import { attempt } from "./notices.js";
-import { visible } from "./octets.js";
 import { call } from "./request.js";
 import { registerSchema } from "./schema_form.js";
 import { createSubjectView } from "./subject_view.js";
@@ -30,7 +29,7 @@ export function createSchemaTab({ topic, route }) {
         route.keep({ version: null, against: null });
         showSubject(subject);
       };
-      show(root, element("div", { class: "toolbar" }, choice("Subject", subjects.map((one) => [one, visible(one)]), chosen, choose), element("div", { class: "actions" }, adding)), place);
+      show(root, element("div", { class: "toolbar" }, choice("Subject", subjects.map((one) => [one, one]), chosen, choose), element("div", { class: "actions" }, adding)), place);
       showSubject(chosen);
     });
   }
