@@ -6,21 +6,30 @@ A queue is a topic, a task is a JSON record, and `run_after` makes a schedule. T
 """
 
 import datetime as dt
+import inspect
 import json
+import sys
 import uuid
+import warnings
 from typing import Any
 
 import msgspec
-from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, Task, TaskResult, TaskResultStatus
+from django.apps import apps
+from django.core import checks
+from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, Task, TaskResult, TaskResultStatus, task_backends
 from django.tasks.backends.base import BaseTaskBackend
+from django.tasks.exceptions import InvalidTask
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
+from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
 
+_CLIENT_OPTIONS = tuple(inspect.signature(Client).parameters)
 _clients: dict[str, tuple[dict[str, Any], Client]] = {}
 """The options and the client of each alias. Django makes a backend for each thread and each async request, and all of
 these share one client, so that they share its connections and batches."""
+_checked_modules: set[str] = set()
 
 
 class TaskCall(msgspec.Struct, kw_only=True):
@@ -57,7 +66,7 @@ class KraftBackend(BaseTaskBackend):
     """Writes each task to the topic of its queue.
 
     `OPTIONS` has the arguments of `Client`, and two more: `topic_prefix` goes before the name of each queue, and
-    `imports` lists the modules with tasks that a worker must import besides the `tasks` of each application.
+    `imports` lists the modules with tasks that a worker must import besides those of the installed applications.
     """
 
     supports_defer = True
@@ -71,6 +80,18 @@ class KraftBackend(BaseTaskBackend):
         self._client_options = dict(self.options)
         self.topic_prefix: str = self._client_options.pop("topic_prefix", "")
         self.imports: list[str] = self._client_options.pop("imports", [])
+        # Django calls `check` only if `django.tasks` is imported before the checks begin. A view imports it too late.
+        for error in self.check():
+            warnings.warn(f"{error.msg} {error.hint}", RuntimeWarning, stacklevel=1)
+
+    def check(self, **_: Any) -> list[checks.Error]:
+        """Return an error for each unknown option. `manage.py check` calls this."""
+        hint = f"The options are topic_prefix, imports, {', '.join(_CLIENT_OPTIONS)}."
+        return [
+            checks.Error(f"TASKS[{self.alias!r}] has the unknown option {name!r}.", hint=hint, id="kraft.E001")
+            for name in self._client_options
+            if name not in _CLIENT_OPTIONS
+        ]
 
     @property
     def client(self) -> Client:
@@ -81,8 +102,12 @@ class KraftBackend(BaseTaskBackend):
         return known[1]
 
     def enqueue(self, task: Task, args: Any, kwargs: dict[str, Any]) -> TaskResult:
-        """Store a call of the task, and return when all in-sync replicas have it. Raises KraftError."""
+        """Store a call of the task, and return when all in-sync replicas have it.
+
+        Raises KraftError, or InvalidTask for a task that no worker could find.
+        """
         self.validate_task(task)
+        _check_path(task)
         call = TaskCall(
             task=task.module_path,
             args=args,
@@ -103,3 +128,39 @@ class KraftBackend(BaseTaskBackend):
             self.client.schedule(topic, value, id=call.id, at=at if timezone.is_aware(at) else at.astimezone())
         task_enqueued.send(type(self), task_result=result)
         return result
+
+
+def declared_task(path: str) -> Task | None:
+    """Return the task with this dotted path, if its module is imported. No code of that module runs."""
+    module_name, _, name = path.rpartition(".")
+    # `getattr` could run a module's `__getattr__`, and `isinstance` would evaluate a lazy object.
+    found = getattr(sys.modules.get(module_name), "__dict__", {}).get(name)
+    return found if issubclass(type(found), Task) else None
+
+
+def configured_imports() -> list[str]:
+    """Return the modules that the option `imports` names, in all of Kraft's backends."""
+    return [name for backend in task_backends.all() if isinstance(backend, KraftBackend) for name in backend.imports]
+
+
+def _check_path(task: Task) -> None:
+    """Raise InvalidTask if a worker can't find the task by its path. Warn once if workers do not import its module."""
+    path, module_name = task.module_path, task.func.__module__
+    if module_name in ("__main__", "__mp_main__"):
+        raise InvalidTask(f"A worker can't import the task {path}: move it to a module of an installed application.")
+    if (found := declared_task(path)) is None or found.func is not task.func:
+        raise InvalidTask(
+            f"A worker could not find this task, because {path} is something else: declare it with @task as the "
+            "outermost decorator of a function, and do not use that function's name again in the module."
+        )
+    if module_name in _checked_modules or not apps.apps_ready:
+        return
+    _checked_modules.add(module_name)
+    usual = [f"{application.name}.tasks" for application in apps.get_app_configs()]
+    if module_name not in usual + configured_imports() and not declares_tasks(module_name):
+        warnings.warn(
+            f"Workers do not import {module_name}, so they may not know the task {path}: name that module in the "
+            'option "imports" of the backend.',
+            RuntimeWarning,
+            stacklevel=4,  # the caller of `Task.enqueue`
+        )

@@ -6,6 +6,7 @@ A record can run nothing but a function that `@task` has declared. It can't even
 module runs that module's code.
 """
 
+import logging
 import os
 import socket
 import sys
@@ -16,28 +17,58 @@ from traceback import format_exception
 import django
 from django.apps import apps
 from django.db import close_old_connections, reset_queries
-from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus, task_backends
+from django.tasks import TaskContext, TaskResult, TaskResultStatus, task_backends
 from django.tasks.base import TaskError
 from django.tasks.signals import task_finished, task_started
-from django.utils import timezone
+from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
-from kraft_log.django_tasks import KraftBackend, TaskCall
-from kraft_log.errors import Reject
+from kraft_log._django_modules import application_modules, declares_tasks
+from kraft_log.core.handlers import enable_log, escaped, job_name, log
+from kraft_log.django_tasks import TaskCall, configured_imports, declared_task
+from kraft_log.errors import Reject, Retry
 from kraft_log.records import Job
+
+_django_log = logging.getLogger("django.tasks")
 
 
 def run(job: Job) -> None:
     """Run the task that a job names. The task's exception fails the delivery, so the queue tries the job again."""
+    # The previous task of this thread may have activated a language or a time zone.
+    translation.deactivate()
+    timezone.deactivate()
+    try:
+        running = _running_result(job)
+    except Exception as error:
+        # Django logs the failures of a task at its signal, which needs the task. Its errors are mailed to the admins.
+        if job.is_last_delivery or isinstance(error, Reject):
+            _django_log.exception("Task given up: %s (%s)", escaped(str(error)), job_name(job))
+        raise
+    # Django does this around each request. Without it, every job would fail after a restart of the database.
+    reset_queries()
+    close_old_connections()
+    try:
+        _attempt(running, is_last=job.is_last_delivery)
+    finally:
+        close_old_connections()
+
+
+def _running_result(job: Job) -> TaskResult:
+    """Return Django's description of the attempt that begins. Raises an exception if the job names no usable task."""
     try:
         call = job.json(TaskCall)
     except ValueError as error:
         raise Reject(f"the record is not a call of a Django task: {error}") from None
-    backend = task_backends[call.backend]
-    queue_name = job.topic.removeprefix(getattr(backend, "topic_prefix", ""))
-    task = _declared_task(call.task).using(backend=call.backend, queue_name=queue_name, run_after=call.run_after)
+    if (task := declared_task(call.task)) is None:
+        # The job is tried again, because during a deployment a newer worker may know the task.
+        raise LookupError(
+            f"this worker has no task {call.task!r}: declare it with @task in an installed application, or name its "
+            'module in the option "imports" of the backend'
+        )
+    queue_name = job.topic.removeprefix(getattr(task_backends[call.backend], "topic_prefix", ""))
+    task = task.using(backend=call.backend, queue_name=queue_name, run_after=call.run_after)
     now = timezone.now()
-    running = replace(
+    return replace(
         call.result_for(task),
         id=call.id or f"{job.topic}-{job.partition}-{job.offset}",
         status=TaskResultStatus.RUNNING,
@@ -46,30 +77,11 @@ def run(job: Job) -> None:
         # Django counts the attempts by this list. A queue does not remember the workers of earlier deliveries.
         worker_ids=["unknown"] * (job.delivery_count - 1) + [f"{socket.gethostname()}:{os.getpid()}"],
     )
-    # Django does this around each request. Without it, every job would fail after a restart of the database.
-    reset_queries()
-    close_old_connections()
-    try:
-        _attempt(type(backend), running)
-    finally:
-        close_old_connections()
 
 
-def _declared_task(path: str) -> Task:
-    module_name, _, name = path.rpartition(".")
-    # `getattr` could run a module's `__getattr__`, and `isinstance` would evaluate a lazy object.
-    found = getattr(sys.modules.get(module_name), "__dict__", {}).get(name)
-    if not issubclass(type(found), Task):
-        # The job is tried again, because during a deployment a newer worker may know the task.
-        raise LookupError(  # noqa: TRY004 - usually the name is missing
-            f"this worker has no task {path!r}: declare it with @task in the module `tasks` of an application, or "
-            'name its module in the option "imports" of the backend'
-        )
-    return found
-
-
-def _attempt(sender: type, running: TaskResult) -> None:
+def _attempt(running: TaskResult, *, is_last: bool) -> None:
     """Call the task between its two signals. A receiver that raises is logged, and does not make the task run again."""
+    sender = type(running.task.get_backend())
     task_started.send_robust(sender, task_result=running)
     context = [TaskContext(task_result=running)] if running.task.takes_context else []
     try:
@@ -77,7 +89,9 @@ def _attempt(sender: type, running: TaskResult) -> None:
     except BaseException as error:
         path, trace = f"{type(error).__module__}.{type(error).__qualname__}", "".join(format_exception(error))
         errors = [TaskError(exception_class_path=path, traceback=trace)]
-        failed = replace(running, status=TaskResultStatus.FAILED, finished_at=timezone.now(), errors=errors)
+        # Django logs FAILED as an error. READY is its status for a task that is to run again.
+        status = TaskResultStatus.READY if isinstance(error, Retry) and not is_last else TaskResultStatus.FAILED
+        failed = replace(running, status=status, finished_at=timezone.now(), errors=errors)
         task_finished.send_robust(sender, task_result=failed)
         raise
     finished = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
@@ -89,9 +103,17 @@ def _import_tasks() -> None:
     if not apps.ready:
         django.setup()
     autodiscover_modules("tasks")
-    for backend in task_backends.all():
-        for module_name in backend.imports if isinstance(backend, KraftBackend) else ():
-            import_module(module_name)
+    for module_name in configured_imports():
+        import_module(module_name)
+    # Without this module, the logger would be created only after the setting LOGGING has disabled the existing loggers.
+    _django_log.disabled = False
+    enable_log()
+    for module_name in application_modules():
+        if module_name not in sys.modules and declares_tasks(module_name):
+            try:
+                import_module(module_name)
+            except Exception:  # noqa: BLE001 - it may be a part of a library that the project does not use
+                log.exception("the import of %s has failed, so its tasks can't run", module_name)
 
 
 _import_tasks()

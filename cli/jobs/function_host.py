@@ -35,7 +35,16 @@ import msgspec
 from msgspec import Struct
 
 from kraft_log.core.blocking_runtime import JobThreads
-from kraft_log.core.handlers import Verdict, await_function, call_function, check_function, enable_log, escaped, job_name, log
+from kraft_log.core.handlers import (
+    Verdict,
+    await_function,
+    call_function,
+    check_function,
+    enable_log,
+    escaped,
+    job_name,
+    log,
+)
 from kraft_log.records import Job
 
 SIZE_BYTES: Final = 4

@@ -167,7 +167,7 @@ def _verdict_after(error: BaseException, job: Job) -> Verdict:
 
 
 def enable_log() -> None:
-    """Undo that `logging.config` has disabled the worker's logger, as it does by default with each that it does not name.
+    """Enable the worker's logger again, because by default `dictConfig` disables each logger that it does not name.
 
     An application that wants less of this log names the logger, and gives it a level.
     """
@@ -175,7 +175,7 @@ def enable_log() -> None:
 
 
 def escaped(text: str) -> str:
-    r"""Return text that may come from a record with escapes such as `\x1b` for the characters that are not printable."""
+    r"""Return text that may come from a record, with escapes such as `\x1b` for its unprintable characters."""
     return "".join(one if one.isprintable() else one.encode("unicode_escape").decode() for one in text)
 
 

@@ -4,6 +4,9 @@ Django 6 needs Python 3.12, so the test takes the Python of the container image,
 """
 
 import json
+import os
+import re
+import subprocess
 from datetime import timedelta
 
 import pytest
@@ -71,16 +74,24 @@ print(flaky.enqueue().id)
 }
 
 
-@pytest.mark.long
-@pytest.mark.ci
-@pytest.mark.timeout(1200)
-def test_declared_tasks_run_and_nothing_else(tmp_path):
-    python = environment_of_image(tmp_path)
-    run(python, "-m", "pip", "install", "--quiet", "--no-compile", "-e", PROJECT, "django>=6", cwd=tmp_path)
-    (tmp_path / "shop").mkdir()
-    for name, source in FILES.items():
-        (tmp_path / name).write_text(source, encoding="utf-8")
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.timeout(1200)]
 
+
+@pytest.fixture(scope="module")
+def python(tmp_path_factory):
+    python = environment_of_image(folder := tmp_path_factory.mktemp("django"))
+    run(python, "-m", "pip", "install", "--quiet", "--no-compile", "-e", PROJECT, "django>=6", cwd=folder)
+    return python
+
+
+def write(folder, files):
+    for name, source in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(source, encoding="utf-8")
+
+
+def test_declared_tasks_run_and_nothing_else(python, tmp_path):
+    write(tmp_path, FILES)
     with cluster() as nodes, Client(nodes.http_servers) as kraft:
         place = {"cwd": tmp_path, "KRAFT_BOOTSTRAP_SERVER": nodes.http_servers, "DJANGO_SETTINGS_MODULE": "settings"}
 
@@ -99,7 +110,7 @@ def test_declared_tasks_run_and_nothing_else(tmp_path):
         work("shop.default", "-j", "4")
         assert ["READY", "RUNNING", 5] == signals("add")
         assert ["READY", "RUNNING", "Zoë"] == signals("greet")
-        assert ["READY", "RUNNING", "FAILED", "RUNNING", [2, flaky_id]] == signals("flaky")
+        assert ["READY", "RUNNING", "READY", "RUNNING", [2, flaky_id]] == signals("flaky")
 
         assert [] == list(kraft.read("shop.slow"))
         nodes.move_time(timedelta(minutes=61))
@@ -109,3 +120,121 @@ def test_declared_tasks_run_and_nothing_else(tmp_path):
         work("shop.slow")
         assert (["READY", "RUNNING", "made"], "alone") == (signals("report"), signals("greet")[-1])
         assert (3, False) == (len(list(kraft.read("dlq.shop.slow"))), (tmp_path / "sprung").exists())
+
+
+SETTINGS = """
+INSTALLED_APPS = ["shop", "single"]
+TASKS = {"default": {"BACKEND": "kraft_log.django_tasks.KraftBackend", "OPTIONS": {"topic_prefix": TOPIC + "."}}}
+LANGUAGE_CODE, TIME_ZONE = "en", "UTC"
+"""
+TRAP = "open('sprung', 'w')\n"
+
+
+@pytest.fixture
+def project(python, tmp_path, kraft_cluster, kraft_client, kraft_topic):
+    """Return a function that runs Python with these arguments, or else a worker, in a project with a new queue."""
+    kraft_client.create_topic(f"{kraft_topic}.default", partitions=1)
+    changes = [{"name": "share.delivery.count.limit", "value": "2"}, {"name": "share.retry.delays.ms", "value": "0"}]
+    kraft_client.api.update_group_config_batch(kraft_topic, {"data": changes})
+    write(tmp_path, {"usual.py": f"TOPIC = {kraft_topic!r}{SETTINGS}", "settings.py": "from usual import *"})
+    write(tmp_path, {"shop/__init__.py": "", "single.py": ""})
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("KRAFT_")}
+    environment |= {"KRAFT_BOOTSTRAP_SERVER": kraft_cluster.http_servers, "DJANGO_SETTINGS_MODULE": "settings"}
+    worker = [python.with_name("kraft"), "work", f"{kraft_topic}.default", "-g", kraft_topic, "--drain", "--call"]
+
+    def call(*arguments, code=0):
+        command = [python, *arguments] if arguments else [*worker, "kraft_log.django_worker:run"]
+        ended = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+        assert code == ended.returncode, ended.stderr
+        return ended
+
+    return call
+
+
+def test_a_task_in_any_module_runs_or_enqueue_says_why_not(project, tmp_path):
+    declarations = {
+        "shop.views": "from django.tasks import task\n@task",
+        "shop.tasks.invoices": "from django.tasks import task as later\n@later(priority=0)",
+        "shop.mail": "import django.tasks\n@django.tasks.task",
+        "shop.management.commands.sync": "from django import tasks\n@tasks.task",
+        "shop.testimonials": "from django.tasks import *\n@task",
+        "shop.deep.wrapped": "from ..queues import urgent\n@urgent",
+        "outside": "from django.tasks import task\n@task",
+    }
+    body = "\ndef job(): print(__name__)\n"
+    write(tmp_path, {name.replace(".", "/") + ".py": head + body for name, head in declarations.items()})
+    never_imported = ["shop/tests.py", "shop/tests/helpers.py", "shop/test_views.py", "shop/__main__.py", "beside.py"]
+    write(tmp_path, dict.fromkeys(never_imported, TRAP + declarations["shop.views"] + body))
+    files = {
+        "shop/queues.py": "from django.tasks import task\nurgent = task(priority=0)",
+        "shop/celery_jobs.py": TRAP + "# not django.tasks\nfrom celery import task\n@task" + body,
+        "shop/template.py": "@{{ not Python }}",
+        "shop/optional.py": "import missing_library\n" + declarations["shop.views"] + body,
+        "shop/odd.py": f"from django.tasks import task{body}renamed = task(job)\n"
+        "@task\ndef twice(): pass\nfirst = twice\n@task\ndef twice(): pass",
+        "enqueue.py": f"""
+import importlib, unittest, warnings, django
+django.setup()
+from django.tasks import exceptions, task
+from shop import odd
+@task
+def in_main(): pass
+for unfindable in (in_main, odd.renamed, odd.first):
+    unittest.TestCase().assertRaises(exceptions.InvalidTask, unfindable.enqueue)
+warnings.simplefilter("always", RuntimeWarning)
+for name in {[*declarations, "outside"]}:
+    importlib.import_module(name).job.enqueue()
+""",
+    }
+    write(tmp_path, files)
+    (warning,) = [line for line in project("enqueue.py").stderr.splitlines() if "Warning" in line]
+    assert re.search(r"enqueue.py.*Workers do not import outside,", warning)
+    worker = project()
+    assert (sorted(declarations.keys() - {"outside"}), False) == (
+        sorted(worker.stdout.split()),
+        (tmp_path / "sprung").exists(),
+    )
+    assert "the import of shop.optional has failed" in worker.stderr
+
+
+def test_tasks_start_clean_and_only_real_failures_are_errors(project, tmp_path, kraft_client, kraft_topic):
+    settings = """
+from usual import *
+errors = {"class": "logging.FileHandler", "filename": "errors", "level": "ERROR"}
+LOGGING = {"version": 1, "handlers": {"errors": errors}, "loggers": {"django": {"handlers": ["errors"]}}}
+"""
+    tasks = """
+from django.tasks import task
+from django.utils import timezone, translation
+from kraft_log import Retry
+@task
+def abroad():
+    print(translation.get_language(), timezone.get_current_timezone_name())
+    translation.activate("de")
+    timezone.activate(timezone.get_fixed_timezone(60))
+@task
+async def awaited(): abroad.func()
+@task(takes_context=True)
+def patient(context, attempts):
+    if context.attempt < attempts:
+        raise Retry(f"needs {attempts}", delay_s=0)
+"""
+    write(tmp_path, {"settings.py": settings, "shop/tasks.py": tasks})
+    calls = [{"task": f"shop.tasks.{name}"} for name in ("abroad", "awaited", "abroad", "renamed")]
+    calls += [{"task": "shop.tasks.patient", "args": [attempts]} for attempts in (2, 3)]
+    kraft_client.send_many(f"{kraft_topic}.default", [*calls, {"task": "shop.tasks.abroad", "backend": "gone"}, "{"])
+    worker = project()
+    assert ["en UTC"] * 3 == worker.stdout.splitlines()
+    assert "has no task 'shop.tasks.renamed'" in worker.stderr
+    errors = [line for line in (tmp_path / "errors").read_text().splitlines() if line.startswith("Task ")]
+    wanted = ["no task 'shop.tasks.renamed'", "-0-5 path=shop.tasks.patient state=FAILED", "'gone'", "not a call"]
+    assert (4, [1] * 4) == (len(errors), [sum(words in line for line in errors) for words in wanted])
+
+
+@pytest.mark.parametrize(("first_line", "code"), [("import django.tasks", 1), ("", 0)])
+def test_check_reports_an_unknown_option(project, tmp_path, first_line, code):
+    """Django runs the checks of backends only if `django.tasks` is imported before the URLs are."""
+    settings = f"{first_line}\nfrom usual import *\nROOT_URLCONF = 'urls'\nTASKS['default']['OPTIONS']['timeout'] = 2"
+    urls = "from django.tasks import task\n@task\ndef job(): pass\nurlpatterns = []"
+    write(tmp_path, {"settings.py": settings, "urls.py": urls})
+    assert "has the unknown option 'timeout'" in project("-m", "django", "check", code=code).stderr

@@ -76,7 +76,7 @@ export function createDeadLetters(group, onChange) {
       jobLink(letter.job_topic_name, letter.job_partition_id, letter.job_offset),
       contentText(letter.key),
       contentText(letter.value),
-      element("span", { title: letter.worker && letter.worker }, zonedTime(letter.failure_timestamp)),
+      element("span", { title: letter.worker }, zonedTime(letter.failure_timestamp)),
       count(letter.delivery_count),
       [letter.reason, letter.problem && `(${letter.problem})`].filter(Boolean).join(" ") || "–",
       [element("button", { type: "button", onclick: () => retryChosen(letter) }, "Try again"), " ", element("button", { type: "button", onclick: () => discard(letter) }, "Discard")],
