@@ -4,6 +4,7 @@ A schedule is a record that is written to its topic later, once or again and aga
 these structs, because backups keep them for years.
 """
 
+import datetime as dt
 from typing import Annotated, Final
 from uuid import UUID
 
@@ -46,6 +47,8 @@ class Schedule(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     partition: Annotated[int, Meta(ge=0, le=MAX_INT32)] | None = None
     missed_count: Annotated[int, Meta(ge=0, le=TIME_MS_MAX)] = 0
     """How many times of a repeating schedule were left out so far, because a later time was already due."""
+    due_local: Annotated[dt.datetime, Meta(tz=False)] | None = None
+    """The local date and time of a cron line that `due_ms` stands for (metadata version 8)."""
 
     @property
     def size_bytes(self) -> int:

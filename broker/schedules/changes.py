@@ -19,6 +19,7 @@ from broker.coordination.shard import not_coordinator
 from broker.errors import OutcomeUnknownError
 from broker.schedules import core
 from broker.schedules.calls import ANSWER_S, CancelSchedule, RestoreSchedules, Stored, StoreSchedules, TransferSchedules
+from broker.schedules.local_times import by_own_rules, local_time, stores_local_times
 from broker.schedules.log_reading import RecordReader
 from broker.schedules.records import RECEIPTS, digest_of, encode_value, entry_key, schedule_record
 from broker.schedules.shard import ScheduleShard
@@ -46,10 +47,13 @@ async def store(shard: ScheduleShard, call: StoreSchedules) -> list[Stored]:
             entry, before = shard.core.entry(call.topic_id, digest), None
             if entry is not None and schedule.timing.repeats:
                 with suppress(RefusedError):  # a schedule whose record is damaged can still be replaced
-                    before = reader.read(entry.offset, Schedule)
+                    before = by_own_rules(reader.read(entry.offset, Schedule))
             stored = replace(schedule, due_ms=declared_time(schedule.timing, before, now_ms))
             if before is not None and before.due_ms == stored.due_ms:
                 stored = replace(stored, missed_count=before.missed_count)
+            if stores_local_times(shard.node.image):
+                kept = before.due_local if before is not None and before.timing == stored.timing else None
+                stored = replace(stored, due_local=kept or local_time(stored.timing, stored.due_ms))
             records.append(schedule_record(call.topic_id, digest, stored))
             answers.append(Stored(stored.due_ms, entry is not None, stored.missed_count))
             await pace.pause_if_due()

@@ -11,7 +11,7 @@ from uuid import UUID
 
 from broker.coordination.deadlines import Deadlines
 from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
-from broker.schedules.records import ENTRY, NAME_AT, RECEIPTS, time_in
+from broker.schedules.records import ENTRY, NAME_AT, RECEIPTS, due_time_in
 from broker.schedules.stretches import OffsetCensus
 from broker.schedules.timetable import Entry, Timetable
 from wire.errors import ErrorCode
@@ -49,7 +49,8 @@ class ScheduleCore:
         """Apply a committed record of a schedule or a receipt. Raises DecodeError if the record is invalid."""
         topic_id, digest = UUID(bytes=key[1:NAME_AT]), key[NAME_AT:]
         timetable = self.timetable(topic_id)
-        former = timetable.remove(digest) if value is None else timetable.put(Entry(digest, time_in(value), offset))
+        entry = None if value is None else Entry(digest, due_time_in(value), offset)
+        former = timetable.remove(digest) if entry is None else timetable.put(entry)
         if topic_id == RECEIPTS:
             return
         if former is not None:

@@ -32,6 +32,7 @@ from broker.controller.producer_ids import ProducerIds
 from broker.coordination.effects import LogRecord
 from broker.errors import OutcomeUnknownError
 from broker.schedules.calls import ANSWER_S, AppendDueRecords, IssueTicket, RevokeTicket, Send
+from broker.schedules.local_times import by_own_rules, local_time, stores_local_times
 from broker.schedules.log_reading import RecordReader
 from broker.schedules.record_checks import batch_bytes_max, batch_bytes_of, check_size
 from broker.schedules.records import (
@@ -206,7 +207,10 @@ class Deliveries:
         entry = self._core.entry(topic.topic_id, digest)
         assert entry is not None, "the schedule is held"
         try:
-            schedule = reader.read(entry.offset, Schedule)
+            schedule = by_own_rules(reader.read(entry.offset, Schedule))
+            if schedule.due_ms > now_ms:  # D1: the node has got the schedule's time zone only after it read the log
+                self._postpone_one(topic.topic_id, digest, "new time zone rules have moved their time", Cause.RECORD)
+                return None
             owner = Identity(*schedule.owner)
             if not self._around.authorizer.may(owner, Operation.WRITE, ResourceType.TOPIC, topic.name):
                 reason = f"their owner {owner.principal} needs WRITE on the topic: `kraft acl grant` gives that right"
@@ -259,6 +263,9 @@ class Deliveries:
             ticket = await self._ask_leader(topic_id, partition, IssueTicket(topic_id, partition, self._producer_id))
             now_ms = max(self._shard.present().earliest_ms, *(due.when.due_ms for due in some))
             intent = Intent(topic_id, partition, ticket, [(due.digest, due.when) for due in some])
+            if stores_local_times(self._node.image):
+                times = ((due.digest, local_time(due.schedule.timing, due.when.next_ms)) for due in some)
+                intent = replace(intent, next_local_times={digest: local for digest, local in times if local})
             await self._shard.write([LogRecord(intent_key(intent), encode_value(now_ms, intent))])
         except _FAILURES as error:
             await self._postpone(topic_id, some, error.message)
@@ -329,7 +336,8 @@ class Deliveries:
             if when.next_ms is None:
                 records.append(LogRecord(entry_key(intent.topic_id, digest), None))
             else:
-                moved = replace(schedule, due_ms=when.next_ms, missed_count=schedule.missed_count + when.missed_count)
+                local, missed_count = intent.next_local_times.get(digest), schedule.missed_count + when.missed_count
+                moved = replace(schedule, due_ms=when.next_ms, due_local=local, missed_count=missed_count)
                 records.append(schedule_record(intent.topic_id, digest, moved))
         await self._write_surely([*records, LogRecord(intent_key(intent), None)])
         self._around.counts["delivered"] += len(written)

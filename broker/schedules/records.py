@@ -10,6 +10,8 @@ then MessagePack. The time stands in front so that a new coordinator can order t
 | intent | the number of a partition | the time of its batch | an `Intent` |
 """
 
+import datetime as dt
+from contextlib import suppress
 from hashlib import blake2b
 from typing import Final, TypeVar
 from uuid import UUID
@@ -20,6 +22,7 @@ from msgspec import Struct, msgpack
 from archive.schedules import Schedule
 from broker.coordination.effects import LogRecord
 from broker.schedules.calls import Ticket
+from broker.schedules.local_times import by_own_rules
 from broker.schedules.timing import Occurrence
 from wire.codec import DecodeError
 from wire.record_batch import RecordFields
@@ -42,7 +45,7 @@ _OWN_HEADERS: Final = frozenset({ID_HEADER, DUE_HEADER, MISSED_HEADER})
 T = TypeVar("T")
 
 
-class Intent(Struct, frozen=True):
+class Intent(Struct, frozen=True, omit_defaults=True):
     """Says that one attempt may be made to append these schedules' records to a partition, as one batch."""
 
     topic_id: UUID
@@ -50,6 +53,9 @@ class Intent(Struct, frozen=True):
     ticket: Ticket
     occurrences: list[tuple[bytes, Occurrence]]
     """The digest of each schedule's id, and the time that its record stands for."""
+    next_local_times: dict[bytes, dt.datetime] = {}
+    """The local time of each `next_ms` of a cron line by digest, because a successor may have other time zone rules
+    (metadata version 8)."""
 
 
 def digest_of(*parts: str) -> bytes:
@@ -78,6 +84,15 @@ def time_in(value: bytes) -> int:
     if value[:1] != _VERSION or len(value) < _CONTENT_AT:
         raise DecodeError("a record of schedules has an unknown version")
     return int.from_bytes(value[1:_CONTENT_AT])
+
+
+def due_time_in(value: bytes) -> int:
+    """Return the time of a schedule's or a receipt's value by this node's time zone rules. Raises DecodeError."""
+    time_ms = time_in(value)
+    if b"timezone" in value:  # most schedules have none, and need not be decoded
+        with suppress(DecodeError):  # the delivery reports a damaged record
+            return by_own_rules(content_in(value, Schedule)).due_ms
+    return time_ms
 
 
 def content_in(value: bytes, kind: type[T]) -> T:

@@ -72,7 +72,7 @@ def check_timing(timing: Timing, now_ms: int) -> None:
 def first_time(timing: Timing, now_ms: int) -> int:
     """Return the first time of a schedule that is made at `now_ms`. Raises RefusedError for a useless cron line."""
     if timing.cron is not None:
-        if (due_ms := next(_cron_times(timing, now_ms), None)) is None:
+        if (due_ms := next(cron_times(timing, now_ms), None)) is None:
             raise _refusal(f"the cron line {timing.cron!r} never fires: no date has that day, month and weekday")
         return due_ms
     if timing.at_ms is None:
@@ -105,7 +105,7 @@ def next_times(timing: Timing, due_ms: int) -> list[int]:
         return [due_ms + number * timing.every_ms for number in range(SHOWN_TIMES)]
     if timing.cron is not None:
         with suppress(RefusedError):  # another node may have accepted a time zone that this node does not know
-            return [due_ms, *islice(_cron_times(timing, due_ms), SHOWN_TIMES - 1)]
+            return [due_ms, *islice(cron_times(timing, due_ms), SHOWN_TIMES - 1)]
     return [due_ms]
 
 
@@ -121,17 +121,17 @@ def occurrence(timing: Timing, due_ms: int, now_ms: int) -> Occurrence:
         return Occurrence(due_ms, missed_count, due_ms + timing.every_ms)
     if timing.cron is None:
         return Occurrence(due_ms, 0, None)
-    passed = list(islice(takewhile(lambda time_ms: time_ms <= now_ms, _cron_times(timing, due_ms)), COUNTED_MAX))
+    passed = list(islice(takewhile(lambda time_ms: time_ms <= now_ms, cron_times(timing, due_ms)), COUNTED_MAX))
     latest_ms = passed[-1] if passed else due_ms
     if len(passed) == COUNTED_MAX:
         # Going through all times of a long outage would block the node, so find the second after which none has passed.
         seconds = range(latest_ms, now_ms + 1, 1000)
-        at = bisect_left(seconds, True, key=lambda time_ms: next(_cron_times(timing, time_ms), math.inf) > now_ms)  # noqa: FBT003 - the value to find
+        at = bisect_left(seconds, True, key=lambda time_ms: next(cron_times(timing, time_ms), math.inf) > now_ms)  # noqa: FBT003 - the value to find
         latest_ms = seconds[at]
-    return Occurrence(latest_ms, len(passed), next(_cron_times(timing, now_ms), None))
+    return Occurrence(latest_ms, len(passed), next(cron_times(timing, now_ms), None))
 
 
-def _cron_times(timing: Timing, after_ms: int) -> Iterator[int]:
+def cron_times(timing: Timing, after_ms: int) -> Iterator[int]:
     """Yield the times of a cron line after `after_ms`, in rising order. Raises RefusedError for an invalid line."""
     line = timing.cron or ""
     fields = line.split()
@@ -139,7 +139,7 @@ def _cron_times(timing: Timing, after_ms: int) -> Iterator[int]:
         raise _refusal(f"a cron line has at most {CRON_CHARACTERS_MAX} characters, not {len(line)}")
     if len(fields) != len(FIELDS):
         raise _refusal(f"the cron line {line!r} does not have five fields: {_CRON_FORM}")
-    start = dt.datetime.fromtimestamp(after_ms // 1000, _zone(timing.timezone))
+    start = dt.datetime.fromtimestamp(after_ms // 1000, zone_named(timing.timezone))
     follows_real_time = fields[0].startswith("*") or fields[1].startswith("*")
     try:
         moments = (
@@ -148,13 +148,17 @@ def _cron_times(timing: Timing, after_ms: int) -> Iterator[int]:
     except CronSimError as error:
         field = str(error).removeprefix("Bad ")
         raise _refusal(f"the {field} of the cron line {line!r} is invalid or never comes: {_CRON_FORM}") from None
-    if timing.timezone is None and set(fields[1:]) != {"*"}:
+    if timing.timezone is None and not names_only_minutes(line):
         raise _refusal(f"the cron line {line!r} needs a timezone, such as 'UTC' or 'Europe/Berlin'")
     for moment in moments:
         # During the hour that is repeated at the end of summer time, there are also times of its first pass.
         if after_ms < (time_ms := int(moment.timestamp()) * 1000) <= TIME_MS_MAX:
             after_ms = time_ms
             yield time_ms
+
+
+def names_only_minutes(line: str) -> bool:
+    return set(line.split()[1:]) == {"*"}
 
 
 def _earliest_local(start: dt.datetime) -> dt.datetime:
@@ -187,7 +191,8 @@ def _real_moments(local_times: Iterator[dt.datetime], start: dt.datetime) -> Ite
     yield from second_pass
 
 
-def _zone(name: str | None) -> dt.tzinfo:
+def zone_named(name: str | None) -> dt.tzinfo:
+    """Return the time zone of a timing. Raises RefusedError if this node does not know the name."""
     if name is None:
         return dt.UTC
     try:

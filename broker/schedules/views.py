@@ -25,6 +25,7 @@ from broker.schedules.calls import (
     Stretches,
     TopicSchedules,
 )
+from broker.schedules.local_times import by_own_rules
 from broker.schedules.log_reading import RecordReader
 from broker.schedules.records import ENTRY, NAME_AT, RECEIPTS, content_in, digest_of
 from broker.schedules.shard import UNCERTAIN_TIME, ScheduleShard, present_at
@@ -61,7 +62,7 @@ async def list_page(shard: ScheduleShard, call: ListSchedules) -> list[Pending]:
 
 
 def _pending(shard: ScheduleShard, timetable: Timetable, entry: Entry, reader: RecordReader) -> Pending:
-    schedule = reader.read(entry.offset, Schedule)
+    schedule = by_own_rules(reader.read(entry.offset, Schedule))
     obstacle = timetable.obstacle_of(entry.digest)
     if obstacle is None and schedule.due_ms <= shard.node.clock.wall_ms():
         obstacle = timetable.stall

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import contextlib
+import datetime as dt
 from types import SimpleNamespace
 
 from tests.cli.copying.sites import Site, running_site
@@ -14,6 +15,10 @@ HOUR_S = 3_600
 async def scheduling_site(folder, size=1, settings=()):
     async with running_site(folder, size, ("broker.heartbeat.interval.ms=100", *settings)) as site:
         yield SchedulingSite(site.cluster)
+
+
+def ms(text):
+    return int(dt.datetime.fromisoformat(text).timestamp() * 1000)
 
 
 def text(data):

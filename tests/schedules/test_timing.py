@@ -19,11 +19,8 @@ from broker.schedules.timing import (
     first_time,
     occurrence,
 )
+from tests.schedules.sites import ms
 from wire.errors import RefusedError
-
-
-def ms(text):
-    return int(dt.datetime.fromisoformat(text).timestamp() * 1000)
 
 
 def times(line, start, count, zone="Europe/Berlin"):
