@@ -16,7 +16,7 @@ from typing import Final
 from django.apps import apps
 
 _DECORATORS: Final = frozenset({"django.tasks.task", "django.tasks.base.task"})
-_LEFT_OUT: Final = re.compile(r"tests?|tests?_.*|.*_tests?|conftest|__main__|node_modules")
+_LEFT_OUT: Final = re.compile(r"tests?|tests?_.*|.*_tests?|conftest|__main__|__pycache__|locale|node_modules")
 _IMPORTS_TASKS: Final = re.compile(rb"django\.tasks|from django import [^\n]*\btasks\b")
 _DECORATED: Final = re.compile(rb"^@", re.MULTILINE)
 
