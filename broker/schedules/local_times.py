@@ -61,6 +61,7 @@ def by_own_rules(schedule: Schedule) -> Schedule:
     return schedule
 
 
+@lru_cache(maxsize=1024)  # many schedules have the same time, and a new coordinator reads all of them
 def _real_time(local: dt.datetime, zone: dt.tzinfo, *, near_ms: int) -> int:
     """Return when the clocks show a local time, or else skip it. If they repeat it, take the time nearer `near_ms`."""
     while True:
@@ -70,7 +71,7 @@ def _real_time(local: dt.datetime, zone: dt.tzinfo, *, near_ms: int) -> int:
         local += dt.timedelta(minutes=1)
 
 
-@lru_cache(maxsize=1024)  # many schedules have the same line and time, and a new coordinator reads all of them
+@lru_cache(maxsize=1024)  # as above
 def _nearest_occurrence(timing: Timing, due_ms: int) -> int:
     """Return the time of the cron line that is nearest to `due_ms`, for a schedule that has no stored local time."""
     later_ms = next(cron_times(timing, max(0, due_ms - 1)), due_ms + 2 * MOVE_MS_MAX)
