@@ -77,6 +77,7 @@ class TopicConsumer:
         self.topic = topic
         self.skipped = SkippedRecords()
         self._client = client
+        self._api = client.api
         self._partitions = partitions
         self._waits = waits
         # A release without transactions refuses the parameter, so the default is left out.
@@ -85,12 +86,14 @@ class TopicConsumer:
         )
         self._decoded = decoded
         self._begin(span)
+        # A wrong address has failed by now. One that has worked is worth waiting for, because a proxy may restart (P1).
+        self._api = client.api.using(patient=True)
 
     def _begin(self, span: Span) -> None:
         """Set all the state that belongs to the topic's present id."""
         topic, partitions = self.topic, self._partitions
         self._span = span
-        self._topic_id = self._client.api.get_topic(topic).get("topic_id")
+        self._topic_id = self._api.get_topic(topic).get("topic_id")
         self.positions: dict[int, int] = {}
         self.unreadable: dict[int, str] = {}  # partitions that can't be read at the moment, and why
         self._failing_since_s = math.inf  # since when the present node fails to read some partition
@@ -143,7 +146,7 @@ class TopicConsumer:
 
     def _pull(self, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
         if self._without_position:
-            self._check_topic_id(self._client.api.get_topic(self.topic).get("topic_id"))
+            self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
             self._set_positions(self._list_partitions(), notice)
         has_moved = set[int]()
         for partition in self._with_backlog(max_records):
@@ -184,7 +187,8 @@ class TopicConsumer:
             isolation=self._isolation,
         )
         try:
-            answer = self._client.request(call._replace(accept=RECORD_BATCH), retry=False, attempt_s=ATTEMPT_S)
+            call = call._replace(accept=RECORD_BATCH)
+            answer = self._client.request(call, retry=False, patient=True, attempt_s=ATTEMPT_S)
             self._check_topic_id(answer.headers.get(TOPIC_ID))
             for records in records_in(answer.body, self.topic, partition):
                 yield self._take(records, records.offsets[-1] + 1)
@@ -205,12 +209,12 @@ class TopicConsumer:
         self._readable_ends[partition] = last_stable_offset if is_stable else high_watermark
 
     def _list_partitions(self) -> dict[int, PartitionData]:
-        return {entry["partition_id"]: entry for entry in self._client.api.list_partitions(self.topic)["data"]}
+        return {entry["partition_id"]: entry for entry in self._api.list_partitions(self.topic)["data"]}
 
     def _handle_refusal(self, failure: RequestFailure, notice: Notice, *, retry: bool) -> bool:
         """Skip the records or the partition for which a poll was refused. Return False if it had another reason."""
         if failure.error_code in MAY_BE_RECREATED:  # an error has no header with the id
-            self._check_topic_id(self._client.api.get_topic(self.topic).get("topic_id"))
+            self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
         if failure.error_code == DAMAGED and "partition_id" in failure.document:
             self._skip_damaged(failure.document, notice)
         elif failure.status == OUT_OF_RANGE:
@@ -244,7 +248,7 @@ class TopicConsumer:
             isolation=self._isolation,
         )
         try:
-            answer = self._client.request(call, retry=retry, attempt_s=ATTEMPT_S)
+            answer = self._client.request(call, retry=retry, patient=True, attempt_s=ATTEMPT_S)
         except (RequestFailure, NoAnswer) as failure:
             is_handled = isinstance(failure, RequestFailure) and self._handle_refusal(failure, notice, retry=retry)
             if retry and not is_handled:
@@ -321,7 +325,7 @@ class TopicConsumer:
         if point.kind == "offset":
             return point.value
         if point.kind == "timestamp":
-            return self._client.api.list_partition_offsets(
+            return self._api.list_partition_offsets(
                 self.topic, partition, timestamp=point.value, isolation=self._isolation
             )["offset"]
         if point.kind == "end" and point.value < 0 and entry.get("has_transactions"):
@@ -347,7 +351,7 @@ class TopicConsumer:
         """
         while start < end:
             try:
-                page = self._client.api.fetch_records(
+                page = self._api.fetch_records(
                     self.topic,
                     partition,
                     offset=str(start),
@@ -386,7 +390,7 @@ class TopicConsumer:
         """
         moved = False
         for partition, offset in list(self.positions.items()):
-            bounds = self._client.api.list_partition_offsets(self.topic, partition, isolation=self._isolation)
+            bounds = self._api.list_partition_offsets(self.topic, partition, isolation=self._isolation)
             allowed = max(bounds["earliest_offset"], min(offset, bounds["latest_offset"]))
             if allowed < offset and self._may_still_appear(partition):
                 self._mark_unreadable(partition, f"offset {offset} does not exist yet", notice)

@@ -1,0 +1,41 @@
+"""P1: `kraft consume` outlasts the restart of its proxy, which first refuses connections and then has no routes."""
+
+import pytest
+
+from cli.consume import Printer
+from cli.main import run
+from kraft_log.core.blocking_runtime import BlockingRuntime
+from kraft_log.core.calls import Answer
+from kraft_log.core.runtime import no_answer
+
+COUNT = 6
+
+
+@pytest.mark.parametrize("has_backlog", [False, True])
+def test_consume_prints_every_record_once(kraft_client, kraft_cluster, kraft_topic, monkeypatch, capfd, has_backlog):
+    exchange, write, failures = BlockingRuntime.exchange, Printer.write, []
+
+    async def exchange_with_proxy(runtime, attempt):
+        if not failures:
+            return await exchange(runtime, attempt)
+        if isinstance(failure := failures.pop(), OSError):
+            raise no_answer(attempt.server, failure, is_sent=False)
+        return failure
+
+    def write_and_restart(printer, records):
+        write(printer, records)
+        failures.extend(next(restarts, []))
+
+    restarts = iter([[Answer(404, {}, b"no route")] * 3 + [ConnectionRefusedError()] * 3])
+    for number in range(COUNT):
+        kraft_client.send(kraft_topic, str(number), partition=0)
+    monkeypatch.setattr("cli.records.consumer.POLL_RECORDS", 1)
+    if has_backlog:
+        monkeypatch.setattr("cli.records.consumer.BACKLOG_BYTES", 1)
+        monkeypatch.setattr("cli.records.consumer.BACKLOG_RECORDS_MIN", 1)
+        monkeypatch.setattr("cli.records.consumer.BACKLOGS_RECORDS_MIN", 1)
+    monkeypatch.setattr(BlockingRuntime, "exchange", exchange_with_proxy)
+    monkeypatch.setattr(Printer, "write", write_and_restart)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    code = run(["-b", kraft_cluster.http_url, "consume", kraft_topic, "--from-beginning"])
+    assert (0, [*map(str, range(COUNT))], []) == (code, capfd.readouterr().out.split(), failures)
