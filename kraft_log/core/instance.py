@@ -143,24 +143,25 @@ class Instance:
         """Whether the requests are numbered, so that a request whose answer was lost can't act after the next one."""
         return self._incarnation is not None
 
-    async def find_recreated_topics(self) -> list[str]:
-        """Return the topics whose ids have changed since the last call. Call it before each new instance.
+    async def find_deleted_topics(self) -> dict[str, bool]:
+        """Return each topic that was deleted since the last call, and whether it was recreated. Call it before `join`.
 
         From then on, a partition without a committed offset starts at its first record. With `latest`, the group would
         skip what was written to the new topic before the member noticed it (S17).
         """
-        ids = dict(self._topic_ids)
+        ids: dict[str, str | None] = {}
         for topic in self._reading.topics:
             try:
                 ids[topic] = (await self._deliver(CALLS.get_topic(topic))).document().get("topic_id")
             except Refused as error:
                 if error.code != TOPIC_NOT_FOUND:
                     raise
-        recreated = [topic for topic, known in self._topic_ids.items() if known not in (None, ids[topic])]
+                ids[topic] = None
+        deleted = [topic for topic, known in self._topic_ids.items() if known not in (None, ids[topic])]
         self._topic_ids = ids
-        if recreated:
+        if deleted:
             self._reading = self._reading._replace(start="earliest")
-        return recreated
+        return {topic: ids[topic] is not None for topic in deleted}
 
     @property
     def start(self) -> str:

@@ -17,7 +17,14 @@ import os
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kraft_log._clock import monotonic
-from kraft_log.core.error_codes import DAMAGED, INSTANCE_NOT_FOUND, MUST_RELEASE, NOT_ASSIGNED, OFFSET_MOVED
+from kraft_log.core.error_codes import (
+    DAMAGED,
+    INSTANCE_NOT_FOUND,
+    MUST_RELEASE,
+    NOT_ASSIGNED,
+    OFFSET_MOVED,
+    TOPIC_NOT_FOUND,
+)
 from kraft_log.core.held_records import HeldRecords
 from kraft_log.core.instance import Instance
 from kraft_log.core.member_notices import Notices
@@ -51,6 +58,8 @@ LEAVE_S: Final = 5.0
 """How long such a member tries to commit and leave if the cluster has answered until just now."""
 LAST_COMMIT_S: Final = 20.0
 """How long it tries to commit while nodes answer, as when a new coordinator loads. Kubernetes kills after 30 s."""
+_NEEDS_NEW_INSTANCE: Final = frozenset({INSTANCE_NOT_FOUND, TOPIC_NOT_FOUND})
+"""The errors of a poll or a commit after which the member joins again. A new instance waits for a missing topic."""
 
 
 def check_timeout(name: str, seconds: float) -> None:
@@ -357,7 +366,8 @@ class Member:
             answer = await self._writers.write(entries, offsets if ranges else None, timeout_s, self._instance.resume)
         except KraftError as error:
             # A repetition of a written batch gets its first answer, so these refusals hold after a lost answer too.
-            if error.code == INSTANCE_NOT_FOUND:
+            # With entries, a missing topic may be one that the batch writes to, which the application must learn.
+            if error.code == INSTANCE_NOT_FOUND or (error.code == TOPIC_NOT_FOUND and not entries):
                 await self._replace_instance(error)
             elif error.code not in (NOT_ASSIGNED, OFFSET_MOVED):
                 raise
@@ -378,8 +388,8 @@ class Member:
 
     async def _join(self) -> None:
         if self._instance.name is None and not self.is_stopped:
-            for topic in await self._instance.find_recreated_topics():
-                self._notices.warn(f"topic {topic} was deleted and recreated; reading the new topic from its start")
+            for topic, is_recreated in (await self._instance.find_deleted_topics()).items():
+                self._notices.warn_of_deletion(topic, is_recreated=is_recreated)
         await self._instance.join(lambda: not self.is_stopped)
         if not self._instance.can_release:
             self._notices.warn_of_old_cluster()
@@ -402,7 +412,7 @@ class Member:
                 try:
                     await self._poll(until_s)
                 except KraftError as error:
-                    if error.code != INSTANCE_NOT_FOUND and not isinstance(error, OutcomeUnknown):
+                    if error.code not in _NEEDS_NEW_INSTANCE and not isinstance(error, OutcomeUnknown):
                         raise
                     await self._replace_instance(error)
                     if monotonic() > deadline_s:
@@ -490,7 +500,7 @@ class Member:
         try:
             await self._instance.commit(ranges, timeout_s)
         except KraftError as error:
-            if error.code == INSTANCE_NOT_FOUND:
+            if error.code in _NEEDS_NEW_INSTANCE:
                 await self._replace_instance(error)
                 return
             lost = error.details.get("topic", ""), error.details.get("partition", -1)
@@ -555,6 +565,8 @@ class Member:
             why = "the group's coordinator has changed, or has removed this member"
             if self._held.must_release:
                 why = f"a rebalance has waited {self._reading.rebalance_timeout_s:g} s for this member, or {why}"
+        elif error.code == TOPIC_NOT_FOUND:
+            why = "one of the member's topics was deleted"
         if self._held.in_hand or self._held.finished:
             why += ", so the last records may come again"
         elif self.is_stopped:

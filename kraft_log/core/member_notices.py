@@ -38,6 +38,13 @@ class Notices:
         offsets = f"offsets {error['offset']} to {error['next_offset'] - 1}"
         self.warn(f"skipped {offsets} of {error['topic']}-{error['partition']}: {error['message']}")
 
+    def warn_of_deletion(self, topic: str, *, is_recreated: bool) -> None:
+        """Say that one of the member's topics was deleted, and where the member continues."""
+        if is_recreated:
+            self.warn(f"topic {topic} was deleted and recreated; reading the new topic from its start")
+        else:
+            self.warn(f"topic {topic} was deleted; if it is recreated, the new topic is read from its start")
+
     def warn_of_reset(self, reset: PositionReset, start: str) -> None:
         """Say that the member goes on at `start`, because its partition lacks the offset that it had reached."""
         partition, offset, next_offset = f"{reset['topic']}-{reset['partition']}", reset["offset"], reset["next_offset"]

@@ -8,6 +8,7 @@ import pytest
 from cli.consume import Printer
 from cli.main import run
 from kraft_log import Message, Refused
+from kraft_log.core.instance import Instance
 from tests.python.both_clients import values
 
 NEW = [f"new {number}" for number in range(5)]
@@ -22,6 +23,10 @@ def fill(kraft, topic, count, *, partitions=1):
 
 def recreate(kraft, topic):
     kraft.api.delete_topic(topic)
+    create(kraft, topic)
+
+
+def create(kraft, topic):
     kraft.create_topic(topic, partitions=1)
     for value in NEW:  # without a producer's state, which belongs to the old topic
         kraft.api.produce_records_batch(topic, {"entries": [{"id": "0", "value": {"type": "STRING", "data": value}}]})
@@ -39,6 +44,23 @@ def test_a_member_commits_no_old_record_for_the_new_topic(kraft_client, topic, c
         assert NEW == values(records.poll(30) for _ in NEW)
         records.commit()
     assert 1 == caplog.text.count(WARNING)
+
+
+def test_a_busy_member_outlasts_the_time_without_its_topic(kraft_client, topic, monkeypatch, caplog):
+    kraft, join = kraft_client, Instance.join
+
+    async def create_and_join(instance, is_wanted):
+        if instance.name is None:  # the worst moment, because the member has just found no topic
+            create(kraft, topic)
+        await join(instance, is_wanted)
+
+    with kraft.consume(topic, group=topic, start="latest") as records:
+        kraft.send(topic, "old")
+        assert "old" == records.poll(30).text
+        kraft.api.delete_topic(topic)
+        monkeypatch.setattr(Instance, "join", create_and_join)
+        assert NEW == [record and record.text for record in (records.poll(10) for _ in NEW)]
+    assert "was deleted; if it is recreated" in caplog.text
 
 
 @pytest.mark.parametrize(("old_count", "partitions"), [(2, 1), (9, 1), (2, 3)])
