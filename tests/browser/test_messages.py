@@ -134,6 +134,28 @@ async def test_one_writes_a_record_and_one_like_it_while_following(tab, cluster)
     await expect(rows(tab).filter(has_text="second")).to_contain_text("12345678901234567890")
 
 
+async def test_s17_a_broken_stream_does_not_resume_in_a_recreated_topic(tab, cluster):
+    create(cluster, "renewed")
+    write(cluster, "renewed", {"value": text("old")})
+
+    async def recreate_during_the_break(route):
+        if not streams:
+            streams.append(route.request.url)
+            await route.fulfill(response=await route.fetch(url=f"{route.request.url}&timeout=0"), body="")
+            with cluster[1].client() as client:
+                client.request("DELETE", f"{TOPICS}/renewed")
+            create(cluster, "renewed")
+            write(cluster, "renewed", {"value": text("skipped")}, {"value": text("second")})
+        else:
+            await route.continue_()
+
+    streams = []
+    await tab.route(re.compile("records:stream"), recreate_during_the_break)
+    await tab.goto(address(cluster, "renewed", "&live=1"))
+    await expect(tab.get_by_text("was deleted and recreated")).to_be_visible()
+    await expect(rows(tab).filter(has_text="second")).to_have_count(0)
+
+
 async def test_an_error_says_what_the_api_says_and_keeps_what_was_typed(tab, cluster):
     create(cluster, "small", max_message_bytes="1000")
     await tab.goto(address(cluster, "small"))

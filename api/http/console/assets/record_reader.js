@@ -181,7 +181,8 @@ export function isCut(record) {
  * Follows the records from `positions` on, which move with it. `filter` is that of `filterOf`. Ends at the end of
  * the log, or never with `isLive`; after `limit` records; or when `isDone()`, which is asked after each piece. `onGap` gets what is missing now, and null when all is well.
  */
-export async function follow({ topic, only, filter = {} }, positions, { signal, isLive = false, limit = null, isDone = () => false, onRecords, onProgress, onGap }) {
+export async function follow(source, positions, { signal, isLive = false, limit = null, isDone = () => false, onRecords, onProgress, onGap }) {
+  const { topic, only, filter = {} } = source;
   const operation = only === null ? "streamRecords" : "streamPartitionRecords";
   let left = limit;
   let searched = 0;
@@ -191,6 +192,12 @@ export async function follow({ topic, only, filter = {} }, positions, { signal, 
     const query = { topic, partition: only, ...filter, offset: positions.join(","), timeout: isLive ? null : 0, max_records: left, ...listed(topic) };
     if (only === null) delete query.partition;
     let ending = null;
+    // Positions belong to the topic's id (S17). It is compared here, because an older node refuses the parameter `topic_id`.
+    const onHeaders = (headers) => {
+      const topicId = headers.get("Topic-Id");
+      source.topicId ??= topicId;
+      if (topicId !== null && topicId !== source.topicId) throw new RequestError(404, { message: `Topic ${topic} was deleted and recreated: reload the page.` });
+    };
     const onLines = (lines) => {
       const records = lines.filter((line) => line.event === undefined);
       for (const line of lines) {
@@ -206,9 +213,10 @@ export async function follow({ topic, only, filter = {} }, positions, { signal, 
       if (isDone()) mine.abort();
     };
     try {
-      await stream(operation, query, { signal: AbortSignal.any([signal, mine.signal]), onLines, parse });
+      await stream(operation, query, { signal: AbortSignal.any([signal, mine.signal]), onHeaders, onLines, parse });
     } catch (error) {
       if (mine.signal.aborted && !signal.aborted) return;
+      mine.abort(); // closes a stream that is still open
       if (signal.aborted || !PASSING.includes(error.status)) throw error;
       onGap?.(error);
     }

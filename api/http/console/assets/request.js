@@ -39,9 +39,10 @@ export async function call(operation, parameters = {}, { body, signal, isRead, p
 /** For `catch` after a request in a form that is safe to repeat: a cluster before its upgrade refuses it, and gets `older`. */
 export const orElse = (older) => (error) => (error.status === 400 ? older() : Promise.reject(error));
 
-/** Calls `onLines` with the JSON objects of an answer that may have no end, as they come. */
-export async function stream(operation, parameters, { signal, onLines, parse }) {
+/** Calls `onLines` with the JSON objects of an answer that may have no end, as they come; `onHeaders` first. */
+export async function stream(operation, parameters, { signal, onHeaders, onLines, parse }) {
   const response = await send(operation, parameters, { signal, accept: "application/x-ndjson" });
+  onHeaders(response.headers);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let pieces = [];
   let pausedAt = performance.now();
