@@ -291,7 +291,8 @@ class Forwarder:
         message, node = f"broker {broker.broker_id} at {_address_of(broker)} {problem}", self._node
         advice = "open that port to the other nodes, or correct that broker's advertised.http.listeners"
         reason = f"it can't forward HTTP requests, because {message}; {advice}"
-        node.unserved.on_refusal(f"forwarding to {broker.broker_id}", reason, now_ms=node.clock.monotonic_ms())
+        if not broker.fenced:  # health names a node that is down, and the advice would be wrong for it (H3)
+            node.unserved.on_refusal(f"forwarding to {broker.broker_id}", reason, now_ms=node.clock.monotonic_ms())
         return message
 
     def _pooled_session(self) -> aiohttp.ClientSession:

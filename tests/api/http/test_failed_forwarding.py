@@ -9,6 +9,7 @@ from broker.health.conditions import Condition
 from broker.replication import unserved_clients
 from tests.api.http.real_groups import C, group_cluster
 from tests.ports import free_ports
+from tests.waiting import until
 
 
 @contextlib.asynccontextmanager
@@ -55,3 +56,13 @@ async def test_h2_every_kind_of_failure_to_forward_is_reported_with_its_address(
                 [reason] = reasons()
                 assert f"broker 2 at 127.0.0.1:{port} {problem}" in reason
                 assert "advertised.http.listeners" in reason
+
+
+async def test_h3_a_node_that_is_down_causes_no_advice_about_ports(tmp_path, monkeypatch):
+    monkeypatch.setattr(unserved_clients, "UNSERVED_MS", 0)
+    async with group_cluster(tmp_path, size=3) as api:
+        node = api.cluster.members[1].node
+        await api.cluster.members[2].stop()
+        await until(lambda: node.image.brokers[2].fenced)
+        assert 503 == (await api("GET", f"{C}/brokers/2/configs")).status
+        assert [] == [one.text for one in node.health().findings if one.condition is Condition.CLIENTS_UNSERVED]
