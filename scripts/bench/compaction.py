@@ -85,13 +85,14 @@ def measure(path: Path, *, size_bytes: int, value_bytes: int, compression: Compr
         directory.open()
         log = directory.create_log(UUID(int=1), "compacted", 0, CONFIG)
         records = fill(bench, log, size_bytes=size_bytes, value_bytes=value_bytes, compression=compression)
-        while log.synced_end_offset < log.log_end_offset:
+        log.roll()  # the cleaner leaves the active segment alone, and a small log has no other
+        while log.recovery_point.segment_base_offset < log.log_end_offset:
             log.sync_again()
             time.sleep(0.01)  # sleeps: until the pool has synced
             bench.take_in()
         log.advance_high_watermark(log.log_end_offset)
         directory.checkpoint()
-        while not log.compaction.holes_are_written:
+        while not log.compaction.holes_are_written or log.compaction.written_point != log.recovery_point:
             time.sleep(0.01)  # sleeps: until the pool has written the checkpoint
             bench.take_in()
         before_bytes = log.size_bytes
