@@ -6,6 +6,7 @@ has restarted, it continues and yields each piece of work that is to be measured
 
 import os
 import struct
+import sys
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -169,8 +170,8 @@ def delayed_jobs(old: OldNode, scale: int) -> Steps:
 
 def compacted_table(old: OldNode, scale: int) -> Steps:
     """A table in batches of nearly 1 MB, as librdkafka writes them, with one tombstone at its end."""
-    count, batch_records = 35_000 * scale, 7_000
-    old.create("table", segment_bytes=1 << 20, delete_retention_ms=5_000)
+    count, batch_records, kept_s = 35_000 * scale, 7_000, 3 + 2 * scale
+    old.create("table", segment_bytes=1 << 20, delete_retention_ms=1000 * kept_s)
     keys = [[b"customer-%09d" % key for key in range(at, at + batch_records)] for at in range(0, count, batch_records)]
     rows = [build_batch([(key, b"v" * 100, (), now_ms()) for key in run]) for run in keys]
     old.write("table", [*rows, build_batch([(keys[0][0], None, (), now_ms())]), rows[-1], rows[-1]])
@@ -180,7 +181,11 @@ def compacted_table(old: OldNode, scale: int) -> Steps:
         old.configure("table", "cleanup.policy", "compact")
         wait_for(lambda: old.cleanings("table"), "the compaction")
 
+    due_s = time.monotonic() + kept_s
     yield Work(f"compact {count:,} keys", WHOLE, compact)
+    time.sleep(max(0.0, due_s - 1 - time.monotonic()))  # sleeps: the tombstone is not due earlier
+    if old.cleanings("table") > 1:
+        sys.exit(f"bench: the compaction took over {kept_s} s, so the tombstone's removal can't be measured")
     remove = partial(wait_for, lambda: old.cleanings("table") > 1, "the tombstone's removal")
     yield Work(f"remove a due tombstone among {count:,} keys", SMALL, remove)
 
