@@ -40,6 +40,7 @@ from broker.replication.leader_connection import PACKET_BYTES, LeaderConnection,
 from broker.replication.replica import Replica
 from broker.replication.replica_role import ReplicaRole
 from broker.steps import STEP_BYTES
+from logstore.partition_log import PartitionLog
 from metadata.image import Endpoint
 from runtime.background.backoff import pause_after_s
 from runtime.background.timer import Timer
@@ -57,6 +58,8 @@ from wire.messages.fetch import (
 from wire.record_batch import LENGTH_END
 
 FETCH_VERSION: Final = 17
+STARTS_AT_ONCE: Final = 16
+"""How many new log starts share a checkpoint and a turn of the loop. Each may need a file of its own to be fsynced."""
 SLICE_S: Final = 0.005
 """How long the fetcher works on an answer before it lets the other tasks of the loop run, also below `STEP_BYTES`."""
 RECONNECT_S_MAX: Final = 1.0
@@ -305,28 +308,47 @@ class LeaderFetcher:
         if self._unsynced:
             self._all_synced = loop.create_future()
             await self._all_synced
+        trimmed: list[tuple[FollowedPartition, Append]] = []
         for followed, step in touched:
-            self._commit(followed, step)
+            self._commit(followed, step, trimmed)
+        if trimmed:
+            await self._adopt_starts(trimmed)
 
-    def _commit(self, followed: FollowedPartition, step: Append) -> None:
-        """Adopt the leader's high watermark and log start offset, once the appended records are synced."""
+    def _commit(
+        self, followed: FollowedPartition, step: Append, trimmed: list[tuple[FollowedPartition, Append]]
+    ) -> None:
+        """Adopt the leader's high watermark once the records are synced. Note in `trimmed` if the start must move."""
         if self._followed.get(followed.key) is not followed:
             return
-        log, core = followed.replica.log, followed.core
-        followed.replica.advance_high_watermark(core.high_watermark(log))
-        start_offset = core.log_start_offset(step, log)
-        if start_offset > log.log_start_offset:
-            try:
-                log.delete_records_before(start_offset)
-            except (RefusedError, OSError) as error:
-                self._log.warning("log start offset not advanced", log=log.name, reason=str(error))
-                # The leader sends each log start offset only once in a session. A new session makes it send the offset
-                # again, so that the deletion is tried again.
-                self._session.drop(followed.key)
-                self._session.reset()
-                self._wait(followed.key, self._loop.time() + RECONNECT_S_MAX)
-                return
+        log = followed.replica.log
+        followed.replica.advance_high_watermark(followed.core.high_watermark(log))
+        if step.log_start_offset > log.log_start_offset:
+            trimmed.append((followed, step))
         self._due[followed.key] = None
+
+    async def _adopt_starts(self, trimmed: list[tuple[FollowedPartition, Append]]) -> None:
+        """Adopt the leader's log start offsets. Its retention moves those of many partitions at the same moment."""
+        for at in range(0, len(trimmed), STARTS_AT_ONCE):
+            if at:
+                await asyncio.sleep(0)
+            some = [
+                (one, step) for one, step in trimmed[at : at + STARTS_AT_ONCE] if self._followed.get(one.key) is one
+            ]
+            errors = PartitionLog.delete_records_together(
+                {one.replica.log: one.core.log_start_offset(step, one.replica.log) for one, step in some}
+            )
+            for followed, _ in some:
+                if (error := errors.get(followed.replica.log)) is not None:
+                    self._retry_start(followed, error)
+
+    def _retry_start(self, followed: FollowedPartition, error: Exception) -> None:
+        self._log.warning("log start offset not advanced", log=followed.replica.log.name, reason=str(error))
+        # The leader sends each log start offset only once in a session. A new session makes it send the offset again,
+        # so that the deletion is tried again.
+        self._session.drop(followed.key)
+        self._session.reset()
+        self._due.pop(followed.key, None)
+        self._wait(followed.key, self._loop.time() + RECONNECT_S_MAX)
 
     # ---- one partition's answer
 

@@ -412,6 +412,11 @@ class ReplicaRole:
             logger().error("records set aside", log=self.name, stored_to=offset, end_offset=end_offset, place=place)
             self._context.on_set_aside()
 
+    async def wait_for_trim_turn(self) -> None:
+        """Return in a turn of the loop in which no other trim of this broker begins."""
+        async with self._context.trim_turn:
+            await asyncio.sleep(0)
+
     def announce_start(self) -> None:
         """Make waiting fetches and the coordinators of groups notice that a trim has moved the log's start."""
         self.announce_change()

@@ -22,8 +22,9 @@ from logstore.storage import OUT_OF_DESCRIPTORS
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Iterator
+    from collections.abc import Generator, Iterable, Iterator, Mapping
 
+    from logstore.files.disk import Disk
     from logstore.log.log_state import LogState
     from logstore.log_config import Retention
     from logstore.segments.segment import Segment
@@ -167,10 +168,37 @@ def delete_records_before(log: LogState, offset: int) -> None:
     Raise OFFSET_OUT_OF_RANGE if `offset` is above the high watermark. A tiered log is freed even if the disk has no
     space for the checkpoint, because the quorum's metadata also has the start of such a log.
     """
+    if _prepare_trim(log, offset):
+        _trim(log.disk, {log: offset}, needs_checkpoint=not log.config.is_tiered)
+
+
+def delete_records_together(offsets: Mapping[LogState, int]) -> dict[LogState, RefusedError | OSError]:
+    """Do `delete_records_before` for each log, but let logs of a directory share a checkpoint. Return the errors.
+
+    A checkpoint has a line for every log of its directory, so one for each log would take quadratic time.
+    """
+    errors: dict[LogState, RefusedError | OSError] = {}
+    alike: dict[tuple[Disk, bool], dict[LogState, int]] = {}
+    for log, offset in offsets.items():
+        try:
+            if _prepare_trim(log, offset):
+                alike.setdefault((log.disk, log.config.is_tiered), {})[log] = offset
+        except (RefusedError, OSError) as error:
+            errors[log] = error
+    for (disk, is_tiered), prepared in alike.items():
+        try:
+            _trim(disk, prepared, needs_checkpoint=not is_tiered)
+        except (RefusedError, OSError) as error:
+            errors |= dict.fromkeys(prepared, error)
+    return errors
+
+
+def _prepare_trim(log: LogState, offset: int) -> bool:
+    """Check the new start, keep the state of the producers before it, and return whether the start must move."""
     if offset > log.high_watermark:
         raise OffsetOutOfRangeError(offset, earliest=log.log_start_offset, latest=log.high_watermark)
     if offset <= log.log_start_offset:
-        return
+        return False
     active = log.segments.active
     if active is not None and active.size_bytes and offset == log.log_end_offset:
         # All records go. With a new active segment, the file of the present one can be deleted too.
@@ -178,10 +206,19 @@ def delete_records_before(log: LogState, offset: int) -> None:
     kept = next(log.segments.from_offset(offset), None)
     if kept is not None:
         keep_producer_snapshot(log, kept.base_offset)
-    old_start_offset, log.log_start_offset = log.log_start_offset, offset
+    return True
+
+
+def _trim(disk: Disk, offsets: Mapping[LogState, int], *, needs_checkpoint: bool) -> None:
+    """Store the new starts of these logs of `disk`, and begin to delete. If storing raises, no start moves."""
+    old_offsets = {log: log.log_start_offset for log in offsets}
+    for log, offset in offsets.items():
+        log.log_start_offset = offset
     try:
-        log.disk.write_checkpoints(must_succeed=not log.config.is_tiered)
+        disk.write_checkpoints(must_succeed=needs_checkpoint)
     except (RefusedError, OSError):
-        log.log_start_offset = old_start_offset
+        for log, offset in old_offsets.items():
+            log.log_start_offset = offset
         raise
-    _delete_segments(log, _advance_log_start(log, offset))
+    for log, offset in offsets.items():
+        _delete_segments(log, _advance_log_start(log, offset))

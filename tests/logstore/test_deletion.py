@@ -10,6 +10,7 @@ import pytest
 from logstore import tiered_log
 from logstore.compaction.cleaner import find_cleanable
 from logstore.files import deletion
+from logstore.log.retention import delete_records_together
 from logstore.log_config import LogConfig, Retention
 from logstore.shortening import find_cut
 from tests.logstore.cleaning_harness import commit
@@ -74,6 +75,21 @@ def test_all_logs_of_a_directory_share_the_steps():
     assert 4 == bases(storage).count(0)
     owner.settle()
     assert 0 == bases(storage).count(0)
+
+
+def test_s28_logs_that_are_trimmed_together_share_a_checkpoint_and_its_failure():
+    storage, owner, _ = history(partitions=3)
+    logs = [owner.log(partition, CONFIG) for partition in range(3)]
+    wanted = dict(zip(logs, [START, SEGMENTS + 1, 3], strict=True))
+    storage.fail("pwrite", errno.ENOSPC, path="log-start")
+    assert set(logs) == delete_records_together(wanted).keys()
+    assert ([0, 0, 0], 3) == ([log.log_start_offset for log in logs], bases(storage).count(0))
+    storage.calls.clear()
+    assert [logs[1]] == list(delete_records_together(wanted)), "beyond its high watermark"
+    assert 1 == sum(name == "pwrite" and "log-start" in path for name, path in storage.calls)
+    storage.crash(Random(1))
+    owner = Owner(storage).open(CONFIG)
+    assert [START, 0, 3] == [offsets(owner.log(partition, CONFIG))[0] for partition in range(3)]
 
 
 def test_retention_reads_one_segment_in_a_step_and_none_at_its_end():

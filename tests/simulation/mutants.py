@@ -244,8 +244,8 @@ def a_restart_forgets_what_was_committed() -> Iterator[None]:
 def followers_delete_what_is_committed() -> Iterator[None]:
     committed = LeaderFetcher._commit
 
-    def delete(fetcher: LeaderFetcher, followed: Any, step: Any) -> None:
-        committed(fetcher, followed, step)
+    def delete(fetcher: LeaderFetcher, followed: Any, *rest: Any) -> None:
+        committed(fetcher, followed, *rest)
         log = followed.replica.log
         log.delete_records_before(log.high_watermark)
 

@@ -1,9 +1,11 @@
 """The admin APIs, version by version: requests take effect, or are refused with Kafka's codes."""
 
+import asyncio
 from uuid import uuid4
 
 import pytest
 
+from logstore.partition_log import PartitionLog
 from tests.api.kafka.messages import produce, produced
 from tests.api.kafka.raw_client import RawClient
 from tests.waiting import until
@@ -28,6 +30,7 @@ from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfi
 from wire.messages.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest
 from wire.messages.describe_topic_partitions import Cursor, DescribeTopicPartitionsRequest, TopicRequest
 from wire.messages.list_config_resources import ListConfigResourcesRequest
+from wire.record_batch import build_batch
 from wire.schema import NO_UUID
 
 
@@ -384,6 +387,28 @@ async def deleted(client, topic: str, offset: int, partition: int = 0, *, versio
     answer = await client.ask(ApiKey.DELETE_RECORDS, DeleteRecordsRequest([asked], timeout_ms), version)
     (result,) = answer.topics[0].partitions
     return result.error_code, result.low_watermark
+
+
+async def test_each_partition_of_a_deletion_gets_a_turn_of_the_loop(cluster, client, monkeypatch):
+    topic = await cluster.create("t", 4)
+    for partition in range(4):
+        await (
+            cluster.nodes[0]
+            .node.replica(topic.topic_id, partition)
+            .append(build_batch([(None, b"x", (), 1)]), acks=-1, timeout_ms=20_000)
+        )
+    events, trim = [], PartitionLog.delete_records_before
+
+    def note_trim(log, offset):
+        events.append("trim")
+        asyncio.get_running_loop().call_soon(events.append, "next turn")
+        trim(log, offset)
+
+    monkeypatch.setattr(PartitionLog, "delete_records_before", note_trim)
+    asked = DeleteRecordsTopic("t", [DeleteRecordsPartition(partition, -1) for partition in range(4)])
+    answer = await client.ask(ApiKey.DELETE_RECORDS, DeleteRecordsRequest([asked], 30_000))
+    assert [1] * 4 == [one.low_watermark for one in answer.topics[0].partitions]
+    assert ["trim", "next turn"] * 4 == events
 
 
 async def test_records_are_deleted_up_to_an_offset_in_every_version(cluster, client):

@@ -214,6 +214,30 @@ async def test_a_wiped_follower_starts_at_the_leaders_log_start(tmp_path: Path) 
         assert [b"7", b"8", b"9"] == values_of(follower)
 
 
+async def test_a_follower_adopts_many_starts_in_steps_and_with_few_checkpoints(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("broker.replication.fetcher.STARTS_AT_ONCE", 4)
+    async with brokers(tmp_path, 2, max_wait_ms=20) as (one, two):
+        state = state_of((1, 2))
+        leaders = [one.lead(state, partition) for partition in range(12)]
+        logs = [two.follow(one, state, partition).log for partition in range(12)]
+        await asyncio.gather(*(each.append(batch(b"a", b"b"), acks=ACKS_ALL, timeout_ms=20_000) for each in leaders))
+        await until(lambda: all(log.high_watermark == 2 for log in logs))
+        moved_counts, checkpoint = [], logs[0].disk.checkpoint
+
+        def count_moved_starts() -> None:
+            moved_counts.append(sum(log.log_start_offset for log in logs))
+            if len(moved_counts) == 1:  # the last partition is given up in the first pause
+                asyncio.get_running_loop().call_soon(two.lead, state_of((2, 1), leader_epoch=5), 11)
+            checkpoint()
+
+        logs[0].disk.checkpoint = count_moved_starts
+        for leader in leaders:
+            leader.log.delete_records_before(1)
+            leader.announce_start()
+        await until(lambda: logs[10].log_start_offset == 1)
+        assert [4, 8, 11] == moved_counts
+
+
 @pytest.mark.parametrize("poll_age_s", [0, 2 * STALE_POLL_S], ids=["sent just now", "long under way"])
 async def test_a_new_partition_does_not_wait_for_the_end_of_a_long_poll(tmp_path: Path, poll_age_s: float) -> None:
     """Otherwise the first acks=all writes to a new topic take as long as replica.fetch.wait.max.ms."""

@@ -13,6 +13,7 @@ from archive.schedule_files import schedule_files_of
 from archive.store import StoreError
 from broker.remote.uploads import Uploads
 from broker.replication.replica import Replica
+from logstore.log import retention
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.partition_log import PartitionLog
 from metadata.image import Image
@@ -161,7 +162,7 @@ class StoreCheckers:
             for owner, name, wrapper in (
                 (Uploads, "_build", self._build),
                 (Replica, "fetch_now", self._fetch_now),
-                (PartitionLog, "delete_records_before", self._delete_records_before),
+                (retention, "_prepare_trim", self._prepare_trim),
                 (PartitionLog, "append_replicated", self._append_replicated),
             ):
                 stack.enter_context(patch.object(owner, name, wrapper(getattr(owner, name))))
@@ -194,14 +195,14 @@ class StoreCheckers:
 
         return fetch_now
 
-    def _delete_records_before(self, real: Any) -> Any:
-        def delete_records_before(log: PartitionLog, offset: int) -> None:
+    def _prepare_trim(self, real: Any) -> Any:
+        def prepare_trim(log: PartitionLog, offset: int) -> Any:
             checkers = self._watch.of(log.key)
             allowed = max(checkers.deleted_to, checkers.stored_to or 0)
             self._require("R1", offset <= allowed, f"{log} is freed up to {offset}, stored or deleted is {allowed}")
-            real(log, offset)
+            return real(log, offset)
 
-        return delete_records_before
+        return prepare_trim
 
     def _append_replicated(self, real: Any) -> Any:
         def append_replicated(log: PartitionLog, buffer: Any, **how: Any) -> Any:
