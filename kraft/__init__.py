@@ -2,4 +2,8 @@
 
 No other package uses pysyncobj. `quorum.py` is the public interface; `quorum_config.py`, `errors.py` and `status.py`
 hold its types.
+
+- `files/` has the journal, and the term and vote.
+- `peers/` has the links between nodes.
+- `fetching/` brings the log to observers, until the voters are written to it.
 """

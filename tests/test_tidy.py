@@ -230,6 +230,21 @@ def test_a_module_opens_by_saying_what_it_owns():
     none_of(silent())
 
 
+def test_a_package_describes_its_subfolders():
+    def undescribed() -> Iterator[str]:
+        for path in python_files():
+            if path.name == "__init__.py" and path.parts[0] in PACKAGES and len(path.parts) > 2:
+                parent = path.parent.parent / "__init__.py"
+                if f"`{path.parent.name}/`" not in (ast.get_docstring(tree_of(parent)) or ""):
+                    yield f"{parent}: say in its docstring what `{path.parent.name}/` holds"
+
+    none_of(undescribed())
+
+
+def test_the_architecture_is_a_map():
+    assert len(text_of(Path("ARCHITECTURE.md")).split()) <= 2_500, "move the details to docs/internals/"
+
+
 # --- nothing is left for later, nothing is silenced without a word ----------------------------------------------------
 
 

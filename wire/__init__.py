@@ -1,1 +1,4 @@
-"""Kafka's wire format: messages, frames and record batches. Imports no other package of this project."""
+"""Kafka's wire format: messages, frames and record batches. Imports no other package of this project.
+
+`messages/` declares the messages, with one file for each API.
+"""

@@ -3,4 +3,7 @@
 `retries.py` has the rules for a request, without I/O. All code that waits is written only once, as coroutines that use
 a `Runtime` (`runtime.py`). With the asyncio runtime, these coroutines suspend as usual. The blocking runtime blocks the
 thread instead, so a coroutine runs to its end in one step and needs no event loop.
+
+`access/` finds the cluster and logs in. The command line shares its search (`access/search.py`), and nodes share its
+reader of properties files.
 """
