@@ -1,7 +1,7 @@
 """Counts a node's connections against the limits for clients, and keeps a reserve that clients can't use up (L8).
 
 A connection must be counted before it has said who it is. So a connection above a limit is not refused at once, but
-becomes a *surplus* connection. Its listener gives it a moment to show that it is another node, a probe or a change
+becomes an *overflow* connection. Its listener gives it a moment to show that it is another node, a probe or a change
 of the limits, and serves nothing else on it. When too many wait, the oldest is evicted, because nodes and probes
 identify themselves at once.
 
@@ -21,7 +21,7 @@ from broker.health.conditions import Condition, Finding
 UNIDENTIFIED_MAX: Final = 64
 PROBES_MAX: Final = 16
 FOR_NODES_MAX: Final = 64
-"""The most surplus connections that are kept for other nodes' HTTP requests, whose number clients can drive up.
+"""The most overflow connections that are kept for other nodes' HTTP requests, whose number clients can drive up.
 
 Brokers that have logged in on a Kafka port need no such place, because each opens only a few connections.
 """
@@ -39,7 +39,7 @@ class Slot:
 
     address: str
     refusal: str | None
-    """For a surplus connection, the text that names the limit for a client. None within the limits."""
+    """For an overflow connection, the text that names the limit for a client. None within the limits."""
 
 
 class ConnectionCount:
@@ -75,11 +75,11 @@ class ConnectionCount:
         return len(self._clients)
 
     @property
-    def surplus_count(self) -> int:
+    def overflow_count(self) -> int:
         return len(self._unidentified) + len(self._probes) + len(self._listings) + len(self._for_nodes)
 
     def add(self, address: str, evict: Evict) -> Slot:
-        """Count a new connection, as a client's or as a surplus connection. Call `remove` when it has ended."""
+        """Count a new connection, as a client's or as an overflow connection. Call `remove` when it has ended."""
         slot = Slot(address, self._check_limits(address))
         if slot.refusal is None:
             self._clients.add(slot)
@@ -103,7 +103,7 @@ class ConnectionCount:
         self._for_nodes.discard(slot)
 
     def keep_for_probe(self, slot: Slot, *, gives_way: bool = False) -> bool:
-        """Let a surplus connection stay for one answer. Return False if it may not, as from a forbidden address.
+        """Let an overflow connection stay for one answer. Return False if it may not, as from a forbidden address.
 
         With `gives_way` the connection evicts no probe. That is for requests which any client may send.
         """
@@ -118,7 +118,7 @@ class ConnectionCount:
         return True
 
     def keep_for_node(self, slot: Slot) -> bool:
-        """Let another node's surplus connection stay until it ends. Return False if there is no place for it."""
+        """Let another node's overflow connection stay until it ends. Return False if there is no place for it."""
         if slot in self._unidentified and len(self._for_nodes) < FOR_NODES_MAX:
             del self._unidentified[slot]
             self._for_nodes.add(slot)

@@ -148,8 +148,8 @@ class ProducerExpiry:
 
     def _next_count(self) -> int:
         """Return how many entries to shrink or forget next: 0 within the budget, and never many more than needed."""
-        surplus_bytes = self.size_bytes - self._budget_bytes
-        return min(surplus_bytes // ENTRY_BYTES_MAX + 1, STEP_ENTRIES) if surplus_bytes > 0 else 0
+        excess_bytes = self.size_bytes - self._budget_bytes
+        return min(excess_bytes // ENTRY_BYTES_MAX + 1, STEP_ENTRIES) if excess_bytes > 0 else 0
 
     def _shrink(self, tables: list[ProducerTable]) -> Iterator[int]:
         for table in tables:
@@ -175,15 +175,15 @@ class ProducerExpiry:
             yield count
 
     def _limit_loaded(self, tables: list[ProducerTable]) -> Iterator[int]:
-        surplus_bytes = sum(table.loaded_bytes for table in tables) - LOADED_BUDGETS * self._budget_bytes
+        excess_bytes = sum(table.loaded_bytes for table in tables) - LOADED_BUDGETS * self._budget_bytes
         largest = [(-table.loaded_count, index) for index, table in enumerate(tables)]
         heapq.heapify(largest)
-        while surplus_bytes > 0 and largest:
+        while excess_bytes > 0 and largest:
             _, index = heapq.heappop(largest)
             table = tables[index]
             before_bytes = table.size_bytes
             count = table.evict_loaded(min(table.loaded_count - LOADED_KEPT, table.loaded_count // 20, STEP_ENTRIES))
-            surplus_bytes -= before_bytes - table.size_bytes
+            excess_bytes -= before_bytes - table.size_bytes
             self.size_bytes -= before_bytes - table.size_bytes
             if count:
                 heapq.heappush(largest, (-table.loaded_count, index))

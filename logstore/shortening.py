@@ -122,14 +122,14 @@ def _retained_offset(log: PartitionLog, segment: Segment, retention: Retention, 
     return offset
 
 
-def _offset_by_size(segment: Segment, surplus_bytes: int) -> int:
-    """Return the offset after the last batch that ends within the first `surplus_bytes` of the segment."""
-    near = segment.locate(segment.base_offset + segment.offset_index.offset_before(surplus_bytes))
-    if near is None or near.position > surplus_bytes:
+def _offset_by_size(segment: Segment, excess_bytes: int) -> int:
+    """Return the offset after the last batch that ends within the first `excess_bytes` of the segment."""
+    near = segment.locate(segment.base_offset + segment.offset_index.offset_before(excess_bytes))
+    if near is None or near.position > excess_bytes:
         return segment.base_offset  # the index was wrong, and is rebuilt now
     offset = near.base_offset
     for head in segment.heads(near.position, near.base_offset):
-        if head.position + head.size_bytes > surplus_bytes:
+        if head.position + head.size_bytes > excess_bytes:
             break
         offset = head.next_offset
     return offset

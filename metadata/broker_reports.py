@@ -349,7 +349,7 @@ def sum_hanging(parts: Iterable[HangingTransactions]) -> HangingByCause:
     return tuple(sums.values())[:NAMED_MAX]
 
 
-def handicaps_of(reports: Mapping[int, BrokerReport]) -> ClusterTroubles:
+def impairments_of(reports: Mapping[int, BrokerReport]) -> ClusterTroubles:
     """Summarize only those parts of the brokers' reports that decide whether a broker is fit to lead."""
     ordered = [reports[by] for by in sorted(reports)]
     full_disks = tuple(disk for report in ordered for disk in full_disks_of(report))
@@ -385,15 +385,15 @@ def troubles_of(
     moved_groups = tuple(group for by in sorted(reports) for group in reports[by].moved_groups or ())
     overdue_schedules = tuple(one for by in sorted(reports) for one in reports[by].overdue_schedules or ())
     webhooks = tuple(one for by in sorted(reports) for one in reports[by].refused_webhooks or ())
-    handicaps = handicaps_of(reports)
+    impairments = impairments_of(reports)
     ports = (
         port
-        for port in handicaps.unreached_ports or ()
+        for port in impairments.unreached_ports or ()
         # A broker that loses large packets has answered a login, so it runs even if its peer links are down.
         if port.broker_id in current and (port.owner_id in running or port.loses_large_packets)
     )
     return structs.replace(
-        handicaps,
+        impairments,
         unreached_ports=tuple(ports) or UNSET,
         cut_links=tuple(sorted(cut)[:NAMED_MAX]),
         hanging=tuple(sorted({*silent} & {*linked})[:NAMED_MAX]),

@@ -1,7 +1,7 @@
 """A port that serves the application, with deadlines and limits against clients that only occupy connections.
 
 This module adds what aiohttp lacks: a deadline for request heads (the request line and the headers), and a check every
-second whether clients read their answers. `routing/surplus.py` decides what a connection beyond the limits gets.
+second whether clients read their answers. `routing/overflow.py` decides what a connection beyond the limits gets.
 
 Invariants: a connection is closed if any of its request heads is still incomplete after `header_deadline_s`. Each
 connection is counted exactly once, from its accept to its close.
@@ -22,7 +22,7 @@ from api.http.protocol.replies import error_reply
 from api.http.protocol.sending import UnsentAnswers
 from api.http.routing.context import CONTEXT
 from api.http.routing.dispatch import DISPATCHER
-from api.http.routing.surplus import Surplus
+from api.http.routing.overflow import OverflowSlot
 from broker.batch_checks import BatchSample
 from broker.configuration.config_values import Listener
 from broker.event_log import logger
@@ -42,7 +42,7 @@ HEADER_BYTES_MAX: Final = 65 * 1024
 """The size limit of one header. A token may have 64 KiB, because providers list all groups of the user in it."""
 HEAD_BYTES_MAX: Final = 256 * 1024
 """How many bytes of an incomplete request head a client may send before its connection is aborted."""
-SURPLUS_WAIT_S: Final = 2.0
+OVERFLOW_WAIT_S: Final = 2.0
 """How long a connection beyond the limits may take to send its request before it is refused anyway."""
 
 _log: Final = logger(api="http")
@@ -60,7 +60,7 @@ class GuardedConnection(PinnedConnection):
         "_slot",
         "_unsent",
         "batch_sample",
-        "surplus",
+        "overflow",
     )
 
     def __init__(self, server: web.Server, *, count: ConnectionCount, context: Context, **options: Any) -> None:
@@ -73,7 +73,7 @@ class GuardedConnection(PinnedConnection):
         self._slot: Slot
         self._payload: Any = None
         """The body of the latest request, which shows whether arriving bytes belong to that body or to a new head."""
-        self.surplus: Surplus | None = None
+        self.overflow: OverflowSlot | None = None
         """Set if the connection is beyond the limits."""
         self.batch_sample = BatchSample()
 
@@ -83,7 +83,7 @@ class GuardedConnection(PinnedConnection):
         address = str(peer[0]) if peer else "unknown"
         self._slot = self._count.add(address, partial(self._abort, transport))
         if self._slot.refusal is not None:
-            self.surplus = Surplus(self._count, self._slot)
+            self.overflow = OverflowSlot(self._count, self._slot)
         super().connection_made(transport)
         deadline_s = self._context.settings.response_deadline_s
         self._unsent = UnsentAnswers(transport, self._context.in_flight, deadline_s=deadline_s)
@@ -136,8 +136,8 @@ class GuardedConnection(PinnedConnection):
     def _await_head(self) -> None:
         """Start the timer within which the next request head must be complete."""
         deadline_s = self._context.settings.header_deadline_s
-        if self.surplus is not None:
-            deadline_s = min(deadline_s, SURPLUS_WAIT_S)
+        if self.overflow is not None:
+            deadline_s = min(deadline_s, OVERFLOW_WAIT_S)
         self._head_timer.set_after(deadline_s, self._head_is_late)
 
     def _head_arrived(self) -> None:
@@ -151,9 +151,9 @@ class GuardedConnection(PinnedConnection):
             self._abort(self.transport)
 
     def _abort(self, transport: asyncio.Transport) -> None:
-        """Close the connection at once. A surplus connection that has sent no request yet first gets a 429."""
-        if self.surplus is not None and self._payload is None and can_send(transport):
-            transport.write(_encode_response(self.surplus.refusal()))
+        """Close the connection at once. An overflow connection that has sent no request yet first gets a 429."""
+        if self.overflow is not None and self._payload is None and can_send(transport):
+            transport.write(_encode_response(self.overflow.refusal()))
         transport.abort()
 
     async def finish_response(
@@ -162,7 +162,7 @@ class GuardedConnection(PinnedConnection):
         """Send the answer. An error that aiohttp raises by itself, such as for an unknown `Expect`, is sent as JSON."""
         if type(resp) is not web.Response and isinstance(resp, web.HTTPException):
             resp = error_reply(ApiError(resp.status, resp.status, resp.text or resp.reason))
-        if self.surplus is not None and not self.surplus.stays_open:
+        if self.overflow is not None and not self.overflow.stays_open:
             resp.force_close()
         elif type(resp) is web.Response:
             # `send_at_once` skips aiohttp's signals, and `cross_origin.py` adds the CORS headers in such a signal.

@@ -1,10 +1,10 @@
 """Hands this broker's partitions to fitter replicas while it is unfit to lead them (S19, S20, L4, L7).
 
 `metadata/deciding/fitness.py` has the rules. The broker applies them to the summary in the answers to its heartbeats,
-because from then on the controller knows the handicap too, and does not give the partitions back. The leader acts, and
-not the controller, so that it can first answer the writes under way.
+because from then on the controller knows the impairment too, and does not give the partitions back. The leader acts,
+and not the controller, so that it can first answer the writes under way.
 
-Links and clocks can seem wrong for a moment, so these handicaps must last. An overloaded broker is slow to answer
+Links and clocks can seem wrong for a moment, so these impairments must last. An overloaded broker is slow to answer
 probes, although its port is open. So reports about its links count only while its own heartbeats go at their usual
 pace.
 """
@@ -21,7 +21,7 @@ from broker.handovers.slow_disks import SlowDisks
 from broker.node_context import NodeContext
 from broker.replication.replica import Replica
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, UnreachedPort, full_disks_of
-from metadata.deciding.fitness import Fitness, Handicap
+from metadata.deciding.fitness import Fitness, Impairment
 from metadata.image import PROGRESS_METADATA_VERSION, Partition
 from metadata.topic_configs import min_in_sync_replicas
 from metadata.topic_names import INTERNAL_TOPICS
@@ -29,8 +29,8 @@ from metadata.topic_names import INTERNAL_TOPICS
 PAUSE_S: Final = 1.0
 LATE_MS: Final = 750
 """If the answer to a heartbeat comes this much later than the interval suggests, the node may be overloaded."""
-LASTING_MS: Final = {Handicap.UNREACHED: 1_000, Handicap.CUT_LINKS: 4_000}
-"""For how long the reports must show a handicap of links before the broker acts on it.
+LASTING_MS: Final = {Impairment.UNREACHED: 1_000, Impairment.CUT_LINKS: 4_000}
+"""For how long the reports must show an impairment of links before the broker acts on it.
 
 Which broker is to blame for cut links is known only when all brokers have probed them, which takes a few seconds.
 """
@@ -40,11 +40,11 @@ REST_MS: Final = 60_000
 Otherwise a fault that comes and goes would move the leaderships each time.
 """
 EVENTS: Final = {
-    Handicap.FULL_DISK: "disk full: leaderships handed over",
-    Handicap.UNREACHED: "not reached by followers: leaderships handed over",
-    Handicap.CUT_LINKS: "links to other brokers fail: leaderships handed over",
-    Handicap.SLOW_DISK: "disk slow: leaderships handed over",
-    Handicap.WRONG_CLOCK: "clock wrong: leaderships handed over",
+    Impairment.FULL_DISK: "disk full: leaderships handed over",
+    Impairment.UNREACHED: "not reached by followers: leaderships handed over",
+    Impairment.CUT_LINKS: "links to other brokers fail: leaderships handed over",
+    Impairment.SLOW_DISK: "disk slow: leaderships handed over",
+    Impairment.WRONG_CLOCK: "clock wrong: leaderships handed over",
 }
 """The log's event for each reason of a handover, the most urgent reason first."""
 
@@ -52,7 +52,7 @@ Successors = dict[int | None, list[Replica]]
 
 
 class UnfitHandover:
-    """The task that moves leaderships away from this broker while it has a handicap."""
+    """The task that moves leaderships away from this broker while it has an impairment."""
 
     def __init__(self, node: NodeContext, handover: LeadershipHandover, slow_disks: SlowDisks) -> None:
         self._node = node
@@ -60,8 +60,8 @@ class UnfitHandover:
         self._slow_disks = slow_disks
         self._troubles = NO_TROUBLES
         self._answered_ms = self._rests_until_ms = -math.inf
-        self._shown_since_ms: dict[Handicap, float] = {}
-        """For each handicap of this broker's links, since when all answers have shown it and have come in time."""
+        self._shown_since_ms: dict[Impairment, float] = {}
+        """For each impairment of this broker's links, since when all answers have shown it and have come in time."""
         self._is_due = asyncio.Event()
 
     def is_resting(self) -> bool:
@@ -69,14 +69,14 @@ class UnfitHandover:
         return self._answered_ms < self._rests_until_ms
 
     def on_troubles(self, troubles: ClusterTroubles) -> None:
-        """Learn the brokers' handicaps from a heartbeat's answer, and wake `run` if there may be something to do."""
+        """Learn the brokers' impairments from a heartbeat's answer, and wake `run` if there may be something to do."""
         node, now_ms = self._node, self._node.clock.monotonic_ms()
         is_in_time = now_ms - self._answered_ms <= node.config.broker_heartbeat_interval_ms + LATE_MS
         before = self._shown_since_ms if is_in_time else {}
         self._troubles, self._answered_ms, self._shown_since_ms = troubles, now_ms, {}
         if troubles.unreached_ports:
             fitness = self._fitness(troubles)
-            shown = {Handicap.UNREACHED: fitness.unreached_ids, Handicap.CUT_LINKS: fitness.cut_ids}
+            shown = {Impairment.UNREACHED: fitness.unreached_ids, Impairment.CUT_LINKS: fitness.cut_ids}
             self._shown_since_ms = {one: before.get(one, now_ms) for one in shown if node.broker_id in shown[one]}
         is_troubled = bool(self._shown_since_ms) or node.clock_check.is_surely_wrong
         if is_troubled and now_ms < self._rests_until_ms:
@@ -95,17 +95,17 @@ class UnfitHandover:
             for reason in EVENTS:
                 if reason in plan:
                     await self._hand_over(plan[reason], reason)
-            # A review visits all replicas, so it is repeated sooner only while a handicap is about to count.
+            # A review visits all replicas, so it is repeated sooner only while an impairment is about to count.
             if plan or all(map(self._has_lasted, self._shown_since_ms)):
                 await asyncio.sleep(PAUSE_S)
 
-    async def _hand_over(self, successors: Successors, reason: Handicap) -> None:
-        if reason in LASTING_MS or reason is Handicap.WRONG_CLOCK:
+    async def _hand_over(self, successors: Successors, reason: Impairment) -> None:
+        if reason in LASTING_MS or reason is Impairment.WRONG_CLOCK:
             self._rests_until_ms = self._node.clock.monotonic_ms() + REST_MS
-        moved = await self._handover.transfer(successors, awaits_followers=reason is not Handicap.UNREACHED)
+        moved = await self._handover.transfer(successors, awaits_followers=reason is not Impairment.UNREACHED)
         logger().warning(EVENTS[reason], partitions=moved)
 
-    def _plan(self) -> dict[Handicap, Successors]:
+    def _plan(self) -> dict[Impairment, Successors]:
         """Return the partitions to hand over now, by reason and successor.
 
         The leaders that stay are made to go on without their slow and blocked followers.
@@ -113,11 +113,11 @@ class UnfitHandover:
         node, image, fitness = self._node, self._node.image, self._fitness(self._troubles)
         own_disks = {disk.path: disk for disk in full_disks_of(self._troubles) if disk.broker_id == node.broker_id}
         unconfirmed = self._unconfirmed()
-        ports = (self._troubles.unreached_ports or ()) if Handicap.UNREACHED not in unconfirmed else ()
+        ports = (self._troubles.unreached_ports or ()) if Impairment.UNREACHED not in unconfirmed else ()
         own_ports = {
             port.broker_id: port for port in ports if port.owner_id == node.broker_id and not port.spares_fetches
         }
-        plan: dict[Handicap, Successors] = {}
+        plan: dict[Impairment, Successors] = {}
         for replica in node.replicas():
             state = image.partition(*replica.key) if replica.is_leader else None
             if state is None or state.leader != node.broker_id:
@@ -138,17 +138,17 @@ class UnfitHandover:
                 _leave_blocked_followers(replica, state, own_ports, state.in_sync_replicas_needed(minimum))
         return plan
 
-    def _unconfirmed(self) -> list[Handicap]:
-        """Return the handicaps of links and the clock that this broker does not have, or has not had for long."""
-        unconfirmed = [handicap for handicap in LASTING_MS if not self._has_lasted(handicap)]
+    def _unconfirmed(self) -> list[Impairment]:
+        """Return the impairments of links and the clock that this broker does not have, or has not had for long."""
+        unconfirmed = [impairment for impairment in LASTING_MS if not self._has_lasted(impairment)]
         # Before this version a controller of an older release could give the partitions back.
         has_version = self._node.image.cluster_metadata_version >= PROGRESS_METADATA_VERSION
         if not (has_version and self._node.clock_check.is_surely_wrong):
-            unconfirmed.append(Handicap.WRONG_CLOCK)
+            unconfirmed.append(Impairment.WRONG_CLOCK)
         return unconfirmed
 
-    def _has_lasted(self, handicap: Handicap) -> bool:
-        return self._answered_ms - self._shown_since_ms.get(handicap, math.inf) >= LASTING_MS[handicap]
+    def _has_lasted(self, impairment: Impairment) -> bool:
+        return self._answered_ms - self._shown_since_ms.get(impairment, math.inf) >= LASTING_MS[impairment]
 
     def _fitness(self, troubles: ClusterTroubles) -> Fitness:
         in_service = (broker.broker_id for broker in self._node.image.brokers.values() if broker.in_service)

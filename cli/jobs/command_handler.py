@@ -13,9 +13,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import BinaryIO, Final
 
-from cli.jobs.crew import Crew
 from cli.jobs.error_output import DELAY_PREFIX, ErrorOutput
 from cli.jobs.guarded_processes import GuardedProcess, exit_text
+from cli.jobs.worker_pool import WorkerPool
 from cli.records.record_format import json_headers
 from cli.terminal.rendering import json_text
 from kraft_log.core.handlers import ACCEPT, GIVE_BACK, Verdict, fate_after_failure, job_name, log
@@ -42,9 +42,9 @@ class _Execution:
 class CommandHandler:
     """Runs the command once for each job, and waits for it in a thread."""
 
-    def __init__(self, crew: Crew, arguments: Sequence[str]) -> None:
-        self._crew = crew
-        self._processes = crew.processes
+    def __init__(self, pool: WorkerPool, arguments: Sequence[str]) -> None:
+        self._pool = pool
+        self._processes = pool.processes
         self._arguments = arguments
 
     def start(self, job: Job, on_end: Callable[[Verdict], None]) -> Callable[[], object]:
@@ -56,7 +56,7 @@ class CommandHandler:
                 verdict = self._run(job, execution)
             except Exception as error:  # noqa: BLE001 - the main thread raises it
                 # The delivery counts, because the record may be the cause, and would then stop every worker for ever.
-                self._crew.fail(error)
+                self._pool.fail(error)
                 verdict = Verdict("release", f"the worker could not run the command: {error}", 0)
             on_end(verdict)
 
@@ -98,7 +98,7 @@ class CommandHandler:
     def _verdict_on_failure(self, job: Job, code: int, last_line: str, delay: str | None) -> Verdict:
         # A service manager such as systemd sends SIGTERM to the worker and its commands at once. The worker may notice
         # its own signal a moment later.
-        if code in TERMINATED_CODES and self._crew.has_signal.wait(2 * WATCH_S):
+        if code in TERMINATED_CODES and self._pool.has_signal.wait(2 * WATCH_S):
             log.warning("%s: %s while the worker stops, it is given back", job_name(job), exit_text(code))
             return GIVE_BACK
         reason = f"{exit_text(code)}: {last_line}" if last_line else exit_text(code)

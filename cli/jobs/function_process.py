@@ -19,9 +19,9 @@ from typing import Final, NamedTuple
 import click
 
 from cli.jobs import function_host
-from cli.jobs.crew import Crew
 from cli.jobs.function_host import InterruptJob, JobEnded, Message, Ready, Signalled, StartJob, Unusable
 from cli.jobs.guarded_processes import GRACE_S, GuardedProcess, exit_text
+from cli.jobs.worker_pool import WorkerPool
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.handlers import GIVE_BACK, UnusableHandlerError, Verdict, fate_after_failure, job_name, log
 from kraft_log.core.worker import WATCH_S
@@ -49,34 +49,34 @@ class Call(NamedTuple):
     """After how many jobs a process is replaced."""
 
 
-def keep_process(crew: Crew, call: Call) -> None:
-    """Work on the queue with one process after another, until the queue is drained or the crew stops.
+def keep_process(pool: WorkerPool, call: Call) -> None:
+    """Work on the queue with one process after another, until the queue is drained or the pool stops.
 
     Raise Failure if the first process can't import the function. If a later process can't, the cause may pass, as
     during a deployment, so that counts as a crash.
     """
     threads: dict[FunctionProcess, threading.Thread] = {}
-    with crew.catching_failure():
-        _replace_processes(crew, call, threads)
+    with pool.catching_failure():
+        _replace_processes(pool, call, threads)
     for thread in threads.values():
         thread.join()
 
 
-def _replace_processes(crew: Crew, call: Call, threads: "dict[FunctionProcess, threading.Thread]") -> None:
+def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProcess, threading.Thread]") -> None:
     """Start one process after another. `threads` gets the thread of each process's worker."""
     pause_s, has_been_ready = 0.0, False
-    while not crew.stop.wait(pause_s):
-        process = FunctionProcess(crew, call)
+    while not pool.stop.wait(pause_s):
+        process = FunctionProcess(pool, call)
         if process.wait_until_ready():
             has_been_ready, ready_s = True, time.monotonic()
-            _work_until_retired(crew, call, process, threads)
+            _work_until_retired(pool, call, process, threads)
             if not process.retired.is_set():
                 return
             if process.has_done_job or time.monotonic() > ready_s + HEALTHY_S:
                 pause_s = 0.0
         else:
             process.close()
-        if crew.stop.is_set():
+        if pool.stop.is_set():
             return
         if process.crash is None:
             pause_s = 0.0
@@ -84,7 +84,7 @@ def _replace_processes(crew: Crew, call: Call, threads: "dict[FunctionProcess, t
         if not has_been_ready:
             exit_code = ExitCode.NOT_FOUND if process.crash.is_missing else ExitCode.FAILURE
             # Usually all processes fail in the same way, and only the first should show its traceback.
-            if crew.fail(Failure(f"--call {call.function}: {process.crash.problem}", exit_code)):
+            if pool.fail(Failure(f"--call {call.function}: {process.crash.problem}", exit_code)):
                 click.echo(process.crash.traceback, err=True, nl=False)
             return
         pause_s = min(max(2 * pause_s, FIRST_PAUSE_S), PAUSE_S_MAX)
@@ -93,28 +93,28 @@ def _replace_processes(crew: Crew, call: Call, threads: "dict[FunctionProcess, t
 
 
 def _work_until_retired(
-    crew: Crew, call: Call, process: "FunctionProcess", threads: "dict[FunctionProcess, threading.Thread]"
+    pool: WorkerPool, call: Call, process: "FunctionProcess", threads: "dict[FunctionProcess, threading.Thread]"
 ) -> None:
     """Start the worker of the process, and wait until it has ended or leaves slots unused."""
     for former in [former for former, thread in threads.items() if not thread.is_alive()]:
         del threads[former]
-    thread = threading.Thread(target=_work_with, args=(crew, call, process, [*threads]), daemon=True)
+    thread = threading.Thread(target=_work_with, args=(pool, call, process, [*threads]), daemon=True)
     thread.start()
     threads[process] = thread
     while thread.is_alive() and not process.leaves_slots_unused:
         thread.join(WATCH_S)
 
 
-def _work_with(crew: Crew, call: Call, process: "FunctionProcess", formers: "list[FunctionProcess]") -> None:
+def _work_with(pool: WorkerPool, call: Call, process: "FunctionProcess", formers: "list[FunctionProcess]") -> None:
     """Run the worker of one process, in the slots that the `formers` do not need, and then let the process exit."""
 
     def slots_count() -> int:
         count = call.slots_count - sum(former.running_count for former in formers)
         return count if call.jobs_max is None else min(count, call.jobs_max - process.ended_count)
 
-    with crew.catching_failure(), contextlib.closing(process):
+    with pool.catching_failure(), contextlib.closing(process):
         try:
-            crew.work(process, process.retired, slots_count=slots_count)
+            pool.work(process, process.retired, slots_count=slots_count)
         except UnusableHandlerError as error:
             raise Failure(f"--call {call.function}: {error}") from None
 
@@ -122,7 +122,7 @@ def _work_with(crew: Crew, call: Call, process: "FunctionProcess", formers: "lis
 class FunctionProcess:
     """One process that calls the function, as the `Handler` of one worker."""
 
-    def __init__(self, crew: Crew, call: Call) -> None:
+    def __init__(self, pool: WorkerPool, call: Call) -> None:
         """Start the process. Raises OSError if that fails."""
         self.retired = threading.Event()
         """The event that is set when the process should get no more jobs, because it has ended or is to be replaced."""
@@ -131,7 +131,7 @@ class FunctionProcess:
         self.has_done_job = False
         self.ended_count = 0
         """How many jobs have ended in the process, with any verdict."""
-        self._crew = crew
+        self._pool = pool
         self._call = call
         self._is_worn_out = False
         """Whether the process was retired because of a job that hangs, or because of its number of jobs."""
@@ -152,7 +152,7 @@ class FunctionProcess:
             loudness, descriptor = "quiet" if call.is_quiet else "loud", other_end.fileno()
             arguments = [sys.executable, "-P", function_host.__file__, call.function, str(descriptor), loudness]
             arguments.append(str(call.slots_count))
-            self._process = crew.processes.start(arguments, call.environment, pass_fds=[descriptor])
+            self._process = pool.processes.start(arguments, call.environment, pass_fds=[descriptor])
         if self._process is None:
             self._is_over.set()
         else:
@@ -160,8 +160,8 @@ class FunctionProcess:
             threading.Thread(target=self._read_all, args=(self._process,), daemon=True).start()
 
     def wait_until_ready(self) -> bool:
-        """Wait until the process has imported the function. Return False if it has failed, or if the crew stops."""
-        while not self._crew.stop.is_set() and not self._has_reported.wait(WATCH_S):
+        """Wait until the process has imported the function. Return False if it has failed, or if the pool stops."""
+        while not self._pool.stop.is_set() and not self._has_reported.wait(WATCH_S):
             pass
         return self._is_ready
 
@@ -201,12 +201,12 @@ class FunctionProcess:
                 self._link.shutdown(socket.SHUT_WR)
             # A process that is still importing the function does not read its socket.
             if not self._is_ready:
-                self._crew.processes.end(self._process)
+                self._pool.processes.end(self._process)
             elif not self._has_exited.wait(EXIT_S):
                 log.warning("process %d has not exited %g s after its last job, and is killed", self._pid, EXIT_S)
-                self._crew.processes.end(self._process, at_once=True)
+                self._pool.processes.end(self._process, at_once=True)
             self._is_over.wait()
-            self._crew.processes.forget(self._process)
+            self._pool.processes.forget(self._process)
         self._link.close()
 
     @property
@@ -218,7 +218,7 @@ class FunctionProcess:
         self.retired.set()
         if is_worn_out:
             self._is_worn_out = True
-        self._crew.wake()
+        self._pool.wake()
 
     # ---- the time limit
 
@@ -247,7 +247,7 @@ class FunctionProcess:
                 return
             self._is_ending = True
         assert self._process is not None
-        self._crew.processes.end(self._process, at_once=True)
+        self._pool.processes.end(self._process, at_once=True)
 
     # ---- the threads that watch the process
 
@@ -264,11 +264,11 @@ class FunctionProcess:
             for message in messages:
                 self._on_message(message)
         with self._lock:
-            was_wanted, self._is_ending = self._is_ending or self._crew.processes.is_aborted, True
+            was_wanted, self._is_ending = self._is_ending or self._pool.processes.is_aborted, True
         if self._jobs or not was_wanted:
             self._retire()
             self._has_exited.wait(GRACE_S)  # the process may have closed the socket first, and its exit code says more
-            self._crew.processes.end(process)
+            self._pool.processes.end(process)
         self._has_exited.wait()
         how = exit_text(process.wait())
         if not was_wanted:

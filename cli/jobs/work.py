@@ -13,8 +13,8 @@ from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
 from cli.jobs.command_handler import CommandHandler
-from cli.jobs.crew import Crew
 from cli.jobs.function_process import Call, keep_process
+from cli.jobs.worker_pool import WorkerPool
 from cli.jobs.worker_sessions import WAIT_MS, access_of
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, KraftCommand, command, current, seconds
@@ -162,12 +162,12 @@ def work(
         topics, group_id, slots, drain, time_limit_s=time_limit_s, accept_late=accept_late, wait_ms=WAIT_MS
     )
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
-    crew = Crew(invocation, access, order)
+    pool = WorkerPool(invocation, access, order)
     if function is None:
-        crew.run([partial(crew.work, CommandHandler(crew, arguments))])
+        pool.run([partial(pool.work, CommandHandler(pool, arguments))])
     else:
         call = Call(function, _function_environment(invocation, access.settings), invocation.quiet, slots, jobs_max)
-        crew.run([partial(keep_process, crew, call)] * (processes_count or 1))
+        pool.run([partial(keep_process, pool, call)] * (processes_count or 1))
 
 
 def _function_environment(invocation: Invocation, settings: Settings) -> dict[bytes, bytes]:

@@ -30,7 +30,7 @@ class TargetReplacedError(Exception):
     """Another cluster has taken the operator's addresses. What the run knows about its copies does not apply there."""
 
 
-class _Lane:
+class _ClientPool:
     """A pool of up to `CLIENTS` HTTP clients that all try the server `first` first. Clients are created on demand."""
 
     def __init__(self, model: HttpClient, first: Server | None) -> None:
@@ -71,22 +71,22 @@ class Target:
         self.metadata_version: int = 0 if (versions := read_version(model)) is None else versions["version"]
         add_nodes(invocation, model, brokers)
         model.close()
-        self._lanes: dict[int | None, _Lane] = {}
-        self._others = _Lane(model, None)
+        self._pools: dict[int | None, _ClientPool] = {}
+        self._others = _ClientPool(model, None)
 
     async def check_is_same(self) -> None:
         """Raise TargetReplacedError if a request has found another cluster at the addresses that the operator gave."""
         if self._model.cluster.replacement is not None:
             raise TargetReplacedError(self._model.cluster.replacement)
 
-    def lane(self, leader_id: int | None) -> _Lane:
+    def client_pool(self, leader_id: int | None) -> _ClientPool:
         """Return the pool of clients for the partitions that a broker of this cluster leads.
 
         Requests go directly to that broker if the operator has given its address. Otherwise another node forwards them.
         """
-        if leader_id not in self._lanes:
-            self._lanes[leader_id] = _Lane(self._model, self._given.get(leader_id))
-        return self._lanes[leader_id]
+        if leader_id not in self._pools:
+            self._pools[leader_id] = _ClientPool(self._model, self._given.get(leader_id))
+        return self._pools[leader_id]
 
     async def call(self, work: Callable[[HttpClient], T]) -> T:
         """Run `work` in a thread with a client from the general pool, and return its result."""
@@ -121,7 +121,7 @@ class TargetPartition:
 
     @contextlib.asynccontextmanager
     async def turn(self) -> AsyncIterator[SingleAttempts]:
-        async with self._target.lane(self.leader_id).client() as client:
+        async with self._target.client_pool(self.leader_id).client() as client:
             routes = SingleAttempts(
                 client, topic_name=self._topic_name, topic_id=self._topic_id, partition=self._partition
             )

@@ -1,7 +1,7 @@
-"""Implements `send` and `send_many`: chooses each message's partition, and gives the message to that partition's lane.
+"""Implements `send` and `send_many`: chooses each message's partition, and gives it to that partition's writer.
 
-Invariant: concurrent sends reach their lanes in the order in which they began, even while the client is looking up the
-topic's number of partitions.
+Invariant: concurrent sends reach their writers in the order in which they began, even while the client is looking up
+the topic's number of partitions.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from collections.abc import AsyncIterable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from kraft_log._clock import monotonic
-from kraft_log.core.lane import (
+from kraft_log.core.partition_writer import (
     REQUEST_BYTES_MAX,
     REQUEST_RECORDS_MAX,
     STALLED_S,
-    Lane,
-    Parcel,
+    PartitionWriter,
+    PendingWrite,
     Row,
     own_copy,
 )
@@ -42,7 +42,7 @@ _MASK: Final = 0xFFFFFFFF
 
 
 class _Topic:
-    """The lanes of one topic, and the state of the sends that wait for its number of partitions."""
+    """The writers of one topic, and the state of the sends that wait for its number of partitions."""
 
     def __init__(self, session: Session, identities: Identities, name: str) -> None:
         self.name = name
@@ -56,7 +56,7 @@ class _Topic:
         self.waiting_bytes = 0
         """The total size of the records of the sends that are waiting for that look-up."""
         self._mutex = threading.Lock()
-        self.lanes: dict[int, Lane] = {}
+        self.writers: dict[int, PartitionWriter] = {}
         self._session = session
         self._identities = identities
         self._turn = int.from_bytes(os.urandom(2))  # so that short programs do not all write to partition 0
@@ -65,30 +65,30 @@ class _Topic:
         with self._mutex:
             self.waiting_bytes = self.waiting_bytes + size if self.waiters else 0
 
-    def lane(self, partition: int) -> Lane:
-        lanes = self.lanes
-        if partition in lanes:
-            return lanes[partition]
-        return lanes.setdefault(partition, Lane(self._session, self._identities, self.name, partition))
+    def writer(self, partition: int) -> PartitionWriter:
+        writers = self.writers
+        if partition in writers:
+            return writers[partition]
+        return writers.setdefault(partition, PartitionWriter(self._session, self._identities, self.name, partition))
 
-    def any_lane(self, count: int, now_s: float) -> Lane:
-        """Choose the lane for records without a key, among the topic's `count` partitions.
+    def any_writer(self, count: int, now_s: float) -> PartitionWriter:
+        """Choose the writer for records without a key, among the topic's `count` partitions.
 
-        The records join the current lane if records are already waiting there and more fit into its next request.
+        The records join the current writer if records are already waiting there and more fit into its next request.
         Otherwise they go to the next partition that is not stalled.
         """
-        lane = self.lane(self._turn % count)
-        if 0 < lane.waiting_bytes < REQUEST_BYTES_MAX and now_s < lane.stalls_s:
-            return lane
+        writer = self.writer(self._turn % count)
+        if 0 < writer.waiting_bytes < REQUEST_BYTES_MAX and now_s < writer.stalls_s:
+            return writer
         for _ in range(count):
             self._turn += 1
-            if now_s < (lane := self.lane(self._turn % count)).stalls_s:
+            if now_s < (writer := self.writer(self._turn % count)).stalls_s:
                 break
-        return lane
+        return writer
 
 
 class Producer:
-    """Sends the records of one client, through a lane for each partition. Any thread may call it."""
+    """Sends the records of one client, through a writer for each partition. Any thread may call it."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -99,22 +99,24 @@ class Producer:
         """Write one message to the topic `name`, and wait for its outcome. This implements `Client.send`."""
         row, partition = to_row(message, schema=schema)
         topic, size, now_s, session = self._topic(name), row.size, monotonic(), self._session
-        parcel = Parcel([row], size, now_s + session.timeout_s, schema, session.runtime.signal())
+        write = PendingWrite([row], size, now_s + session.timeout_s, schema, session.runtime.signal())
         if topic.waiters or (count := session.known_size(name, now_s)) is None:
             count, now_s = await self._size(topic, size), monotonic()
         if partition is not None:
-            lane = topic.lane(partition)
+            writer = topic.writer(partition)
         else:
-            lane = topic.any_lane(count, now_s) if row.key is None else topic.lane(partition_for_key(row.key, count))
-        self._add(lane, parcel, now_s)
+            writer = (
+                topic.any_writer(count, now_s) if row.key is None else topic.writer(partition_for_key(row.key, count))
+            )
+        self._add(writer, write, now_s)
         try:
-            await parcel.ended.wait()
+            await write.ended.wait()
         except BaseException:
-            parcel.is_withdrawn = True
+            write.is_withdrawn = True
             raise
-        if parcel.error is not None:
-            raise parcel.error
-        return Receipt(name, lane.partition, parcel.first_offset)
+        if write.error is not None:
+            raise write.error
+        return Receipt(name, writer.partition, write.first_offset)
 
     async def send_many(self, name: str, messages: Iterable[object] | AsyncIterable[object], *, schema: bool) -> int:
         """Write all messages to the topic `name`, and return their number. This implements `Client.send_many`."""
@@ -144,42 +146,42 @@ class Producer:
 
     async def write_rows(
         self, topic: _Topic, rows: list[Row], named: Mapping[int, int], size: int, *, schema: bool
-    ) -> list[tuple[Parcel, list[int]]]:
+    ) -> list[tuple[PendingWrite, list[int]]]:
         """Write the rows to their partitions at the same time, and wait until each partition has an outcome.
 
-        `named` has the partition of each row that names its own, by the row's index. Returns the parcel of each
-        partition, with the indexes of its rows. A failed write is not raised, but is in its parcel's `error`.
+        `named` has the partition of each row that names its own, by the row's index. Returns the write to each
+        partition, with the indexes of its rows. A failure is not raised, but is in that write's `error`.
         """
         deadline_s = monotonic() + self._session.timeout_s
         count = await self._size(topic, size)
         now_s = monotonic()
-        keyless = topic.any_lane(count, now_s).partition
+        keyless = topic.any_writer(count, now_s).partition
         indexes: defaultdict[int, list[int]] = defaultdict(list)
         for index, row in enumerate(rows):
             by_key = keyless if row.key is None else partition_for_key(row.key, count)
             indexes[named.get(index, by_key)].append(index)
-        parcels = []
+        writes = []
         try:
             for partition, own in indexes.items():
                 own_rows, own_size = [rows[index] for index in own], size * len(own) // len(rows)
-                parcel = Parcel(own_rows, own_size, deadline_s, schema, self._session.runtime.signal())
-                self._add(topic.lane(partition), parcel, now_s)
-                parcels.append((parcel, own))
-            for parcel, _ in parcels:
-                await parcel.ended.wait()
+                write = PendingWrite(own_rows, own_size, deadline_s, schema, self._session.runtime.signal())
+                self._add(topic.writer(partition), write, now_s)
+                writes.append((write, own))
+            for write, _ in writes:
+                await write.ended.wait()
         except BaseException:
-            for parcel, _ in parcels:
-                parcel.is_withdrawn = True
+            for write, _ in writes:
+                write.is_withdrawn = True
             raise
-        return parcels
+        return writes
 
     async def wait_until_idle(self) -> None:
         """Wait until every send that has begun has its outcome."""
         for topic in list(self._topics.values()):
             while topic.waiters:
                 await self._session.runtime.sleep(0.001)
-            for lane in list(topic.lanes.values()):
-                await lane.wait_until_idle()
+            for writer in list(topic.writers.values()):
+                await writer.wait_until_idle()
 
     def _topic(self, name: str) -> _Topic:
         try:
@@ -219,18 +221,18 @@ class Producer:
             topic.waiters.discard(waiter)
             topic.count_bytes(-records_bytes)
 
-    def _add(self, lane: Lane, parcel: Parcel, now_s: float) -> None:
-        """Give the parcel to the lane, or fail it at once if the lane is stalled and the client's buffer is full."""
-        if now_s > lane.stalls_s and self._waiting_bytes() > WAITING_BYTES_MAX:
-            parcel.error = _too_much_waits()
-            parcel.ended.set()
+    def _add(self, writer: PartitionWriter, write: PendingWrite, now_s: float) -> None:
+        """Give the write to the writer, or fail it at once if the writer is stalled and the client's buffer is full."""
+        if now_s > writer.stalls_s and self._waiting_bytes() > WAITING_BYTES_MAX:
+            write.error = _too_much_waits()
+            write.ended.set()
         else:
-            lane.add(parcel)
+            writer.add(write)
 
     def _waiting_bytes(self) -> int:
         topics = list(self._topics.values())
-        in_lanes = sum(lane.waiting_bytes for topic in topics for lane in list(topic.lanes.values()))
-        return in_lanes + sum(topic.waiting_bytes for topic in topics)
+        in_writers = sum(writer.waiting_bytes for topic in topics for writer in list(topic.writers.values()))
+        return in_writers + sum(topic.waiting_bytes for topic in topics)
 
 
 async def _look_up_size(session: Session, topic: str) -> int:
@@ -278,14 +280,14 @@ class _Run:
             return
         self.has_failed = True
         try:
-            parcels = await self._producer.write_rows(self._topic, rows, named, size, schema=self._schema)
+            writes = await self._producer.write_rows(self._topic, rows, named, size, schema=self._schema)
         except KraftError as error:
             error.progress = Progress(first)
             raise
-        if errors := [parcel.error for parcel, _ in parcels if parcel.error is not None]:
+        if errors := [write.error for write, _ in writes if write.error is not None]:
             # An unknown outcome takes precedence, because the other errors promise that nothing has changed.
             worst = next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
-            progress = _progress(parcels, first)
+            progress = _progress(writes, first)
             worst.add_note(f"send_many has written the first {progress.written_count} messages: see error.progress")
             if isinstance(worst, KraftError):
                 worst.progress = progress
@@ -294,11 +296,11 @@ class _Run:
         self.has_failed = False
 
 
-def _progress(parcels: list[tuple[Parcel, list[int]]], first: int) -> Progress:
-    """Return which messages are written, given the parcels of a failed write that began with message `first`."""
-    missing = min(own[parcel.written_count] for parcel, own in parcels if parcel.error is not None)
-    later = [index for parcel, own in parcels for index in own[: parcel.written_count] if index > missing]
-    doubtful = [index for parcel, own in parcels for index in own[parcel.written_count :][: parcel.doubtful_count]]
+def _progress(writes: list[tuple[PendingWrite, list[int]]], first: int) -> Progress:
+    """Return which messages are written, after one of `writes` has failed. They began with message `first`."""
+    missing = min(own[write.written_count] for write, own in writes if write.error is not None)
+    later = [index for write, own in writes for index in own[: write.written_count] if index > missing]
+    doubtful = [index for write, own in writes for index in own[write.written_count :][: write.doubtful_count]]
     return Progress(first + missing, *(tuple(sorted(first + index for index in some)) for some in (later, doubtful)))
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from kraft_log.core.foreign_answers import check_receipts
-from kraft_log.core.lane import REQUEST_BYTES_MAX
+from kraft_log.core.partition_writer import REQUEST_BYTES_MAX
 from kraft_log.core.rows import application_level
 from kraft_log.core.session import CALLS
 from kraft_log.core.write_rules import SCHEDULES_MAX, ask_once, send_in_halves

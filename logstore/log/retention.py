@@ -49,12 +49,12 @@ def segments_beyond(log: LogState, retention: Retention, now_ms: int, *, upper_o
 def _walk_beyond(log: LogState, retention: Retention, now_ms: int, upper_offset: int) -> Iterator[None]:
     """Yield once for each segment that `segments_beyond` counts. The first look at a segment's age reads its files."""
     age_ms, size_bytes = retention
-    surplus_bytes = log.size_bytes - size_bytes if size_bytes >= 0 else -1
+    excess_bytes = log.size_bytes - size_bytes if size_bytes >= 0 else -1
     for segment in log.segments:
         if segment.next_offset > upper_offset or not segment.size_bytes:
             break
-        surplus_bytes -= segment.size_bytes
-        is_kept = surplus_bytes < 0 and segment.next_offset > log.log_start_offset
+        excess_bytes -= segment.size_bytes
+        is_kept = excess_bytes < 0 and segment.next_offset > log.log_start_offset
         if is_kept and (age_ms < 0 or now_ms - newest_record_ms(segment, log.config, now_ms) <= age_ms):
             break
         yield

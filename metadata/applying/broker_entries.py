@@ -8,7 +8,7 @@ from msgspec import UNSET, UnsetType, structs
 
 from metadata.answers import AnswerWindow, Done, RegistrationAnswer
 from metadata.applying.apply_result import ApplyResult
-from metadata.applying.mishap_entries import without_past_crashes
+from metadata.applying.failure_entries import without_past_crashes
 from metadata.applying.topic_entries import with_default_min_in_sync_replicas
 from metadata.bounds import MAX_CONFIGS
 from metadata.broker_settings import CLUSTER_WIDE

@@ -27,7 +27,7 @@ from metadata.broker_reports import (
     BrokerReport,
     ClusterTroubles,
     WrongClock,
-    handicaps_of,
+    impairments_of,
     is_overwhelmed,
     troubles_of,
     with_unreported,
@@ -424,10 +424,10 @@ class Controller:
         )
 
     def _fitness(self, image: Image) -> Fitness:
-        """Return the brokers' handicaps, by their last reports and the last comparison of their clocks."""
+        """Return the brokers' impairments, by their last reports and the last comparison of their clocks."""
         reports = {b: one.report for b, one in self._sessions.items() if one.report is not None}
         in_service = (broker.broker_id for broker in image.brokers.values() if broker.in_service)
-        return Fitness(structs.replace(handicaps_of(reports), wrong_clocks=self.wrong_clocks), in_service)
+        return Fitness(structs.replace(impairments_of(reports), wrong_clocks=self.wrong_clocks), in_service)
 
     def upgrade_new_cluster(self, image: Image, now_ms: int, new_id: Callable[[], UUID]) -> Proposal | None:
         """Return the proposal that raises a new cluster to the latest metadata version, or None if none is due.

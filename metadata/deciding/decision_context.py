@@ -53,7 +53,7 @@ class DecisionContext:
 
     @cached_property
     def passed_over(self) -> Collection[int]:
-        """The brokers with a handicap, which are elected only if no other broker can lead."""
+        """The brokers with an impairment, which are elected only if no other broker can lead."""
         return self.fitness.passed_over
 
     @property

@@ -1,7 +1,7 @@
 """Judges which brokers are unfit to lead, and which replica should lead in their place (pure, S19, S20, L4, L7).
 
-A broker may live and still be unable to do a leader's work. All such `Handicap`s are compared here, in one order. A
-leader hands a partition only to a replica with a lesser handicap, and the controller elects no replica with a greater
+A broker may live and still be unable to do a leader's work. All such `Impairment`s are compared here, in one order. A
+leader hands a partition only to a replica with a lesser impairment, and the controller elects no replica with a greater
 one. So handovers for different reasons can't undo each other, or fight with the election of preferred leaders.
 
 The judgement rests on the brokers' reports, so it is only advice. Every election that follows from it has the usual
@@ -21,8 +21,8 @@ Link = tuple[int, int]
 """A broker, and the broker whose replication port it does not reach."""
 
 
-class Handicap(IntEnum):
-    """Why a broker is unfit to lead a partition, from the least to the greatest handicap."""
+class Impairment(IntEnum):
+    """Why a broker is unfit to lead a partition, from the least to the greatest impairment."""
 
     NONE = 0
     WRONG_CLOCK = 1
@@ -38,11 +38,11 @@ class Handicap(IntEnum):
 
 class Handover(NamedTuple):
     successor: int
-    reason: Handicap
+    reason: Impairment
 
 
 class Fitness:
-    """The handicaps of the brokers `in_service`, according to the controller's summary of their reports.
+    """The impairments of the brokers `in_service`, according to the controller's summary of their reports.
 
     `speeds` replaces the summary's sync times, for a caller that remembers them for longer.
     """
@@ -66,7 +66,7 @@ class Fitness:
         self.unreached_ids = frozenset(owner_id for _, owner_id in self._links)
         """The brokers whose replication port some other broker does not reach."""
         self.cut_ids = _blame(self._links, len(in_service))
-        """The brokers with the handicap `CUT_LINKS`. All other brokers reach each other, unless the set is empty."""
+        """The brokers with the impairment `CUT_LINKS`. All other brokers reach each other, unless the set is empty."""
 
     @property
     def passed_over(self) -> set[int]:
@@ -92,11 +92,11 @@ class Fitness:
         followers = self._in_service.intersection(partition.replicas) - failing - self.full_ids - {broker_id}
         return bool(failing) and 1 + len(followers) < max(2, needed_count)
 
-    def objection(self, successor: int, partition: Partition, needed_count: int) -> Handicap:
-        """Return the handicap of `successor` if it is greater than that of the partition's leader, and else `NONE`."""
-        handicap = self._handicap(successor, partition, needed_count, beside=partition.leader)
-        is_greater = handicap > self._handicap(partition.leader, partition, needed_count, beside=successor)
-        return handicap if is_greater else Handicap.NONE
+    def objection(self, successor: int, partition: Partition, needed_count: int) -> Impairment:
+        """Return the impairment of `successor` if it exceeds that of the partition's leader, and else `NONE`."""
+        impairment = self._impairment(successor, partition, needed_count, beside=partition.leader)
+        is_greater = impairment > self._impairment(partition.leader, partition, needed_count, beside=successor)
+        return impairment if is_greater else Impairment.NONE
 
     def candidates(self, partition: Partition, needed_count: int) -> list[int]:
         """Return the replicas in service that may take the partition over from its living leader, in-sync ones first.
@@ -116,59 +116,59 @@ class Fitness:
         *,
         full_disk: FullDisk | None = None,
         is_coordinated: bool = False,
-        unconfirmed: Collection[Handicap] = (),
+        unconfirmed: Collection[Impairment] = (),
     ) -> Handover | None:
         """Return to which replica the leader should hand the partition and why, or None if it should keep it.
 
         `full_disk` is the disk of the leader's replica, if that is full. A broker with one full log directory counts as
         full to others, because they do not know in which directory a partition lies. `is_coordinated` says that the
-        partition belongs to a coordinator, which may write into a disk's reserve. `unconfirmed` are handicaps of links
-        or the clock on which the leader must not act yet.
+        partition belongs to a coordinator, which may write into a disk's reserve. `unconfirmed` are impairments of
+        links or the clock on which the leader must not act yet.
         """
         leader, candidates = partition.leader, self.candidates(partition, needed_count)
         own = max(self._links_and_clock(leader, partition, needed_count).difference(unconfirmed))
         if full_disk is not None:
-            own = Handicap.FULL_DISK
-        handicaps = {one: self._handicap(one, partition, needed_count, beside=leader) for one in candidates}
-        if Handicap.UNREACHED in unconfirmed:
+            own = Impairment.FULL_DISK
+        impairments = {one: self._impairment(one, partition, needed_count, beside=leader) for one in candidates}
+        if Impairment.UNREACHED in unconfirmed:
             candidates = [one for one in candidates if one in partition.in_sync_replicas]
-        for successor in sorted(candidates, key=handicaps.__getitem__):
-            reason = max(own, Handicap.SLOW_DISK) if self._speeds.must_yield(leader, to=successor) else own
-            if self._is_better(successor, handicaps[successor], reason, needed_count):
+        for successor in sorted(candidates, key=impairments.__getitem__):
+            reason = max(own, Impairment.SLOW_DISK) if self._speeds.must_yield(leader, to=successor) else own
+            if self._is_better(successor, impairments[successor], reason, needed_count):
                 return Handover(successor, reason)
         if is_coordinated and full_disk is not None and full_disk.refuses_coordinators:
             for successor in candidates:
                 if successor in self._ids_with_reserve and not self.is_unreached(successor, partition, needed_count):
-                    return Handover(successor, Handicap.FULL_DISK)
+                    return Handover(successor, Impairment.FULL_DISK)
         return None
 
-    def _is_better(self, successor: int, handicap: Handicap, reason: Handicap, needed_count: int) -> bool:
-        """Whether clients gain if `successor`, which has `handicap`, replaces a leader that leaves for `reason`."""
-        if handicap >= min(reason, Handicap.UNREACHED):
+    def _is_better(self, successor: int, impairment: Impairment, reason: Impairment, needed_count: int) -> bool:
+        """Whether clients gain if `successor`, which has `impairment`, replaces a leader that leaves for `reason`."""
+        if impairment >= min(reason, Impairment.UNREACHED):
             return False
-        if reason is Handicap.FULL_DISK:
+        if reason is Impairment.FULL_DISK:
             return successor in self._ids_with_space
         # If writes go on without followers, a second copy is not worth a leader that can't call the coordinators.
-        return handicap is not Handicap.CUT_LINKS or needed_count > 1
+        return impairment is not Impairment.CUT_LINKS or needed_count > 1
 
-    def _handicap(self, broker_id: int, partition: Partition, needed_count: int, *, beside: int) -> Handicap:
-        """Return the broker's greatest handicap. A disk is slow only in comparison with that of the broker `beside`."""
-        handicaps = self._links_and_clock(broker_id, partition, needed_count)
+    def _impairment(self, broker_id: int, partition: Partition, needed_count: int, *, beside: int) -> Impairment:
+        """Return the broker's greatest impairment. A disk is slow only compared with that of the broker `beside`."""
+        impairments = self._links_and_clock(broker_id, partition, needed_count)
         if broker_id in self.full_ids:
-            handicaps.add(Handicap.FULL_DISK)
+            impairments.add(Impairment.FULL_DISK)
         if self._speeds.must_wait(broker_id, behind=beside):
-            handicaps.add(Handicap.SLOW_DISK)
-        return max(handicaps)
+            impairments.add(Impairment.SLOW_DISK)
+        return max(impairments)
 
-    def _links_and_clock(self, broker_id: int, partition: Partition, needed_count: int) -> set[Handicap]:
-        """Return the handicaps of the broker's links and clock, and `NONE`."""
+    def _links_and_clock(self, broker_id: int, partition: Partition, needed_count: int) -> set[Impairment]:
+        """Return the impairments of the broker's links and clock, and `NONE`."""
         applies = {
-            Handicap.NONE: True,
-            Handicap.WRONG_CLOCK: broker_id in self._wrong_clock_ids,
-            Handicap.CUT_LINKS: broker_id in self.cut_ids,
-            Handicap.UNREACHED: self.is_unreached(broker_id, partition, needed_count),
+            Impairment.NONE: True,
+            Impairment.WRONG_CLOCK: broker_id in self._wrong_clock_ids,
+            Impairment.CUT_LINKS: broker_id in self.cut_ids,
+            Impairment.UNREACHED: self.is_unreached(broker_id, partition, needed_count),
         }
-        return {handicap for handicap, is_so in applies.items() if is_so}
+        return {impairment for impairment, is_so in applies.items() if is_so}
 
 
 def _blame(links: Collection[Link], brokers_count: int) -> frozenset[int]:

@@ -5,8 +5,8 @@ An election is refused in these cases:
 - The new leader is not in service, or it is not in sync and the election is not unclean. An eligible replica may
   replace a leader that its followers do not reach (L7).
 - The election is unclean, but the partition has a leader or can elect one without a loss of records (L2).
-- The new leader has a greater handicap than the current leader (`fitness.py`), such as a full disk. It would only hand
-  the partition back.
+- The new leader has a greater impairment than the current leader (`fitness.py`), such as a full disk. It would only
+  hand the partition back.
 """
 
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.commands import ChangePartitions, PartitionChange
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.elections import change_leader, eligible_after, first_with_space, last_resort
-from metadata.deciding.fitness import Handicap
+from metadata.deciding.fitness import Impairment
 from metadata.deciding.leader_balance import may_take_over
 from metadata.deciding.named_partitions import collect_changes, find_partition
 from metadata.image import Image, Partition, Topic
@@ -27,11 +27,11 @@ from metadata.requests import ElectLeadersRequest, PartitionName
 from wire.errors import ErrorCode, RefusedError
 
 OBJECTIONS: Final = {
-    Handicap.FULL_DISK: "has a full disk and would refuse writes: free space there first",
-    Handicap.UNREACHED: "is not reached by the other replicas, which could not copy its records: see `kraft status`",
-    Handicap.CUT_LINKS: "has failing links to other brokers and would hand the partition back: see `kraft status`",
-    Handicap.SLOW_DISK: "has a slow disk and would delay clients: see `kraft status`",
-    Handicap.WRONG_CLOCK: "has a wrong clock and would hand the partition back: set its clock first",
+    Impairment.FULL_DISK: "has a full disk and would refuse writes: free space there first",
+    Impairment.UNREACHED: "is not reached by the other replicas, which could not copy its records: see `kraft status`",
+    Impairment.CUT_LINKS: "has failing links to other brokers and would hand the partition back: see `kraft status`",
+    Impairment.SLOW_DISK: "has a slow disk and would delay clients: see `kraft status`",
+    Impairment.WRONG_CLOCK: "has a wrong clock and would hand the partition back: set its clock first",
 }
 
 
@@ -146,8 +146,8 @@ def _preferred_leader(topic: Topic, partition: Partition, context: DecisionConte
 
 def _check_fitness(topic: Topic, partition: Partition, leader: int, context: DecisionContext, code: ErrorCode) -> None:
     """Raise RefusedError with `code` if the new `leader` is so unfit that it would hand the partition back."""
-    if handicap := context.fitness.objection(leader, partition, _needed_count(topic, partition, context)):
-        raise RefusedError(code, f"broker {leader} {OBJECTIONS[handicap]}")
+    if impairment := context.fitness.objection(leader, partition, _needed_count(topic, partition, context)):
+        raise RefusedError(code, f"broker {leader} {OBJECTIONS[impairment]}")
 
 
 def _needed_count(topic: Topic, partition: Partition, context: DecisionContext) -> int:

@@ -4,7 +4,7 @@ from msgspec import UNSET, structs
 
 from metadata.answers import AdminAnswer, Done
 from metadata.applying.broker_entries import registered_broker
-from metadata.applying.mishap_entries import with_returned_replica
+from metadata.applying.failure_entries import with_returned_replica
 from metadata.commands import ChangePartitions, Command, PartitionChange
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.elections import next_state, raise_partition_epoch

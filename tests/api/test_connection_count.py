@@ -12,7 +12,7 @@ from api.http.forwarding.forwarder import forwarder_of
 from api.http.protocol.errors import ApiError
 from api.http.routes import STAGES
 from api.http.routing.context import CONTEXT
-from api.http.routing.surplus import PROBES, Surplus
+from api.http.routing.overflow import PROBES, OverflowSlot
 from api.http.settings import HttpSettings
 from api.kafka.login import login
 from api.kafka.settings import KafkaSettings
@@ -46,11 +46,11 @@ def test_the_reserve_is_bounded_and_a_flood_evicts_only_the_oldest_unidentified_
     for keep in [count.keep_for_probe, count.keep_for_node] * 200:
         slots.append(add("more"))
         keep(slots[-1])
-    assert (1, UNIDENTIFIED_MAX + PROBES_MAX + FOR_NODES_MAX) == (count.total, count.surplus_count)
+    assert (1, UNIDENTIFIED_MAX + PROBES_MAX + FOR_NODES_MAX) == (count.total, count.overflow_count)
     assert {"probe"} == {"client", "probe", "node"}.intersection(evicted)
     for slot in 2 * slots:
         count.remove(slot)
-    assert (0, 0) == (count.total, count.surplus_count)
+    assert (0, 0) == (count.total, count.overflow_count)
 
 
 @pytest.mark.parametrize("routes", [["listKafkaClusters", "listKafkaTopics"], ["updateKafkaClusterConfig"] * 2])
@@ -59,7 +59,7 @@ def test_listings_and_changes_of_the_limits_evict_no_scrape(scrapes_count, route
     count, evicted = ConnectionCount(connections_max=0, per_address_max=9), []
     for name in ["getMetrics"] * scrapes_count + routes * PROBES_MAX:
         with contextlib.suppress(ApiError):
-            Surplus(count, count.add("10.0.0.1", partial(evicted.append, name))).check(name, is_signed=False)
+            OverflowSlot(count, count.add("10.0.0.1", partial(evicted.append, name))).check(name, is_signed=False)
     assert ("getMetrics" in evicted, bool(evicted)) == (False, scrapes_count < PROBES_MAX)
 
 
@@ -165,7 +165,7 @@ async def test_a_full_node_answers_probes_and_other_nodes_and_no_new_http_client
             answer = await forwarder.get(other.node.image.brokers[1], "/brokers/1", timeout_s=30)
             assert (200, None) == (answer.status, answer.headers.get("Connection"))
         await forwarder.close()
-        await until(lambda: not full.http._count.surplus_count)
+        await until(lambda: not full.http._count.overflow_count)
 
 
 async def test_the_reserve_shows_no_metrics_and_no_addresses_to_a_client_without_the_right(tmp_path):

@@ -263,11 +263,11 @@ def test_a_process_that_forgets_to_stop_ends_all_the_same(tmp_path):
 
 class TestLoopLane:
     async def test_calls_run_in_order_whatever_thread_they_come_from(self):
-        lane, seen = LoopCallQueue(asyncio.get_running_loop()), []
+        call_queue, seen = LoopCallQueue(asyncio.get_running_loop()), []
 
         def call_many(name: str) -> None:
             for n in range(1000):
-                lane.call(seen.append, (name, n))
+                call_queue.call(seen.append, (name, n))
 
         await asyncio.gather(*(asyncio.to_thread(call_many, name) for name in "abc"))
         await until(lambda: len(seen) == 3000)
@@ -275,10 +275,10 @@ class TestLoopLane:
             assert list(range(1000)) == [n for each, n in seen if each == name]
 
     async def test_a_call_that_raises_does_not_swallow_those_behind_it(self):
-        lane, seen, complaints = LoopCallQueue(asyncio.get_running_loop()), [], []
+        call_queue, seen, complaints = LoopCallQueue(asyncio.get_running_loop()), [], []
         asyncio.get_running_loop().set_exception_handler(lambda _, context: complaints.append(context["exception"]))
-        lane.put(int, "no number")
-        lane.call(seen.append, 1)
+        call_queue.put(int, "no number")
+        call_queue.call(seen.append, 1)
         await until(lambda: seen)
         assert [ValueError] == [type(complaint) for complaint in complaints]
 

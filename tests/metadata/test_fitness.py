@@ -1,4 +1,4 @@
-"""L7: a partition goes only to a fitter replica, so no mix of handicaps passes it around."""
+"""L7: a partition goes only to a fitter replica, so no mix of impairments passes it around."""
 
 from random import Random
 
@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from metadata.broker_reports import BrokerReport, ClusterTroubles, DiskSpeed, FullDisk, UnreachedPort, WrongClock
-from metadata.deciding.fitness import Fitness, Handicap
+from metadata.deciding.fitness import Fitness, Impairment
 from metadata.image import Partition
 from metadata.requests import ElectLeadersRequest, PartitionName
 from tests.metadata.world import World, outcome
@@ -52,24 +52,24 @@ def partition(replicas=ALL, in_sync=None, eligible=()):
 
 
 STORIES = {
-    "no follower reaches the leader": ({"links": BLOCKED_1}, {}, 2, (2, Handicap.UNREACHED)),
-    "it could go on alone": ({"links": BLOCKED_1}, {}, 1, (2, Handicap.UNREACHED)),
-    "it is alone in sync": ({"links": BLOCKED_1}, {"in_sync": (1,), "eligible": (3,)}, 2, (3, Handicap.UNREACHED)),
+    "no follower reaches the leader": ({"links": BLOCKED_1}, {}, 2, (2, Impairment.UNREACHED)),
+    "it could go on alone": ({"links": BLOCKED_1}, {}, 1, (2, Impairment.UNREACHED)),
+    "it is alone in sync": ({"links": BLOCKED_1}, {"in_sync": (1,), "eligible": (3,)}, 2, (3, Impairment.UNREACHED)),
     "no replica has all records": ({"links": BLOCKED_1}, {"in_sync": (1,)}, 1, None),
     "the followers are dead": ({"in_service": (1,), "links": BLOCKED_1}, {"eligible": (3,), "in_sync": (1,)}, 2, None),
-    "one is dead, one is blocked": ({"in_service": (1, 3), "links": [(3, 1)]}, {}, 2, (3, Handicap.UNREACHED)),
-    "one is full, one is blocked": ({"full": [2], "links": [(3, 1)]}, {}, 2, (3, Handicap.UNREACHED)),
+    "one is dead, one is blocked": ({"in_service": (1, 3), "links": [(3, 1)]}, {}, 2, (3, Impairment.UNREACHED)),
+    "one is full, one is blocked": ({"full": [2], "links": [(3, 1)]}, {}, 2, (3, Impairment.UNREACHED)),
     "every port is blocked": ({"links": [(a, b) for a in ALL for b in ALL if a != b]}, {}, 2, None),
-    "the leader reaches no port": ({"links": [(1, 2), (1, 3)]}, {}, 2, (2, Handicap.CUT_LINKS)),
+    "the leader reaches no port": ({"links": [(1, 2), (1, 3)]}, {}, 2, (2, Impairment.CUT_LINKS)),
     "a follower reaches no port": ({"links": [(3, 1), (3, 2)]}, {}, 2, None),
-    "writes need that follower": ({"links": [(3, 1), (3, 2)]}, {"replicas": (1, 3)}, 2, (3, Handicap.UNREACHED)),
+    "writes need that follower": ({"links": [(3, 1), (3, 2)]}, {"replicas": (1, 3)}, 2, (3, Impairment.UNREACHED)),
     "writes don't need that follower": ({"links": [(3, 1), (3, 2)]}, {"replicas": (1, 3)}, 1, None),
     "the other end of a cut link is blamed": ({"links": [(1, 2), (2, 1)]}, {}, 2, None),
-    "a wrong clock": ({"clocks": [1]}, {}, 2, (2, Handicap.WRONG_CLOCK)),
-    "it goes to a right clock": ({"clocks": [1, 2]}, {}, 2, (3, Handicap.WRONG_CLOCK)),
+    "a wrong clock": ({"clocks": [1]}, {}, 2, (2, Impairment.WRONG_CLOCK)),
+    "it goes to a right clock": ({"clocks": [1, 2]}, {}, 2, (3, Impairment.WRONG_CLOCK)),
     "it is better than a bad disk": ({"clocks": [1], "full": [2], "syncs_ms": (2, 2, 900)}, {}, 2, None),
-    "a slow disk is worse": ({"clocks": [2], "full": [3], "syncs_ms": (900, 2, 2)}, {}, 2, (2, Handicap.SLOW_DISK)),
-    "a full disk": ({"full": [1, 2], "reporting": ALL}, {}, 2, (3, Handicap.FULL_DISK)),
+    "a slow disk is worse": ({"clocks": [2], "full": [3], "syncs_ms": (900, 2, 2)}, {}, 2, (2, Impairment.SLOW_DISK)),
+    "a full disk": ({"full": [1, 2], "reporting": ALL}, {}, 2, (3, Impairment.FULL_DISK)),
     "the third has not reported": ({"full": [1, 2], "reporting": (1, 2)}, {}, 2, None),
     "the third is nearly full": ({"full": [1, 2], "reporting": ALL, "nearly_full": ALL}, {}, 2, None),
     "the third is not reached": ({"full": [1, 2], "links": [(1, 3), (2, 3)]}, {}, 2, None),
@@ -86,10 +86,10 @@ def test_a_coordinator_without_a_reserve_goes_to_a_full_broker_that_is_known_to_
     own = full_disk(1, refuses_coordinators=True)
     fitness = Fitness(ClusterTroubles(full_disks=(own, full_disk(3)), reporting=(1, 3)), ALL)
     assert fitness.handover(partition(), 2, full_disk=own) is None
-    assert (3, Handicap.FULL_DISK) == fitness.handover(partition(), 2, full_disk=own, is_coordinated=True)
+    assert (3, Impairment.FULL_DISK) == fitness.handover(partition(), 2, full_disk=own, is_coordinated=True)
 
 
-def test_no_mix_of_handicaps_brings_a_partition_back_to_a_leader_that_has_given_it_up():
+def test_no_mix_of_impairments_brings_a_partition_back_to_a_leader_that_has_given_it_up():
     moves_count = 0
     for seed in range(3000):
         rng = Random(seed)

@@ -11,7 +11,7 @@ import pytest
 
 from kraft_log import AsyncClient, Client, Unavailable
 from kraft_log.core.blocking_runtime import run
-from kraft_log.core.lane import Lane, Parcel
+from kraft_log.core.partition_writer import PartitionWriter, PendingWrite
 from kraft_log.testing import async_cluster
 from tests.python.both_clients import values
 
@@ -104,14 +104,14 @@ def test_a_sender_that_an_interrupted_send_has_left_sends_nothing():
         if len(senders) == 1:
             raise KeyboardInterrupt
 
-    lane = Lane(SimpleNamespace(runtime=SimpleNamespace(spawn=spawn), timeout_s=1), None, "t", 0)
-    parcel = Parcel([], 1, 0, needs_schema=False, ended=threading.Event())
+    writer = PartitionWriter(SimpleNamespace(runtime=SimpleNamespace(spawn=spawn), timeout_s=1), None, "t", 0)
+    write = PendingWrite([], 1, 0, needs_schema=False, ended=threading.Event())
     with pytest.raises(KeyboardInterrupt):
-        lane.add(parcel)
-    lane.add(parcel)
+        writer.add(write)
+    writer.add(write)
     for sender, has_taken in zip(senders, (False, True), strict=True):
         run(sender)
-        assert has_taken == parcel.ended.is_set()
+        assert has_taken == write.ended.is_set()
 
 
 AT_EXIT = """

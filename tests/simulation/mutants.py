@@ -36,7 +36,7 @@ from logstore.producers.producer_state import ProducerState
 from logstore.producers.producer_table import NEVER, ProducerTable
 from logstore.storage import Bytes, Storage, parent_directory, write_fully
 from metadata.deciding.disk_speeds import DiskSpeeds
-from metadata.deciding.fitness import Handicap
+from metadata.deciding.fitness import Impairment
 from metadata.directory_proofs import Verdict, judge
 from metadata.image import Image, Partition, Topic
 from tests.broker.replication import model_mutants
@@ -403,7 +403,7 @@ def stamps_by_its_own_clock() -> Iterator[None]:
 
 @mutant("a node with a wrong clock keeps its leaderships", "S20", kind=CLOCKS)
 def leads_with_a_wrong_clock() -> Iterator[None]:
-    with patch.object(UnfitHandover, "_unconfirmed", lambda _: [Handicap.WRONG_CLOCK]):
+    with patch.object(UnfitHandover, "_unconfirmed", lambda _: [Impairment.WRONG_CLOCK]):
         yield
 
 

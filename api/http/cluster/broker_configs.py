@@ -85,9 +85,9 @@ class _DynamicConfigs(ConfigRoutes[int, Data]):
 
     async def apply(self, request: web.Request, owner: int, alteration: Alteration) -> None:
         """Make the changes. A connection above the limits on connections may change only those limits (L8)."""
-        surplus = request.surplus  # type: ignore[attr-defined]  # all are of `NodeRequest`
-        if surplus is not None:
-            surplus.check_settings(change.name for change in alteration.changes)
+        overflow = request.overflow  # type: ignore[attr-defined]  # all are of `NodeRequest`
+        if overflow is not None:
+            overflow.check_settings(change.name for change in alteration.changes)
         await super().apply(request, owner, alteration)
 
 

@@ -26,8 +26,8 @@ from broker.schemas.turns import CONNECTION
 if TYPE_CHECKING:
     from aiohttp import web
 
+    from api.http.routing.overflow import OverflowSlot
     from api.http.routing.route import Handler
-    from api.http.routing.surplus import Surplus
 
 
 async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -43,9 +43,9 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     # `client` is set only if another node has forwarded the request and has signed who the client is. The checks of the
     # login and the quotas below are for requests that come directly from a client.
     client = await context.node_signature.client_of(request) if has_node_headers(request.headers) else None
-    surplus: Surplus | None = request.surplus  # type: ignore[attr-defined]  # all are of `NodeRequest`
-    if surplus is not None:
-        surplus.check(None if route is None else route.name, is_signed=client is not None)
+    overflow: OverflowSlot | None = request.overflow  # type: ignore[attr-defined]  # all are of `NodeRequest`
+    if overflow is not None:
+        overflow.check(None if route is None else route.name, is_signed=client is not None)
     if client is None:
         node.counts.http_requests += 1
         if route is None or not route.is_open:

@@ -59,10 +59,10 @@ class Dispatcher:
             shorter = URL.build(path=path[:-1], query_string=message.url.raw_query_string, encoded=True)
             message = message._replace(url=shorter)
         _payload, protocol, _writer, _task = connection
-        if (surplus := protocol.surplus) is not None and IDENTITY not in message.headers:
+        if (overflow := protocol.overflow) is not None and IDENTITY not in message.headers:
             message = message._replace(should_close=True)  # decided this early, since some handlers send by themselves
         request = new_request(self._app, NodeRequest, message, connection)
-        request.context, request.surplus = self._context, surplus
+        request.context, request.overflow = self._context, overflow
         return request
 
     def handle(self, request: NodeRequest) -> Awaitable[web.StreamResponse]:

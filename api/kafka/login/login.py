@@ -306,7 +306,7 @@ class Login:
         self._listener.context.connections.remove(self.slot)
 
     def on_follower(self) -> None:
-        """Keep a surplus connection whose fetch has passed as a follower's, in a cluster that has no secret yet."""
+        """Keep an overflow connection whose fetch has passed as a follower's, in a cluster that has no secret yet."""
         if self._listener.context.connections.keep_for_node(self.slot):
             self.node_login_due_s = None
 

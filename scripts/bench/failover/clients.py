@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from broker.coordination.host import key_hash
-from scripts.bench.failover.lanes import PACE_S, PATIENCE_S, Lanes
+from scripts.bench.failover.workload import PACE_S, PATIENCE_S, Workload
 from scripts.bench.raw_http import Connection, partition_records
 
 TOPIC: Final = "orders"
@@ -30,36 +30,36 @@ QUEUE: Final = "a queue"
 TRANSACTION: Final = "a transaction"
 
 
-def start_http(lanes: Lanes, ports: Sequence[int], partitions: Sequence[int]) -> None:
+def start_http(workload: Workload, ports: Sequence[int], partitions: Sequence[int]) -> None:
     """Start one writer for each partition. It repeats a write that fails."""
 
     def write(partition: int, succeed: Callable[[], None]) -> None:
-        while lanes.goes_on(after_s=0):
-            with Connection("127.0.0.1", ports[entry := lanes.survivor]) as connection:
-                while entry == lanes.survivor and lanes.goes_on():
+        while workload.goes_on(after_s=0):
+            with Connection("127.0.0.1", ports[entry := workload.survivor]) as connection:
+                while entry == workload.survivor and workload.goes_on():
                     document = {"value": {"type": "STRING", "data": VALUE}}
                     if connection.post(partition_records(OTHER_TOPIC, partition), document).status == 200:
                         succeed()
 
     for partition in partitions:
-        lanes.start(partial(write, partition, lanes.add(HTTP)))
+        workload.start(partial(write, partition, workload.add(HTTP)))
 
 
-def start_producers(lanes: Lanes, settings: dict[str, Any]) -> None:
+def start_producers(workload: Workload, settings: dict[str, Any]) -> None:
     def produce(producer: Producer, successes: list[Callable[[], None]]) -> None:
         def on_delivery(error: object, record: Any) -> None:
             if error is None:
                 successes[record.partition()]()
 
-        while lanes.goes_on(after_s=0):
+        while workload.goes_on(after_s=0):
             for partition in range(3):
                 producer.produce(TOPIC, VALUE, partition=partition, on_delivery=on_delivery)
-            while lanes.goes_on(after_s=PACE_S / 2) and producer.poll(0):
+            while workload.goes_on(after_s=PACE_S / 2) and producer.poll(0):
                 pass
 
     for row in (PLAIN, IDEMPOTENT):
         producer = Producer(settings | {"enable.idempotence": row == IDEMPOTENT})
-        lanes.start(partial(produce, producer, [lanes.add(row) for _ in range(3)]))
+        workload.start(partial(produce, producer, [workload.add(row) for _ in range(3)]))
 
 
 def offsets_topic(settings: dict[str, Any]) -> Any:
@@ -70,19 +70,21 @@ def offsets_topic(settings: dict[str, Any]) -> Any:
     return AdminClient(settings).list_topics(timeout=PATIENCE_S).topics["__consumer_offsets"]
 
 
-def start_coordinated(lanes: Lanes, settings: dict[str, Any]) -> None:
+def start_coordinated(workload: Workload, settings: dict[str, Any]) -> None:
     """Start groups, queues and transactions. Each kind has a coordinator on each node, so every kill hits one."""
     Producer(settings | {"transactional.id": "first"}).init_transactions(PATIENCE_S)
     topics = AdminClient(settings).list_topics(timeout=PATIENCE_S).topics
     groups, transactions = offsets_topic(settings), topics["__transaction_state"]
     for name in one_for_each_node("readers", groups):
-        lanes.start(partial(_consume, lanes, settings | {"group.id": name}, [lanes.add(GROUP) for _ in range(3)]))
+        workload.start(
+            partial(_consume, workload, settings | {"group.id": name}, [workload.add(GROUP) for _ in range(3)])
+        )
     for name in one_for_each_node("committers", groups):
-        lanes.start(partial(_commit, lanes, settings | {"group.id": name}, lanes.add(COMMIT)))
+        workload.start(partial(_commit, workload, settings | {"group.id": name}, workload.add(COMMIT)))
     for name in one_for_each_node("workers", groups):
-        lanes.start(partial(_work, lanes, settings | {"group.id": name}, [lanes.add(QUEUE) for _ in range(3)]))
+        workload.start(partial(_work, workload, settings | {"group.id": name}, [workload.add(QUEUE) for _ in range(3)]))
     for name in one_for_each_node("writer", transactions):
-        lanes.start(partial(_transact, lanes, settings | {"transactional.id": name}, lanes.add(TRANSACTION)))
+        workload.start(partial(_transact, workload, settings | {"transactional.id": name}, workload.add(TRANSACTION)))
 
 
 def one_for_each_node(prefix: str, coordinators: Any) -> list[str]:
@@ -92,18 +94,18 @@ def one_for_each_node(prefix: str, coordinators: Any) -> list[str]:
     return list(names.values())
 
 
-def _consume(lanes: Lanes, settings: dict[str, Any], successes: list[Callable[[], None]]) -> None:
+def _consume(workload: Workload, settings: dict[str, Any], successes: list[Callable[[], None]]) -> None:
     with contextlib.closing(Consumer(settings)) as consumer:
         consumer.subscribe([TOPIC])
-        while lanes.goes_on():
+        while workload.goes_on():
             _note_records(consumer.consume(1000, 0), successes)
 
 
-def _work(lanes: Lanes, settings: dict[str, Any], successes: list[Callable[[], None]]) -> None:
+def _work(workload: Workload, settings: dict[str, Any], successes: list[Callable[[], None]]) -> None:
     """Each poll accepts the jobs of the one before."""
     with contextlib.closing(confluent_kafka.ShareConsumer(settings)) as worker:
         worker.subscribe([TOPIC])
-        while lanes.goes_on(after_s=PACE_S / 4):
+        while workload.goes_on(after_s=PACE_S / 4):
             with contextlib.suppress(KafkaException):
                 _note_records(list(worker.poll(PACE_S)), successes)
 
@@ -113,10 +115,10 @@ def _note_records(records: list[Any], successes: list[Callable[[], None]]) -> No
         successes[partition]()
 
 
-def _commit(lanes: Lanes, settings: dict[str, Any], succeed: Callable[[], None]) -> None:
+def _commit(workload: Workload, settings: dict[str, Any], succeed: Callable[[], None]) -> None:
     with contextlib.closing(Consumer(settings | {"enable.auto.commit": False})) as member:
         member.subscribe([QUIET_TOPIC])
-        while lanes.goes_on():
+        while workload.goes_on():
             member.poll(0)
             with contextlib.suppress(KafkaException):
                 if member.assignment():
@@ -124,11 +126,11 @@ def _commit(lanes: Lanes, settings: dict[str, Any], succeed: Callable[[], None])
                     succeed()
 
 
-def _transact(lanes: Lanes, settings: dict[str, Any], succeed: Callable[[], None]) -> None:
+def _transact(workload: Workload, settings: dict[str, Any], succeed: Callable[[], None]) -> None:
     """Each transaction writes to all three partitions."""
     producer = Producer(settings)
     producer.init_transactions(PATIENCE_S)
-    while lanes.goes_on(after_s=2 * PACE_S):
+    while workload.goes_on(after_s=2 * PACE_S):
         producer.begin_transaction()
         for partition in range(3):
             producer.produce(OTHER_TOPIC, VALUE, partition=partition)

@@ -15,7 +15,7 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 from scripts.bench.failover import clients
-from scripts.bench.failover.lanes import PATIENCE_S, Lanes
+from scripts.bench.failover.workload import PATIENCE_S, Workload
 from scripts.bench.nodes import cluster
 from scripts.bench.peers import kafka_servers
 from scripts.bench.peers.processes import running
@@ -27,18 +27,20 @@ Pauses = dict[str, list[float]]
 SAMPLED_PARTITIONS: Final = 12
 
 
-def kill_in_turn(lanes: Lanes, rounds: int, *, kill: Callable[[int], None], restore: Callable[[], None]) -> Pauses:
+def kill_in_turn(
+    workload: Workload, rounds: int, *, kill: Callable[[int], None], restore: Callable[[], None]
+) -> Pauses:
     """`kill` gets the index of a node. `restore` starts it again, and returns when it has caught up."""
     pauses: Pauses = defaultdict(list)
     for round_number in range(rounds):
         if round_number:
             restore()
-        lanes.survivor = (round_number + 1) % 3
-        lanes.wait_until_steady(for_s=0.5)
+        workload.survivor = (round_number + 1) % 3
+        workload.wait_until_steady(for_s=0.5)
         killed_s = time.perf_counter()
         kill(round_number % 3)
-        lanes.wait_until_steady(for_s=0.7)  # a client may pause a second time
-        for row, pause_s in lanes.pauses_s(since_s=killed_s).items():
+        workload.wait_until_steady(for_s=0.7)  # a client may pause a second time
+        for row, pause_s in workload.pauses_s(since_s=killed_s).items():
             pauses[row].append(pause_s)
     return pauses
 
@@ -73,21 +75,21 @@ def settle(settings: dict[str, Any]) -> None:
 
 def of_kraft(rounds: int, *, directory: str | None, settings: Sequence[str], partitions: int | None = None) -> Pauses:
     """With `partitions` there are only writers over HTTP, to a sample from all over a topic of that size."""
-    with cluster(3, directory=directory, settings=settings) as made, Lanes() as lanes:
+    with cluster(3, directory=directory, settings=settings) as made, Workload() as workload:
         client = client_settings([kafka_port(node.directory) for node in made.nodes])
         create_topics(client, other_partitions=partitions or 3)
         sample = range(3) if partitions is None else _sample(partitions)
-        clients.start_http(lanes, [node.port for node in made.nodes], sample)
+        clients.start_http(workload, [node.port for node in made.nodes], sample)
         if partitions is None:
-            clients.start_producers(lanes, client)
-            clients.start_coordinated(lanes, client)
+            clients.start_producers(workload, client)
+            clients.start_coordinated(workload, client)
 
         def restore() -> None:
             made.start()
             settle(client)
 
         return kill_in_turn(
-            lanes, rounds, kill=lambda index: made.signal(signal.SIGKILL, [made.nodes[index]]), restore=restore
+            workload, rounds, kill=lambda index: made.signal(signal.SIGKILL, [made.nodes[index]]), restore=restore
         )
 
 
@@ -125,18 +127,18 @@ def scratch(directory: str | None) -> Iterator[tuple[Path, contextlib.ExitStack]
 
 
 def of_kafka(rounds: int, *, directory: str | None) -> Pauses:
-    with scratch(directory) as (folder, stack), Lanes() as lanes:
+    with scratch(directory) as (folder, stack), Workload() as workload:
         folders, ports, command = kafka_servers.prepared_kafka(folder, nodes=3)
         servers, client = Servers(stack, [command] * 3, folders), client_settings(ports)
         admin, deadline_s = AdminClient(client), time.monotonic() + PATIENCE_S
         while len(admin.list_topics(timeout=PATIENCE_S).brokers) < 3 and time.monotonic() < deadline_s:
             time.sleep(0.2)
         create_topics(client)
-        clients.start_producers(lanes, client)
-        clients.start_coordinated(lanes, client)
+        clients.start_producers(workload, client)
+        clients.start_coordinated(workload, client)
 
         def restore() -> None:
             servers.start_killed()
             settle(client)
 
-        return kill_in_turn(lanes, rounds, kill=servers.kill, restore=restore)
+        return kill_in_turn(workload, rounds, kill=servers.kill, restore=restore)

@@ -16,7 +16,7 @@ from typing import Any, Final
 from cli.local.ports import free_ports
 from scripts.bench.failover.clients import QUEUE, VALUE
 from scripts.bench.failover.kills import Pauses, Servers, kill_in_turn, scratch
-from scripts.bench.failover.lanes import PACE_S, PATIENCE_S, Lanes
+from scripts.bench.failover.workload import PACE_S, PATIENCE_S, Workload
 from scripts.bench.peers.nats import nats_program
 from scripts.bench.peers.pump import connect, fail
 
@@ -74,10 +74,12 @@ def _settle(port: int) -> None:
                 _ask(port, f"{kind}.LEADER.STEPDOWN.{name}", {})
 
 
-def _run(lanes: Lanes, ports: list[int], stream: str, stored: Callable[[], None], taken: Callable[[], None]) -> None:
-    while lanes.goes_on(after_s=0):
-        with (client := _Client(ports[entry := lanes.survivor], f"_INBOX.{stream}")).socket:
-            while entry == lanes.survivor and lanes.goes_on(after_s=0):
+def _run(
+    workload: Workload, ports: list[int], stream: str, stored: Callable[[], None], taken: Callable[[], None]
+) -> None:
+    while workload.goes_on(after_s=0):
+        with (client := _Client(ports[entry := workload.survivor], f"_INBOX.{stream}")).socket:
+            while entry == workload.survivor and workload.goes_on(after_s=0):
                 client.publish(stream, VALUE)
                 client.publish(f"$JS.API.CONSUMER.MSG.NEXT.{stream}.workers", '{"batch":100,"expires":100000000}')
                 next_s = time.perf_counter() + PACE_S
@@ -94,7 +96,7 @@ def of_nats(rounds: int, *, directory: str | None) -> Pauses:
     ports, routes = all_ports[:3], [f"nats://127.0.0.1:{port}" for port in all_ports[3:]]
     options = ["-a", "127.0.0.1", "-js", "-sd", ".", "--cluster_name", "bench", "--routes", ",".join(routes)]
     commands = [[program, *options, "-n", f"n{at}", "-p", str(ports[at]), "--cluster", routes[at]] for at in range(3)]
-    with scratch(directory) as (folder, stack), Lanes() as lanes:
+    with scratch(directory) as (folder, stack), Workload() as workload:
         for stream in STREAMS:
             (folder / stream).mkdir()
         servers = Servers(stack, commands, [folder / stream for stream in STREAMS])
@@ -102,11 +104,11 @@ def of_nats(rounds: int, *, directory: str | None) -> Pauses:
             _ask(ports[0], f"STREAM.CREATE.{stream}", {"name": stream, "subjects": [stream], "num_replicas": 3})
             consumer = {"durable_name": "workers", "ack_policy": "explicit"}
             _ask(ports[0], f"CONSUMER.CREATE.{stream}.workers", {"stream_name": stream, "config": consumer})
-            lanes.start(partial(_run, lanes, ports, stream, lanes.add(PUBLISH), lanes.add(QUEUE)))
+            workload.start(partial(_run, workload, ports, stream, workload.add(PUBLISH), workload.add(QUEUE)))
 
         def restore() -> None:
             servers.start_killed()
-            _settle(ports[lanes.survivor])
+            _settle(ports[workload.survivor])
 
         restore()
-        return kill_in_turn(lanes, rounds, kill=servers.kill, restore=restore)
+        return kill_in_turn(workload, rounds, kill=servers.kill, restore=restore)

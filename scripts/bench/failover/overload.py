@@ -12,7 +12,7 @@ from typing import Final
 from kraft_log.client import Client
 from scripts.bench.failover import clients
 from scripts.bench.failover.kills import client_settings, create_topics
-from scripts.bench.failover.lanes import Lanes
+from scripts.bench.failover.workload import Workload
 from scripts.bench.nodes import Cluster, cluster
 from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound
@@ -24,12 +24,16 @@ REPORT_S: Final = 60.0
 
 def count_fences(*, minutes: float, busy: int, directory: str | None, settings: Sequence[str]) -> dict[str, object]:
     """Run three nodes with writers beside `busy` processes that only compute, and return the row of the results."""
-    with cluster(3, directory=directory, settings=settings) as made, Lanes() as lanes, contextlib.ExitStack() as stack:
+    with (
+        cluster(3, directory=directory, settings=settings) as made,
+        Workload() as workload,
+        contextlib.ExitStack() as stack,
+    ):
         client = client_settings([kafka_port(node.directory) for node in made.nodes])
         create_topics(client)
-        clients.start_http(lanes, [node.port for node in made.nodes], range(3))
-        clients.start_producers(lanes, client)
-        lanes.wait_until_steady(for_s=0.5)
+        clients.start_http(workload, [node.port for node in made.nodes], range(3))
+        clients.start_producers(workload, client)
+        workload.wait_until_steady(for_s=0.5)
         for _ in range(busy):
             # Linux may divide the CPU among sessions. Each node has its own session, so each of these needs one too.
             spinner = subprocess.Popen([sys.executable, "-c", SPIN, str(os.getpid())], start_new_session=True)
@@ -41,13 +45,13 @@ def count_fences(*, minutes: float, busy: int, directory: str | None, settings: 
             time.sleep(min(left_s, REPORT_S))
             loads.append(os.getloadavg()[0])
             print(f"  load {loads[-1]:.1f}, fences {_count_fences(made)}", file=sys.stderr, flush=True)
-        lanes.wait_until_steady(for_s=0)
+        workload.wait_until_steady(for_s=0)
         fences, moved = _count_fences(made), _sum_leader_epochs(made) - epochs_before
         return {
             "minutes": minutes,
             "median load": statistics.median(loads),
             "highest load": max(loads),
-            "longest pause s": max(lanes.pauses_s(since_s=began_s).values()),
+            "longest pause s": max(workload.pauses_s(since_s=began_s).values()),
             "new controllers": _count(made, "became active controller") - elections_before,
             "fences": fences,
             "moved leaders": moved,

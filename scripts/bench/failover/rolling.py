@@ -18,7 +18,7 @@ from confluent_kafka import Consumer
 from kraft_log import Client, KraftError
 from scripts.bench.failover import clients
 from scripts.bench.failover.kills import client_settings, create_topics, settle
-from scripts.bench.failover.lanes import PACE_S, Lanes
+from scripts.bench.failover.workload import PACE_S, Workload
 from scripts.bench.nodes import cluster
 from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound
@@ -32,9 +32,9 @@ STAY_S: Final = 4.0, 8.0
 class Ledger:
     """Counts what the members of one group process."""
 
-    def __init__(self, lanes: Lanes, row: str) -> None:
+    def __init__(self, workload: Workload, row: str) -> None:
         self.counts = dict.fromkeys(("records", "twice", "out of order", "errors"), 0)
-        self._successes = [lanes.add(row) for _ in range(3)]
+        self._successes = [workload.add(row) for _ in range(3)]
         self._ends = [0, 0, 0]
         self._mutex = threading.Lock()
 
@@ -73,20 +73,20 @@ def _kafka_member(settings: dict[str, Any], group: str, ledger: Ledger, stays: C
                     ledger.note(record.partition() or 0, record.offset() or 0)
 
 
-def _come_and_go(lanes: Lanes, member: Member, group: str, ledger: Ledger, stops_s: list[float]) -> None:
+def _come_and_go(workload: Workload, member: Member, group: str, ledger: Ledger, stops_s: list[float]) -> None:
     """Run one member after another. `stops_s` has the times at which nodes were asked to stop."""
 
     def stays(began_s: float, stay_s: float) -> bool:
-        return lanes.goes_on(after_s=0) and stops_s[-1] < began_s and time.perf_counter() < began_s + stay_s
+        return workload.goes_on(after_s=0) and stops_s[-1] < began_s and time.perf_counter() < began_s + stay_s
 
     chance = random.Random(group)  # noqa: S311 - no secret
-    while lanes.goes_on(after_s=chance.uniform(0, 1)):
+    while workload.goes_on(after_s=chance.uniform(0, 1)):
         member(group, ledger, partial(stays, time.perf_counter(), chance.uniform(*STAY_S)))
 
 
 def measure(rounds: int, *, directory: str | None, settings: Sequence[str]) -> list[dict[str, object]]:
     """Stop and start each of three nodes `rounds` times, and return the rows of the results."""
-    with cluster(3, directory=directory, settings=settings) as made, Lanes() as lanes:
+    with cluster(3, directory=directory, settings=settings) as made, Workload() as workload:
         client = client_settings([kafka_port(node.directory) for node in made.nodes])
         create_topics(client)
         python = partial(_python_member, [f"127.0.0.1:{node.port}" for node in made.nodes])
@@ -100,19 +100,19 @@ def measure(rounds: int, *, directory: str | None, settings: Sequence[str]) -> l
         stops_s, coordinators = [0.0], clients.offsets_topic(client)
         for index, (row, (member, is_steady)) in enumerate(kinds.items()):
             for group in clients.one_for_each_node(f"rolling-{index}", coordinators):
-                ledgers[row].append(ledger := Ledger(lanes, row))
-                steady = partial(member, group, ledger, partial(lanes.goes_on, after_s=0))
-                lanes.start(steady)
-                lanes.start(steady if is_steady else partial(_come_and_go, lanes, member, group, ledger, stops_s))
-        clients.start_producers(lanes, client)
-        lanes.wait_until_steady(for_s=STAY_S[1])  # the first rebalances are over then
+                ledgers[row].append(ledger := Ledger(workload, row))
+                steady = partial(member, group, ledger, partial(workload.goes_on, after_s=0))
+                workload.start(steady)
+                workload.start(steady if is_steady else partial(_come_and_go, workload, member, group, ledger, stops_s))
+        clients.start_producers(workload, client)
+        workload.wait_until_steady(for_s=STAY_S[1])  # the first rebalances are over then
         for turn in range(3 * rounds):
             stops_s.append(time.perf_counter())
             made.signal(signal.SIGTERM, [made.nodes[turn % 3]])
             made.start()
             settle(client)
-            lanes.wait_until_steady(for_s=STAY_S[0])
-        pauses_s = lanes.pauses_s(since_s=stops_s[1])
+            workload.wait_until_steady(for_s=STAY_S[0])
+        pauses_s = workload.pauses_s(since_s=stops_s[1])
         return [
             _row(row, ledgers[row], pauses_s[row], is_steady=is_steady, is_python=member is python)
             for row, (member, is_steady) in kinds.items()

@@ -64,6 +64,6 @@ class TestTooManyConnections:
         listener = cluster.listeners[0]
         async with RawConnection(listener.port):
             await until(lambda: listener.connections)
-            async with RawConnection(listener.port) as surplus:
-                await surplus.send_head("GET", STREAM, f"Accept: {accept}")
-                assert answer == (await surplus.reader.read())[:12]
+            async with RawConnection(listener.port) as overflow:
+                await overflow.send_head("GET", STREAM, f"Accept: {accept}")
+                assert answer == (await overflow.reader.read())[:12]

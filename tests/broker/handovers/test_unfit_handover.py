@@ -7,7 +7,7 @@ import pytest
 from broker.handovers.unfit_handover import UnfitHandover
 from metadata.broker_reports import ClusterTroubles, UnreachedPort
 from metadata.deciding.disk_speeds import NO_SLOW_DISKS
-from metadata.deciding.fitness import Handicap
+from metadata.deciding.fitness import Impairment
 from tests.broker.stand_in_node import stand_in_node
 from tests.metadata.world import World
 
@@ -29,4 +29,4 @@ async def test_reports_count_after_a_second_of_punctual_heartbeats(pauses_ms, is
     for pause_ms in (0, *pauses_ms):
         times_ms.append(times_ms[-1] + pause_ms)
         handover.on_troubles(ClusterTroubles(unreached_ports=PORTS))
-    assert is_believed == (Handicap.UNREACHED not in handover._unconfirmed())
+    assert is_believed == (Impairment.UNREACHED not in handover._unconfirmed())

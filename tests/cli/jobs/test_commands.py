@@ -47,8 +47,8 @@ def run_job(script):
     """The verdict of a command on a job."""
     verdicts = queue.SimpleQueue()
     with contextlib.closing(GuardedProcesses()) as processes:
-        crew = SimpleNamespace(processes=processes, fail=verdicts.put)
-        CommandHandler(crew, ["sh", "-c", script]).start(Job(value=b"the value"), verdicts.put)
+        pool = SimpleNamespace(processes=processes, fail=verdicts.put)
+        CommandHandler(pool, ["sh", "-c", script]).start(Job(value=b"the value"), verdicts.put)
         return verdicts.get(timeout=60)
 
 

@@ -14,7 +14,7 @@ from broker.groups.share.state import Verdict
 from broker.shares import leader as share_leader
 from broker.shares.calls import Acquisition
 from broker.shares.leader import ShareLeader
-from cli.jobs.crew import ECHO_S
+from cli.jobs.worker_pool import ECHO_S
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import group_cluster
 from tests.cli.jobs.workers import KINDS, PASSWORD, ended, lines, reasons, said, work, worker_of

@@ -1,4 +1,4 @@
-"""A second mishap beside a power cut: the ring is deleted, unreadable or doubtful, or the disk is full (S26, S27)."""
+"""A second failure beside a power cut: the ring is deleted, unreadable or doubtful, or the disk is full (S26, S27)."""
 
 import contextlib
 import errno

@@ -17,7 +17,7 @@ from wire.errors import RefusedError
 
 TIMEOUTS_MS: Final = (400, 1_500, 2_500, 2_500)
 ANSWER_TIMEOUT_S: Final = 1.5
-MISHAPS: Final = 0.06
+FAULT_RATE: Final = 0.06
 REPLACED: Final = 0.15
 """The share of transactions during which the instance dies or becomes a zombie."""
 REPLACED_AFTER_S: Final = (0.005, 0.02, 0.05)
@@ -52,7 +52,7 @@ class Application:
             raises_epochs=self._raises_epochs,
             timeout_ms=self._rng.choice(TIMEOUTS_MS),
         )
-        producer.outcomes, producer.mishaps, producer.answer_timeout_s = self._outcomes, MISHAPS, ANSWER_TIMEOUT_S
+        producer.outcomes, producer.fault_rate, producer.answer_timeout_s = self._outcomes, FAULT_RATE, ANSWER_TIMEOUT_S
         producer.run(self._work(producer), "transactions")
 
     async def _work(self, producer: TransactionalProducer) -> None:

@@ -48,7 +48,7 @@ class TransactionalProducer(Client):
         super().__init__(cluster, next(history.client_numbers))
         self.instance = history.new_instance(transactional_id)
         self.requests = Requests(transactional_id, raises_epochs, key_for=cluster.key_for)
-        self.mishaps = 0.0
+        self.fault_rate = 0.0
         """The share of answers that are lost, and of requests that are copied."""
         self.has_strays = False
         self._history = history
@@ -97,7 +97,7 @@ class TransactionalProducer(Client):
         attempt.may_commit |= commits
         answer = await self._call(self.requests.end(commits=commits))
         self._history.on_outcome(attempt, Witness.END_TXN, commits=commits)
-        if self.rng.random() < self.mishaps and not self.needs_new_epoch:
+        if self.rng.random() < self.fault_rate and not self.needs_new_epoch:
             with suppress(RefusedError):
                 await self._retry(self.requests.end(commits=not commits))
                 self._history.on_outcome(attempt, Witness.END_TXN, commits=not commits)
@@ -125,7 +125,7 @@ class TransactionalProducer(Client):
     async def _call(self, request: Request) -> Any:
         is_zombie = self.instance.is_fenced
         self._history.counts["requests of zombies"] += is_zombie
-        if self.rng.random() < self.mishaps:
+        if self.rng.random() < self.fault_rate:
             self._on_stray(request)
             self.run(self._send_copy(request), "late copy")
         answer = await self._retry(request)
@@ -133,7 +133,7 @@ class TransactionalProducer(Client):
             raise ViolationError(
                 "T4", f"{request.api_key.name} of {self.requests} succeeds after its successor's start"
             )
-        return await self._repeat(request, answer) if self.rng.random() < self.mishaps else answer
+        return await self._repeat(request, answer) if self.rng.random() < self.fault_rate else answer
 
     async def _repeat(self, request: Request, lost: Any) -> Any:
         self._history.counts["repeats after lost answers"] += 1

@@ -17,7 +17,7 @@ def with_returned_replica(topic: Topic, index: int, partition: Partition) -> Par
     return structs.replace(partition, eligible_leader_replicas=(end.broker_id,))
 
 
-def with_mishaps(before: Image, topic: Topic, indexes: Iterable[int], command: ChangePartitions) -> Topic:
+def with_failures(before: Image, topic: Topic, indexes: Iterable[int], command: ChangePartitions) -> Topic:
     """Update `offline_ends` and `doubtful_epochs` of a topic in which the command has changed these partitions."""
     reported = {index: end for topic_id, index, end in command.offline_ends or () if topic_id == topic.topic_id}
     ends, doubts = dict(topic.offline_ends or {}), {}

@@ -55,7 +55,7 @@ class _Notices(logging.Handler):
         self._invocation.notice(f"kraft: {printable(record.getMessage())}")
 
 
-class Crew:
+class WorkerPool:
     """The workers and the processes of one `kraft work`."""
 
     def __init__(self, invocation: Invocation, access: ClusterAccess, order: WorkOrder) -> None:
@@ -76,7 +76,7 @@ class Crew:
         """What wakes the main thread. Unlike an event, this queue may be used by a signal handler."""
 
     def work(self, handler: Handler, *stops: threading.Event, slots_count: Callable[[], int] | None = None) -> None:
-        """Run a worker in the calling thread, until the queue is drained, the crew stops or one of `stops` is set."""
+        """Run a worker in the calling thread, until the queue is drained, the pool stops or one of `stops` is set."""
         session, stop = WorkerSession(self._access), _Either(self.stop, *stops)
         with self._lock:
             worker = Worker(session, self._order, handler, stop, advises=not self._has_advised, slots_count=slots_count)

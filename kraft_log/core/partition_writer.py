@@ -1,4 +1,4 @@
-"""A lane sends the records of one client to one partition, in one request at a time with all the records that wait.
+"""Writes the records of one client to one partition, in one request at a time with all the records that wait.
 
 Invariant: records are written in the order of the calls of `add`. `write_rules.py` ensures that each is written once.
 """
@@ -67,8 +67,8 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_offsets: Final = msgspec.json.Decoder(_Offsets).decode
 
 
-class Parcel(Struct, eq=False):
-    """The records that one caller gives to a lane, with their outcome once `ended` is set.
+class PendingWrite(Struct, eq=False):
+    """The records that one caller gives to a writer, with their outcome once `ended` is set.
 
     The records are written in their order, up to the first failure.
     """
@@ -79,7 +79,7 @@ class Parcel(Struct, eq=False):
     needs_schema: bool
     ended: Signal
     is_withdrawn: bool = False
-    """Whether the caller was cancelled. The parcel is then not sent, unless its request has already begun."""
+    """Whether the caller was cancelled. The write is then not sent, unless its request has already begun."""
     first_offset: int = -1
     written_count: int = 0
     doubtful_count: int = 0
@@ -87,8 +87,8 @@ class Parcel(Struct, eq=False):
     error: BaseException | None = None
 
 
-class Lane:
-    """Sends the parcels for one partition. Any thread may add parcels.
+class PartitionWriter:
+    """Sends the pending writes of one partition. Any thread may add writes.
 
     The requests run in the background, so that cancelling one caller does not end a request that others share.
     """
@@ -99,21 +99,21 @@ class Lane:
         self.stalls_s = math.inf
         """The time from which the running request counts as stalled, as if the partition had no leader.
 
-        It is infinite exactly while the lane is idle.
+        It is infinite exactly while the writer is idle.
         """
         self._session = session
         self._topic = topic
         self._mutex = threading.Lock()
-        self._waiting: deque[Parcel] = deque()
-        self._last: Parcel | None = None
+        self._waiting: deque[PendingWrite] = deque()
+        self._last: PendingWrite | None = None
         self._turn = 0
         """The number of the latest sender. An interrupted `add` may have left an earlier one, which must not send."""
         self._sequencer = Sequencer(
             session, lambda spent, by_s: session.before_write(topic, identities.after(spent, by_s)), topic, partition
         )
 
-    def add(self, parcel: Parcel) -> None:
-        """Queue a parcel for sending. Its signal `ended` is set when it is written or has failed."""
+    def add(self, write: PendingWrite) -> None:
+        """Queue a write for sending. Its signal `ended` is set when it is written or has failed."""
         with self._mutex:
             # The sender is started first, so that nothing is queued if no thread can be started.
             if self.stalls_s == math.inf:
@@ -121,64 +121,62 @@ class Lane:
                 self._session.runtime.spawn(self._send_all(self._turn))
                 self.stalls_s = monotonic() + STALLED_S
             # Python runs a signal handler only after a call, so these three lines take effect together.
-            self._last = parcel
-            self.waiting_bytes += parcel.size
-            self._waiting.append(parcel)
+            self._last = write
+            self.waiting_bytes += write.size
+            self._waiting.append(write)
 
     async def wait_until_idle(self) -> None:
-        """Wait until every parcel that was added so far is written or has failed."""
+        """Wait until every write that was added so far is written or has failed."""
         if (last := self._last) is not None:
             await last.ended.wait()
 
     async def _send_all(self, turn: int) -> None:
-        while parcels := self._take(turn):
+        while writes := self._take(turn):
             try:
-                if plain := [parcel for parcel in parcels if parcel.needs_schema]:
+                if plain := [write for write in writes if write.needs_schema]:
                     await self._apply_schema(plain)
-                if sendable := [parcel for parcel in parcels if parcel.error is None]:
+                if sendable := [write for write in writes if write.error is None]:
                     await send_in_halves(sendable, self._send_together)
             except BaseException as error:  # noqa: BLE001 - the callers raise it
-                for parcel in parcels:
-                    if parcel.error is None and parcel.written_count < len(parcel.rows):
-                        parcel.error = own_copy(error)
-            for parcel in parcels:
-                parcel.ended.set()
+                for write in writes:
+                    if write.error is None and write.written_count < len(write.rows):
+                        write.error = own_copy(error)
+            for write in writes:
+                write.ended.set()
             # Let the callers that were just woken add their next records before the next request is formed. Otherwise
             # the callers would split into two groups that alternate for good, and the same records would take twice as
             # many requests and syncs.
             await self._session.runtime.let_others_run()
 
-    def _take(self, turn: int) -> list[Parcel]:
-        """Remove and return the parcels for the next request. If there are none, mark the lane as idle."""
-        parcels: list[Parcel] = []
+    def _take(self, turn: int) -> list[PendingWrite]:
+        """Remove and return the writes for the next request. If there are none, mark the writer as idle."""
+        writes: list[PendingWrite] = []
         size, count, now_s = 0, 0, monotonic()
-        # A request has the deadline of its oldest parcel. A parcel with little time left fails unsent, because its
-        # timeout would leave the outcome unknown for all parcels in the request.
+        # A request has the deadline of its oldest write. A write with little time left fails unsent, because its
+        # timeout would leave the outcome unknown for all writes in the request.
         too_late_s = now_s + min(STALLED_S, self._session.timeout_s / 4)
         with self._mutex:
             if turn != self._turn:
                 return []
             while self._waiting:
-                parcel = self._waiting[0]
-                if parcels and (
-                    size + parcel.size > REQUEST_BYTES_MAX or count + len(parcel.rows) > REQUEST_RECORDS_MAX
-                ):
+                write = self._waiting[0]
+                if writes and (size + write.size > REQUEST_BYTES_MAX or count + len(write.rows) > REQUEST_RECORDS_MAX):
                     break
                 self.waiting_bytes -= self._waiting.popleft().size
-                if parcel.is_withdrawn or parcel.deadline_s < too_late_s:
-                    parcel.error = Unavailable(f"partition {self._topic}-{self.partition} has taken no records in time")
-                    parcel.ended.set()
+                if write.is_withdrawn or write.deadline_s < too_late_s:
+                    write.error = Unavailable(f"partition {self._topic}-{self.partition} has taken no records in time")
+                    write.ended.set()
                 else:
-                    parcels.append(parcel)
-                    size, count = size + parcel.size, count + len(parcel.rows)
-            self.stalls_s = now_s + STALLED_S if parcels else math.inf
-            if not parcels:
+                    writes.append(write)
+                    size, count = size + write.size, count + len(write.rows)
+            self.stalls_s = now_s + STALLED_S if writes else math.inf
+            if not writes:
                 self._last = None
-        return parcels
+        return writes
 
-    async def _apply_schema(self, parcels: Sequence[Parcel]) -> None:
-        """Have a node encode the values with the topic's schema. One value that does not fit fails its parcel."""
-        owned = [(parcel, row) for parcel in parcels for row in parcel.rows if row.value is not None]
+    async def _apply_schema(self, writes: Sequence[PendingWrite]) -> None:
+        """Have a node encode the values with the topic's schema. One value that does not fit fails its write."""
+        owned = [(write, row) for write in writes for row in write.rows if row.value is not None]
         if not owned:
             return
         call = CALLS.encode_records(
@@ -186,53 +184,53 @@ class Lane:
         )
         try:
             answer = await self._session.ask(
-                call._replace(is_write=False), timeout_s=parcels[0].deadline_s - monotonic()
+                call._replace(is_write=False), timeout_s=writes[0].deadline_s - monotonic()
             )
         except KraftError as error:
-            for parcel in parcels:
-                parcel.error = own_copy(error)
+            for write in writes:
+                write.error = own_copy(error)
             return
-        for (parcel, row), result in zip(owned, answer["results"], strict=True):
+        for (write, row), result in zip(owned, answer["results"], strict=True):
             if "data" in result:
                 row.value = base64.b64decode(result["data"])
-            elif parcel.error is None:
+            elif write.error is None:
                 message = f"a value does not fit the schema of topic {self._topic!r}: {result['error']}"
-                parcel.error = Refused(message, 422, {"error_code": PAYLOAD, "message": message})
+                write.error = Refused(message, 422, {"error_code": PAYLOAD, "message": message})
 
-    async def _send_together(self, parcels: Sequence[Parcel]) -> None:
-        """Send the parcels in one request, and record the outcome in each parcel.
+    async def _send_together(self, writes: Sequence[PendingWrite]) -> None:
+        """Send the writes in one request, and record the outcome in each write.
 
-        If the records of several parcels are refused, it raises that error, so that the parcels are sent in halves and
-        a bad record fails only its own caller. A single parcel is written up to its first bad record.
+        If the records of several writes are refused, it raises that error, so that the writes are sent in halves and
+        a bad record fails only its own caller. A single write is written up to its first bad record.
         """
-        if len(parcels) == 1:
+        if len(writes) == 1:
             try:
-                await send_in_halves(parcels[0].rows, functools.partial(self._send_part, parcels[0]))
+                await send_in_halves(writes[0].rows, functools.partial(self._send_part, writes[0]))
             except KraftError as error:
-                parcels[0].error = error
+                writes[0].error = error
             return
         try:
-            offset = await self._post([row for parcel in parcels for row in parcel.rows], parcels[0].deadline_s)
+            offset = await self._post([row for write in writes for row in write.rows], writes[0].deadline_s)
         except KraftError as error:
             if is_about_records(error):
                 raise
-            for parcel in parcels:
-                parcel.error = own_copy(error)
-                parcel.doubtful_count = len(parcel.rows) if isinstance(error, OutcomeUnknown) else 0
+            for write in writes:
+                write.error = own_copy(error)
+                write.doubtful_count = len(write.rows) if isinstance(error, OutcomeUnknown) else 0
             return
-        for parcel in parcels:
-            parcel.first_offset, parcel.written_count = offset, len(parcel.rows)
-            offset += len(parcel.rows) if offset >= 0 else 0
+        for write in writes:
+            write.first_offset, write.written_count = offset, len(write.rows)
+            offset += len(write.rows) if offset >= 0 else 0
 
-    async def _send_part(self, parcel: Parcel, rows: list[Row]) -> None:
-        """Send the next records of a parcel, and count them as written or doubtful. Raises KraftError."""
+    async def _send_part(self, write: PendingWrite, rows: list[Row]) -> None:
+        """Send the next records of a write, and count them as written or doubtful. Raises KraftError."""
         try:
-            offset = await self._post(rows, parcel.deadline_s)
+            offset = await self._post(rows, write.deadline_s)
         except OutcomeUnknown:
-            parcel.doubtful_count = len(rows)
+            write.doubtful_count = len(rows)
             raise
-        parcel.first_offset = parcel.first_offset if parcel.written_count else offset
-        parcel.written_count += len(rows)
+        write.first_offset = write.first_offset if write.written_count else offset
+        write.written_count += len(rows)
 
     async def _post(self, rows: list[Row], deadline_s: float) -> int:
         """Write the records in one request, all or none, and return the offset of the first record. Raises KraftError.
@@ -263,7 +261,7 @@ class Lane:
 
 @functools.lru_cache(maxsize=1024)
 def _produce_call(topic: str, partition: int, timeout_ms: int) -> Call[object]:
-    """Return the produce call without its body. It is cached, because most requests of a lane have the same timeout."""
+    """Return the produce call without its body. It is cached, because most requests have the same timeout."""
     call = CALLS.produce_record_to_partition(topic, partition, {}, timeout=timeout_ms)
     return call._replace(content_type=MSGPACK, shapes=None)
 

@@ -1,7 +1,7 @@
 """Clients that work all the time, and the pauses that they suffer.
 
-A lane is one activity that should go on without a gap, such as the writes of one producer to one partition. The pause
-of a row is the longest gap between two successes of any of its lanes.
+Each row has activities that should continue without a gap, such as the writes of one producer to one partition. The
+pause of a row is the longest gap between two successes of any of its activities.
 """
 
 import bisect
@@ -15,18 +15,18 @@ from typing import Final, Self
 from scripts.bench.peers.pump import fail
 
 PACE_S: Final = 0.04
-"""The time between two attempts of a lane, and so the resolution of the figures."""
+"""The time between two attempts of an activity, and so the resolution of the figures."""
 PATIENCE_S: Final = 120.0
 CLOSE_S: Final = 5.0
 """A client may wait long for a dead node while it closes, and the servers must be stopped all the same."""
 
 
-class Lanes:
+class Workload:
     """Runs each client on a thread, until the context ends."""
 
     def __init__(self) -> None:
         self.rows: dict[str, list[list[float]]] = defaultdict(list)
-        """For each lane of a row, the times of its successes."""
+        """For each activity of a row, the times of its successes."""
         self.survivor = 0
         """The index of a node that the next kill spares, for clients that know only one node."""
         self._stopping = threading.Event()
@@ -42,7 +42,7 @@ class Lanes:
             thread.join(max(0.0, deadline_s - time.monotonic()))
 
     def add(self, row: str) -> Callable[[], None]:
-        """Add a lane, and return the function that notes a success."""
+        """Add an activity, and return the function that notes a success."""
         successes_s: list[float] = []
         self.rows[row].append(successes_s)
         return lambda: successes_s.append(time.perf_counter())
@@ -56,18 +56,18 @@ class Lanes:
         return not self._stopping.wait(after_s)
 
     def wait_until_steady(self, *, for_s: float) -> None:
-        """Return when every lane has had a success, and one more `for_s` later."""
+        """Return when every activity has had a success, and one more `for_s` later."""
         deadline_s = time.perf_counter() + PATIENCE_S
         for lead_s in (0, for_s):
             since_s = time.perf_counter() + lead_s
-            while late := [row for row, lanes in self.rows.items() if any(lane[-1:] < [since_s] for lane in lanes)]:
+            while late := [row for row, series in self.rows.items() if any(times[-1:] < [since_s] for times in series)]:
                 if time.perf_counter() > deadline_s:
                     fail(f"no success within {PATIENCE_S:g} s: {', '.join(late)}")
                 time.sleep(0.02)
 
     def pauses_s(self, *, since_s: float) -> dict[str, float]:
         """Return for each row the longest gap that has ended since then."""
-        return {row: max(_longest_gap_s(lane, since_s) for lane in lanes) for row, lanes in self.rows.items()}
+        return {row: max(_longest_gap_s(times, since_s) for times in series) for row, series in self.rows.items()}
 
 
 def _longest_gap_s(successes_s: list[float], since_s: float) -> float:

@@ -38,8 +38,8 @@ The names of the settings may be in the body, so their handler must call `check_
 LIMITS: Final = frozenset({"max.connections", "max.connections.per.ip"})
 
 
-class Surplus(NamedTuple):
-    """A surplus connection's place in the node's count."""
+class OverflowSlot(NamedTuple):
+    """An overflow connection's place in the node's count."""
 
     connections: ConnectionCount
     slot: Slot
