@@ -33,6 +33,8 @@ A new controller knows no broker as alive until that broker's first heartbeat. A
 """
 ATTEMPT_S_MAX: Final = 3.0
 """How long one attempt waits for an answer. The leader may be paused, disconnected or replaced by then."""
+ELECTION_TIMEOUTS: Final = 4
+"""How many election timeouts an election may take: two rounds, each of up to twice the timeout."""
 
 HandleHere = Callable[[Envelope, float], Awaitable[AdminAnswer]]
 
@@ -83,12 +85,18 @@ class ControllerLink:
             else:
                 if answer is not None:
                     return answer
-            if budget is not None and budget.is_spent:
+            # A client can't take a request in doubt to another node, so that request waits for the election.
+            if budget is not None and budget.is_spent and not (in_doubt and self._may_be_electing(budget.start_s)):
                 break
             await self._pause(deadline_s - loop.time())
         if in_doubt:
             raise _outcome_unknown(reason)
         raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"nothing was changed: {reason}; try again")
+
+    def _may_be_electing(self, since_s: float) -> bool:
+        """Whether an ordinary election could still be running, if the leader has failed at the time `since_s`."""
+        election_s = ELECTION_TIMEOUTS * self._node.config.quorum_election_timeout_ms / 1000
+        return asyncio.get_running_loop().time() < since_s + election_s
 
     async def _attempt(self, envelope: Envelope, timeout_s: float) -> AdminAnswer | None:
         """Send the request once and return the answer, or None if no leader of the quorum is known."""
