@@ -373,6 +373,7 @@ class LogDirectory:
         )
         log.sync_later(paths=[], directories=[folder])  # a killed process may have left unsynced names
         if recovery.leader_epochs is not None:
+            recovery.leader_epochs.fit(log.log_start_offset, log.log_end_offset)
             log.leader_epochs = recovery.leader_epochs
         restore_basis(log, recovery.basis)
         recover_indexes(log)

@@ -110,11 +110,19 @@ class LeaderEpochs:
             self.is_dirty = True
 
     def truncate_from_start(self, start_offset: int) -> None:
-        """Remove the epochs before the log's new start, and let the epoch that covers `start_offset` begin there."""
+        """Remove the epochs before the log's new start, and let the epoch that covers `start_offset` begin there.
+
+        The file is not rewritten for this, because retention would fsync one for each of thousands of logs at once. Its
+        older entries are still true, and `fit` removes them when the file is loaded.
+        """
         index = bisect_right(self._entries, start_offset, key=lambda entry: entry.start_offset)
         if index and self._entries[index - 1].start_offset < start_offset:
             self._entries[:index] = [EpochStart(self._entries[index - 1].epoch, start_offset)]
-            self.is_dirty = True
+
+    def fit(self, start_offset: int, end_offset: int) -> None:
+        """Reduce the epochs that were loaded from the disk to those of the log's records."""
+        self.truncate_from_start(start_offset)
+        self.truncate_from_end(end_offset)
 
     def render(self) -> bytes:
         return render_checkpoint(f"{entry.epoch} {entry.start_offset}" for entry in self._entries)

@@ -204,6 +204,7 @@ class LogState:
                 )
             except OSError as error:
                 raise read_refusal(self.folder, error) from error
+            self._leader_epochs.fit(self.log_start_offset, self.log_end_offset)
         return self._leader_epochs
 
     @leader_epochs.setter

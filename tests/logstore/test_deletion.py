@@ -92,6 +92,22 @@ def test_s28_logs_that_are_trimmed_together_share_a_checkpoint_and_its_failure()
     assert [START, 0, 3] == [offsets(owner.log(partition, CONFIG))[0] for partition in range(3)]
 
 
+@pytest.mark.parametrize("how", DELETE)
+@pytest.mark.parametrize("has_tail", [False, True], ids=["loaded on first use", "loaded by recovery"])
+def test_a_new_start_rewrites_no_leader_epochs_and_they_are_the_same_after_a_crash(how, has_tail):
+    storage, owner, log = history()
+    storage.calls.clear()
+    DELETE[how](owner, log)
+    commit(owner, log)
+    assert [] == [path for name, path in storage.calls if name == "pwrite" and "leader-epoch" in path]
+    if has_tail:
+        append(log, [b"new"])
+        owner.settle()
+    assert [START] == [entry.start_offset for entry in log.leader_epochs.entries]
+    storage.crash(Random(1))
+    assert log.leader_epochs.entries == Owner(storage).open(CONFIG).log(0, CONFIG).leader_epochs.entries
+
+
 def test_retention_reads_one_segment_in_a_step_and_none_at_its_end():
     storage, owner, log = history()
     storage.calls.clear()
