@@ -33,7 +33,7 @@ from api.http.protocol.media import (
     media_type_error,
     negotiate,
 )
-from api.http.protocol.replies import body_reply, json_reply
+from api.http.protocol.replies import Reply, body_reply, json_reply
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.isolation import IsolationQuery
 from api.http.reads.leader_reads import ABOUT_FETCH, fetch_batches
@@ -48,10 +48,8 @@ from api.http.reads.record_shapes import DecodedShapeV2, PackedShape, Shape, Sha
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context
 from api.http.routing.declaration import Details, route
-from api.http.routing.declared_input import query_of
 from api.http.routing.paths import (
     ABOUT_LEADER,
-    find_partition,
     is_forwarded,
     leader_headers,
     redirect_to_leader,
@@ -168,12 +166,11 @@ def _partition(topic: Topic, index: int) -> PartitionV2:
     "getPartitionOffsetsV2",
     needs=DESCRIBE_TOPIC,
     media_types=V2_MEDIA_TYPES,
-    answers={200: PartitionOffsetsV2},
     answer_headers=ABOUT_LEADER,
 )
 async def get_offsets(
     request: web.Request, context: Context, topic: Topic, partition: int, query: IsolationQuery
-) -> web.Response:
+) -> Reply[PartitionOffsetsV2]:
     """Return the first and the next offset of a partition."""
     found, leader = await offsets_body(request, topic, partition, None, query.isolation)
     answer = PartitionOffsetsV2(beginning_offset=found["earliest_offset"], end_offset=found["latest_offset"])
@@ -181,7 +178,6 @@ async def get_offsets(
 
 
 _PRODUCE: Final[Details] = {
-    "query": ProduceQuery,
     "headers": ABOUT_HEADERS,
     "body": {
         **dict.fromkeys((JSON_V2, JSON, PLAIN_V2, PLAIN_V1), JsonRecords),
@@ -208,12 +204,14 @@ _PRODUCE: Final[Details] = {
     media_types=V2_MEDIA_TYPES,
     **_PRODUCE,
 )
-async def post_to_topic(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+async def post_to_topic(
+    request: web.Request, context: Context, topic: Topic, query: ProduceQuery
+) -> web.StreamResponse:
     """Write records to a topic.
 
     If only some of them fail, the answer is 200, and each of these has an `error_code`.
     """
-    return await _post_records(request, context, topic)
+    return await _post_records(request, context, topic, None, query)
 
 
 @route(
@@ -226,18 +224,21 @@ async def post_to_topic(request: web.Request, context: Context, topic: Topic) ->
     media_types=V2_MEDIA_TYPES,
     **_PRODUCE,
 )
-async def post_to_partition(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+async def post_to_partition(
+    request: web.Request, context: Context, topic: Topic, partition: int, query: ProduceQuery
+) -> web.StreamResponse:
     """Write records to a partition.
 
     If only some of them fail, the answer is 200, and each of these has an `error_code`.
     """
-    return await _post_records(request, context, topic)
+    return await _post_records(request, context, topic, partition, query)
 
 
-async def _post_records(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+async def _post_records(
+    request: web.Request, context: Context, topic: Topic, partition: int | None, query: ProduceQuery
+) -> web.StreamResponse:
     """Write the records of a v2 body to the topic, or to the partition that the path names."""
-    partition = find_partition(request, topic) if "partition" in request.match_info else None
-    produce = open_produce(context, request, topic, query_of(request, ProduceQuery))
+    produce = open_produce(context, request, topic, query)
     if produce.wants_redirect and partition is not None:
         redirect_to_leader(context, request, topic, partition)
     form = content_type(request)
@@ -303,7 +304,6 @@ async def _records(produce: Produce, form: str, body: bytes) -> tuple[list[Recor
     PARTITION_V2 + "/records",
     "fetchRecordsV2",
     needs=READ_TOPIC,
-    query=ReadQuery,
     answers={
         200: {
             JSON_V2: list[JsonFetchedRecordV2],
@@ -319,13 +319,14 @@ async def _records(produce: Produce, form: str, body: bytes) -> tuple[list[Recor
     },
     quota=READS,
 )
-async def get_records(request: web.Request, context: Context, topic: Topic, partition: int) -> web.StreamResponse:
+async def get_records(
+    request: web.Request, context: Context, topic: Topic, partition: int, query: ReadQuery
+) -> web.StreamResponse:
     """Read records of a partition.
 
     Continue at the offset in the header `Stream-Next-Offset`.
     """
     media_type = negotiate(request, JSON_V2, BINARY_V2, MSGPACK, *WITH_SCHEMA_V2)
-    query = query_of(request, ReadQuery)
     wanted = fetch_query_of(query, context.settings)
     if query.redirect:
         redirect_to_leader(context, request, topic, partition)

@@ -15,12 +15,13 @@ from msgspec import Meta, Struct
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import bad_request
+from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import SHOWN_MAX, Query
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.declared_input import query_of
 from api.http.routing.path_templates import CLUSTER
-from api.http.routing.resources import Links, ListReply
+from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from broker.access.acl_changes import add_acls, remove_acls, select_acls
 from broker.access.identity import Identity

@@ -24,7 +24,6 @@ from api.http.protocol.config_changes import (
     ConfigValue,
     synonyms_of,
 )
-from api.http.protocol.replies import body_reply, json_reply
 from api.http.routing.config_routes import ConfigRoutes, Data
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
@@ -173,14 +172,12 @@ def _fields(links: Links, path: str, entry: BrokerConfigEntry) -> dict[str, Any]
     }
 
 
-@route(
-    "GET", BROKER + "/configs", "listKafkaBrokerConfigs", needs=DESCRIBE_CONFIGS, answers={200: BrokerConfigDataList}
-)
-async def list_configs(request: web.Request, context: Context, broker: Broker) -> web.Response:
+@route("GET", BROKER + "/configs", "listKafkaBrokerConfigs", needs=DESCRIBE_CONFIGS)
+async def list_configs(request: web.Request, context: Context, broker: Broker) -> BrokerConfigDataList | msgspec.Raw:
     """List the settings of a broker."""
     if broker.broker_id != context.node.broker_id:
-        return body_reply(await _relay(request, broker, request.rel_url.raw_path))
-    return json_reply(await of_broker.list_all(request, BrokerConfigDataList, broker.broker_id))
+        return msgspec.Raw(await _relay(request, broker, request.rel_url.raw_path))
+    return await of_broker.list_all(request, BrokerConfigDataList, broker.broker_id)
 
 
 @route(
@@ -202,13 +199,12 @@ async def alter_configs(request: web.Request, broker: Broker, body: AlteredConfi
     "getKafkaBrokerConfig",
     needs=DESCRIBE_CONFIGS,
     path_values=_A_SETTING,
-    answers={200: BrokerConfigData},
 )
-async def get_config(request: web.Request, context: Context, broker: Broker) -> web.Response:
+async def get_config(request: web.Request, context: Context, broker: Broker) -> BrokerConfigData | msgspec.Raw:
     """Show a setting of a broker."""
     if broker.broker_id != context.node.broker_id:
-        return body_reply(await _relay(request, broker, request.rel_url.raw_path))
-    return json_reply(await of_broker.get(request, broker.broker_id))
+        return msgspec.Raw(await _relay(request, broker, request.rel_url.raw_path))
+    return await of_broker.get(request, broker.broker_id)
 
 
 @route(

@@ -3,7 +3,6 @@
 import asyncio
 from typing import Annotated, Final, Literal
 
-from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
 from api.http.access.needs import DESCRIBE_CLUSTER, NOTHING
@@ -11,7 +10,7 @@ from api.http.cluster.partition_outcomes import NamedPartition
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import RETRIABLE
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply
+from api.http.protocol.replies import Reply, json_reply
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -198,19 +197,19 @@ async def get_alive() -> Liveness:
     return Liveness()
 
 
-@route("GET", "/readyz", "getReadiness", needs=NOTHING, answers={200: Readiness, 503: Readiness})
-async def get_ready(context: Context) -> web.Response:
+@route("GET", "/readyz", "getReadiness", needs=NOTHING, other_status=503)
+async def get_ready(context: Context) -> Reply[Readiness]:
     """Check whether the node can serve clients."""
     return _readiness_reply(context.node.readiness())
 
 
-@route("GET", "/caughtupz", "getCaughtUp", needs=NOTHING, answers={200: Readiness, 503: Readiness})
-async def get_caught_up(context: Context) -> web.Response:
+@route("GET", "/caughtupz", "getCaughtUp", needs=NOTHING, other_status=503)
+async def get_caught_up(context: Context) -> Reply[Readiness]:
     """Check whether the node is ready and has caught up, so that the next one may be restarted."""
     return _readiness_reply(context.node.reasons_not_caught_up())
 
 
-def _readiness_reply(reasons: list[str]) -> web.Response:
+def _readiness_reply(reasons: list[str]) -> Reply[Readiness]:
     if not reasons:
         return json_reply(Readiness(ready=True, reasons=[]))
     message = f"not ready: {'; '.join(reasons)}"

@@ -7,7 +7,6 @@ counts as a success.
 
 from typing import Annotated, Literal
 
-from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from api.http.access.needs import ALTER_CLUSTER
@@ -20,7 +19,6 @@ from api.http.cluster.partition_outcomes import (
 )
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import bad_request
-from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -86,9 +84,9 @@ class ElectionOutcomes(Answer):
     second_copy=SecondCopy.HARMLESS,
     body_is_optional=True,
     example={"partitions": [{"topic_name": "orders", "partition_id": 0}]},
-    answers={207: ElectionOutcomes},
+    status=207,
 )
-async def post_elect_leaders(context: Context, body: Election) -> web.Response:
+async def post_elect_leaders(context: Context, body: Election) -> ElectionOutcomes:
     """Elect the leaders of partitions: by default their preferred leaders."""
     _check(body)
     if body.partitions is None:
@@ -118,11 +116,11 @@ async def post_elect_leaders(context: Context, body: Election) -> web.Response:
         if key not in failed
     ]
     failures = failures_of(context.node.image, failed)
-    return json_reply(ElectionOutcomes(successes=successes, failures=failures), status=207)
+    return ElectionOutcomes(successes=successes, failures=failures)
 
 
-async def _try_unclean(context: Context, names: list[PartitionName], leader_id: int | None) -> web.Response:
-    """Answer with the leaders that an unclean election would choose. Leave out the partitions that would get none."""
+async def _try_unclean(context: Context, names: list[PartitionName], leader_id: int | None) -> ElectionOutcomes:
+    """Return the leaders that an unclean election would choose. Leave out the partitions that would get none."""
     successes, refusals = [], {}
     for name, choice in (await choose_leaders(context.node, names, leader=leader_id)).items():
         key = name.name or "", name.partition
@@ -131,7 +129,7 @@ async def _try_unclean(context: Context, names: list[PartitionName], leader_id: 
         else:
             successes.append(structs.replace(_result(context, *key, "a dry run", choice), leader_id=choice.leader))
     failures = failures_of(context.node.image, refusals)
-    return json_reply(ElectionOutcomes(successes=successes, failures=failures), status=207)
+    return ElectionOutcomes(successes=successes, failures=failures)
 
 
 def _check(wanted: Election) -> None:
@@ -153,17 +151,17 @@ def _check(wanted: Election) -> None:
         raise bad_request(f"partitions is missing: name those to hold a {wanted.election} election for")
 
 
-async def _elect_all_preferred(context: Context) -> web.Response:
+async def _elect_all_preferred(context: Context) -> ElectionOutcomes:
     """Elect the first replica in each partition where it is in sync but does not lead.
 
-    Answer with those that changed.
+    Return those that changed.
     """
     successes = [
         _result(context, topic.name, index, None)
         for topic, index in await elect_all(context.node, context.admin, "PREFERRED")
         if topic.partitions[index].leader == topic.partitions[index].replicas[0]
     ]
-    return json_reply(ElectionOutcomes(successes=successes, failures=[]), status=207)
+    return ElectionOutcomes(successes=successes, failures=[])
 
 
 def _result(

@@ -14,7 +14,6 @@ from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.forwarding.forwarder import forwarder_of
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import EXISTS, NOT_FOUND, ApiError, bad_request
-from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
@@ -119,8 +118,8 @@ class KeepingData(Answer, tag_field="kind", tag="KraftKeeping"):
     """How full a disk may be to get more replicas (`auto.replica.moves.max.disk.percent`)."""
 
 
-@route("GET", CLUSTER + "/quorum", "getKraftQuorum", needs=DESCRIBE_CLUSTER, answers={200: QuorumData})
-async def get_quorum(request: web.Request, context: Context) -> web.Response:
+@route("GET", CLUSTER + "/quorum", "getKraftQuorum", needs=DESCRIBE_CLUSTER)
+async def get_quorum(request: web.Request, context: Context) -> QuorumData | msgspec.Raw:
     """Show the metadata quorum: its leader, its term, and each node's position."""
     # Only the leader knows each voter's progress. If no leader responds, this node's own view is the best there is.
     node = context.node
@@ -129,8 +128,8 @@ async def get_quorum(request: web.Request, context: Context) -> web.Response:
     if leader is not None and leader_id != node.broker_id and not is_forwarded(request):
         with contextlib.suppress(ApiError):
             answer = await forwarder_of(context).get(leader, "/quorum", timeout_s=LEADER_TIMEOUT_S)
-            return json_reply(msgspec.Raw(answer.body))
-    return json_reply(_quorum(node, node.quorum.status()))
+            return msgspec.Raw(answer.body)
+    return _quorum(node, node.quorum.status())
 
 
 def _quorum(node: Node, status: QuorumStatus) -> QuorumData:

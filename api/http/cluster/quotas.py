@@ -12,10 +12,11 @@ from msgspec import UNSET, Struct, UnsetType
 from api.http.access.needs import ALTER_CONFIGS, DESCRIBE_CONFIGS
 from api.http.protocol.answers import Listing, Resource
 from api.http.protocol.errors import bad_request
+from api.http.protocol.long_lists import ListReply
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
-from api.http.routing.resources import Links, ListReply
+from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from broker.steps import sort
 from metadata.access.client_quotas import QuotaChanges, QuotaEntity, QuotaKey

@@ -22,9 +22,8 @@ from api.http.protocol.errors import NOT_FOUND, ApiError
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
-from api.http.routing.declared_input import query_of
 from api.http.routing.path_templates import CLUSTER, PARTITION, TOPIC
-from api.http.routing.paths import find_topic, is_forwarded
+from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links, next_path
 from api.http.routing.route import SecondCopy
 from api.http.topics.partition_listing import PageQuery, TopicPartitions, page_of, partitions_of, take_page
@@ -123,12 +122,11 @@ async def get_reassignment(request: web.Request, topic: Topic, partition: int) -
     CLUSTER + "/topics/-/partitions/-/reassignment",
     "listKafkaAllReassignments",
     needs=DESCRIBE_CLUSTER,
-    query=PageQuery,
     answers={200: ReassignmentDataList},
 )
-async def list_reassignments(request: web.Request, context: Context) -> web.Response:
+async def list_reassignments(request: web.Request, context: Context, query: PageQuery) -> web.Response:
     """List the moves of partitions that are in progress, in pages."""
-    return await _list(request, context)
+    return await _list(request, context, None, query)
 
 
 @route(
@@ -136,19 +134,19 @@ async def list_reassignments(request: web.Request, context: Context) -> web.Resp
     TOPIC + "/partitions/-/reassignment",
     "listKafkaReassignmentsByTopic",
     needs=DESCRIBE_CLUSTER,
-    query=PageQuery,
     answers={200: ReassignmentDataList},
 )
-async def list_reassignments_of_topic(request: web.Request, context: Context) -> web.Response:
+async def list_reassignments_of_topic(
+    request: web.Request, context: Context, topic: Topic, query: PageQuery
+) -> web.Response:
     """List the moves of a topic's partitions that are in progress, in pages."""
-    return await _list(request, context)
+    return await _list(request, context, topic, query)
 
 
-async def _list(request: web.Request, context: Context) -> web.Response:
-    """Answer with a page of the moves in progress, for the topic that the path names or for all topics."""
-    name = request.match_info.get("topic", EVERY)
-    topic = None if name == EVERY else await find_topic(context, request)
-    page = page_of(query_of(request, PageQuery))
+async def _list(request: web.Request, context: Context, topic: Topic | None, query: PageQuery) -> web.Response:
+    """Answer with a page of the moves in progress, for one topic, or for all topics if `topic` is None."""
+    name = EVERY if topic is None else topic.name
+    page = page_of(query)
     everything = partitions_of(context.node.image, page, topic)
     found, after = await take_page(everything, page, lambda one, index: one.partitions[index].is_reassigning)
     path = f"/topics/{name}/partitions/-/reassignment"

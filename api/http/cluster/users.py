@@ -13,13 +13,14 @@ from msgspec.structs import astuple
 
 from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.protocol.answers import Listing, Resource
+from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply
+from api.http.protocol.replies import Reply, json_reply
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.paths import path_text
-from api.http.routing.resources import Links, ListReply
+from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from metadata.access.credentials import (
     MAX_ITERATIONS,
@@ -105,11 +106,11 @@ async def list_users(request: web.Request, context: Context) -> ListReply[UserDa
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.FINDS_IT_DONE,
     example={"user_name": "bob", "password": "correct horse battery"},
-    answers={201: UserData},
+    status=201,
     answer_headers={"Location": "The address of the user."},
     errors={409: "there is a user of that name"},
 )
-async def post_user(request: web.Request, context: Context, body: NewUser) -> web.Response:
+async def post_user(request: web.Request, context: Context, body: NewUser) -> Reply[UserData]:
     """Create a user."""
     check_user_name(body.user_name, for_http=True)
     credentials = await _credentials(context, body.password)

@@ -30,7 +30,7 @@ from api.http.protocol.group_errors import (
     coordinator_unavailable,
     instance_not_found,
 )
-from api.http.protocol.replies import json_reply, no_content
+from api.http.protocol.replies import Reply, json_reply, no_content
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.declared_input import parse_json_body, query_of
@@ -184,7 +184,6 @@ def _checked_settings(context: Context, wanted: NewInstance) -> InstanceSettings
     body=NewInstance,
     body_is_optional=True,
     example={"name": "one", "format": "json", "auto.offset.reset": "earliest"},
-    answers={200: CreatedInstance},
     answer_headers={"Location": "The address of the instance."},
     errors={
         409: "the group has an instance of this name",
@@ -192,7 +191,7 @@ def _checked_settings(context: Context, wanted: NewInstance) -> InstanceSettings
         429: "the node holds as many instances as it can: delete unused ones",
     },
 )
-async def post_instance(received: GroupRequest) -> web.Response:
+async def post_instance(received: GroupRequest) -> Reply[CreatedInstance]:
     """Create a consumer instance: a member of a group that reads over HTTP.
 
     Without a body the instance has the defaults.

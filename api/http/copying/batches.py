@@ -21,7 +21,7 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE, content_type, media_type_error
 from api.http.protocol.node_headers import TOPIC_ID
 from api.http.protocol.query import Query
-from api.http.protocol.replies import body_reply, json_reply
+from api.http.protocol.replies import Reply, body_reply, json_reply
 from api.http.reads.leader_reads import HIGH_WATERMARK, LAST_STABLE_OFFSET, LOG_START_OFFSET
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
@@ -183,7 +183,6 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     body_is_optional=True,
     example={"expected_offset": 0, "end_offset": 47},
     path_values={"topic": "restored-orders"},
-    answers={200: CopyReceipt},
     answer_headers=ABOUT_LEADER,
     errors={
         409: "the topic has no `mirror.source`",
@@ -192,7 +191,7 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     },
     quota=WRITES,
 )
-async def post_batches(request: web.Request, query: CopyQuery) -> web.Response:
+async def post_batches(request: web.Request, query: CopyQuery) -> Reply[CopyReceipt | msgspec.Raw]:
     """Write record batches at their own offsets, to a topic with `mirror.source`.
 
     The batches must have rising offsets, well-formed records and no producer id. The answer comes when all in-sync

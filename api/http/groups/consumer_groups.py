@@ -17,11 +17,12 @@ from api.http.groups.group_resources import (
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.errors import NOT_FOUND, PARTITION_NOT_FOUND, ApiError
 from api.http.protocol.group_errors import IF_HAS_MEMBERS, coordinator_error, group_not_found, share_errors
+from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import GROUP
 from api.http.routing.paths import path_text
-from api.http.routing.resources import Links, ListReply
+from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from broker.access.audit import REQUESTER
 from broker.groups.group import Group, GroupMember

@@ -19,11 +19,12 @@ from api.http.groups.group_resources import consumer_path, group_path
 from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.errors import PARTITION_NOT_FOUND, ApiError
+from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import GROUP
-from api.http.routing.resources import Links, ListReply
+from api.http.routing.resources import Links
 from api.http.topics.partition_states import StateQuery, States, partition_states
 from broker.groups.group import Group, GroupMember, GroupType
 from broker.groups.offsets import CommittedOffset, TopicPartition

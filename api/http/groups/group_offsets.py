@@ -14,7 +14,6 @@ from functools import partial
 from itertools import starmap
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
 
-from aiohttp import web
 from msgspec import Meta, Struct
 
 from api.http.access.needs import READ_IN_GROUP, SEE_OFFSETS, Place, on_group, on_topic
@@ -33,12 +32,12 @@ from api.http.protocol.group_errors import (
     group_not_empty,
     share_errors,
 )
-from api.http.protocol.long_lists import list_reply
+from api.http.protocol.long_lists import ListReply, list_reply
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import GROUP
 from api.http.routing.paths import check_partition
-from api.http.routing.resources import Links, ListReply
+from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from api.http.topics.partitions import offsets_at_leader
 from broker.access.audit import REQUESTER
@@ -339,10 +338,9 @@ async def post_delete(received: GroupRequest, body: GroupOffsetDeletion) -> List
     second_copy=SecondCopy.RESOLVES_AGAIN,
     via=partial(at_coordinator, makes_topic=True),
     example={"topics": ["orders"], "to": "earliest"},
-    answers={200: ResetOffsetDataList},
     errors=IF_HAS_MEMBERS,
 )
-async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> web.StreamResponse:
+async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> ListReply[ResetOffsetDataList]:
     """Reset the offsets of a group that has no members.
 
     Name the target with `to`, `offset`, `offsets`, `timestamp` or `shift`. A target outside a partition becomes its
@@ -353,7 +351,7 @@ async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> web.Stre
 
 async def reset_offsets(
     received: GroupRequest, wanted: GroupOffsetReset, *, is_share: bool = False
-) -> web.StreamResponse:
+) -> ListReply[ResetOffsetDataList]:
     """Move the group's offsets as `wanted` says, and answer with the old and new offsets.
 
     Set `is_share` if the group is a share group, or is to be created as a share group.

@@ -6,7 +6,7 @@ event loop nor its memory grows with the list.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 import msgspec
 from aiohttp import web
@@ -25,21 +25,26 @@ CHUNK_BYTES: Final = 256 * 1024
 _encode: Final = msgspec.json.Encoder().encode
 
 
-async def list_reply(
-    request: web.Request, envelope: object, items: Iterable[Any], *, field: str = "data"
-) -> web.StreamResponse:
+T = TypeVar("T")
+
+
+class ListReply(web.StreamResponse, Generic[T]):
+    """A response whose body is a `T` in JSON, with a list that may be long. It is only for annotations."""
+
+
+async def list_reply(request: web.Request, envelope: T, items: Iterable[Any], *, field: str = "data") -> ListReply[T]:
     """Answer with `envelope` as JSON, with the `items` inserted into its list `field`, which must be empty.
 
     `items` is usually a generator. It must not raise, because the start of the answer may have been sent already.
     """
     before, found, after = _encode(envelope).partition(b'"%b":[]' % field.encode())
     assert found, envelope
-    return await _reply(request, before + found[:-1], items, after)
+    return cast("ListReply[T]", await _reply(request, before + found[:-1], items, after))
 
 
-async def array_reply(request: web.Request, items: Iterable[Any]) -> web.StreamResponse:
+async def array_reply(request: web.Request, items: Iterable[T]) -> ListReply[list[T]]:
     """Answer with the `items` as a plain JSON array. As in `list_reply`, iterating over `items` must not raise."""
-    return await _reply(request, b"[", items, b"")
+    return cast("ListReply[list[T]]", await _reply(request, b"[", items, b""))
 
 
 async def _reply(request: web.Request, before: bytes, items: Iterable[Any], after: bytes) -> web.StreamResponse:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import zlib
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 import msgspec
 from aiohttp import hdrs, web
@@ -32,8 +32,15 @@ _BATCHES: Final = (RECORD_BATCH, STORE_FILE)
 _encode: Final = msgspec.json.Encoder().encode
 
 
-def json_reply(value: Any, *, status: int = 200, headers: Mapping[str, str] | None = None) -> web.Response:
-    return body_reply(_encode(value), status=status, headers=headers)
+T = TypeVar("T")
+
+
+class Reply(web.Response, Generic[T]):
+    """A response whose body is a `T` in JSON. It is only for annotations, so that mypy checks the body's type."""
+
+
+def json_reply(value: T, *, status: int = 200, headers: Mapping[str, str] | None = None) -> Reply[T]:
+    return body_reply(_encode(value), status=status, headers=headers)  # type: ignore[return-value]  # see `Reply`
 
 
 def body_reply(

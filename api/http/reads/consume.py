@@ -20,7 +20,6 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from api.http.access.needs import READ_TOPIC
 from api.http.access.quotas import READS
 from api.http.access.rights import client_rights
-from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField, TimestampField
 from api.http.protocol.in_flight import request_bytes
@@ -37,7 +36,6 @@ from api.http.reads.record_shapes import JsonShape, PackedShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
-from api.http.routing.declared_input import parse_json_body, query_of
 from api.http.routing.path_templates import PARTITION
 from api.http.routing.paths import ABOUT_TOPIC_ID, check_partition, find_partition, topic_id_header
 from api.http.routing.route import SecondCopy
@@ -129,8 +127,6 @@ FetchResults = dict[int, Batches | ApiError]
     "consumeRecords",
     needs=READ_TOPIC,
     second_copy=SecondCopy.HARMLESS,
-    query=ConsumeQuery,
-    body=ConsumeRequest,
     body_is_optional=True,
     example={"from_beginning": True},
     path_values={"partition": "-"},
@@ -139,18 +135,18 @@ FetchResults = dict[int, Batches | ApiError]
     errors=READ_ERRORS,
     quota=READS,
 )
-async def post_consume(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+async def post_consume(
+    request: web.Request, context: Context, topic: Topic, query: ConsumeQuery, body: ConsumeRequest
+) -> web.StreamResponse:
     """Read records of several partitions.
 
     The partition `-` means all partitions. Without a start, reading begins at their ends.
     """
     only = None if request.match_info["partition"] == "-" else find_partition(request, topic)
-    query = query_of(request, ConsumeQuery)
-    wanted = await parse_json_body(request, ConsumeRequest, await read_body(request, context.settings) or b"{}")
-    positions = _positions(topic, wanted, only)
+    positions = _positions(topic, body, only)
     form = None if _wants_msgpack(request, query) else form_for(topic.name, query.format, query.max_value_bytes)
-    max_bytes = min(wanted.fetch_max_bytes, context.settings.fetch_bytes_max)
-    limits = ReadLimits(max_bytes, wanted.max_poll_records, query.isolation)
+    max_bytes = min(body.fetch_max_bytes, context.settings.fetch_bytes_max)
+    limits = ReadLimits(max_bytes, body.max_poll_records, query.isolation)
     # The first pass stops fetching once it has `max_records` records. Some of these may fail to convert, and have then
     # taken the place of other partitions' records. In that case a second pass fetches without that limit.
     for left in RecordsLeft(limits.max_records), RecordsLeft(MAX_INT32):

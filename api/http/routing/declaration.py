@@ -15,9 +15,20 @@ The name of a parameter says what the handler gets:
 The cluster id in the path is checked first. Then the arguments are made in the order of the parameters, so that order
 decides which error a request with several mistakes gets.
 
-The handler's result is sent as JSON, and None as 204. A long list is a `ListReply`. So mypy checks the types that the
-OpenAPI document promises. A handler that builds its own response, or parses its own input, declares the types in
-`answers`, `query` or `body` instead.
+The handler's result is sent as JSON, and None as 204. A response with headers is a `Reply[T]`, and one with a long list
+a `ListReply[T]`. In `T | msgspec.Raw`, the second type is a `T` that another node has encoded. So mypy checks the types
+that the OpenAPI document promises.
+
+The keywords `answers`, `body` and `query` are only for what a signature cannot say:
+
+- `answers`: the response is not one JSON document (bytes, a stream, several media types, or only a status), it is
+  encoded by hand for speed, or other nodes get it in another form. The same holds if the handler chooses by itself how
+  to forward the request.
+- `body`: the handler needs the bytes, to store or forward them, to parse them by media type or in steps, or to treat
+  an empty body or unknown fields in its own way.
+- `query`: `via` parses it, or the handler must look at the raw parameters or at something else first.
+
+Such a handler parses its input with `query_of` and `parse_json_body`, which assert that the type is the declared one.
 """
 
 import inspect
@@ -27,16 +38,17 @@ from functools import partial, wraps
 from types import ModuleType
 from typing import Any, Final, TypedDict, TypeVar, Unpack, get_args, get_origin
 
+import msgspec
 from aiohttp import web
 
 from api.http.access.needs import Needs
 from api.http.protocol.bodies import read_body
+from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply, no_content
+from api.http.protocol.replies import Reply, json_reply, no_content
 from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import parse_json_body, query_parser
 from api.http.routing.paths import check_cluster, find_broker, find_partition, find_topic
-from api.http.routing.resources import ListReply
 from api.http.routing.route import Content, Handler, Route, SecondCopy
 from metadata.access.client_quotas import QuotaKey
 from metadata.image import Broker, Topic
@@ -88,6 +100,7 @@ def route(
     needs: Needs,
     second_copy: SecondCopy | None = None,
     status: int = 200,
+    other_status: int | None = None,
     media_types: Sequence[str] = (),
     via: Via | None = None,
     wrapper: Callable[[Handler], Handler] | None = None,
@@ -95,8 +108,9 @@ def route(
 ) -> Callable[[Function], Function]:
     """Declare the decorated function as the handler of a route. The function itself stays as it is.
 
-    `status` is that of the handler's result. `media_types` are all those under which a JSON response may be sent.
-    `wrapper` is applied around everything, so it also sees the errors of the path, the query and the body.
+    `status` is that of the handler's result. A `Reply` sets its status itself, and may also have `other_status`.
+    `media_types` are all those under which a JSON response may be sent. `wrapper` is applied around everything, so it
+    also sees the errors of the path, the query and the body.
     """
 
     def declare(function: Function) -> Function:
@@ -110,7 +124,7 @@ def route(
         summary, *about = (" ".join(part.split()) for part in (function.__doc__ or "").split("\n\n"))
         fields: dict[str, Any] = {"second_copy": second_copy, "about": "\n\n".join(about), **details}
         fields |= {key: types[key] for key in ("query", "body") if key in types}
-        answers = details.get("answers") or _answers(result, status)
+        answers = details.get("answers") or _answers(result, status, other_status)
         fields["answers"] = {code: _in_media_types(content, media_types) for code, content in answers.items()}
 
         empty_body = b"{}" if details.get("body_is_optional") else b""
@@ -129,12 +143,14 @@ def routes_in(*modules: ModuleType) -> list[Route]:
     return [declared for module in modules for declared in _declared[module.__name__]]
 
 
-def _answers(result: Any, status: int) -> Mapping[int, Content | None]:
+def _answers(result: Any, status: int, other_status: int | None) -> Mapping[int, Content | None]:
     """Return the `answers` of a route whose handler has the return type `result`."""
     assert result not in (web.Response, web.StreamResponse), "a handler that builds its response declares `answers`"
-    if get_origin(result) is ListReply:
+    if get_origin(result) in (Reply, ListReply):
         (result,) = get_args(result)
-    return {204: None} if result is None else {status: result}
+    if msgspec.Raw in get_args(result):
+        (result,) = set(get_args(result)) - {msgspec.Raw}
+    return {204: None} if result is None else {code: result for code in (status, other_status) if code is not None}
 
 
 def _in_media_types(content: Content | None, media_types: Sequence[str]) -> Content | None:

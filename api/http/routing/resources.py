@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
 
-from aiohttp import web
-
 from api.http.protocol.answers import Listing, ListMetadata, Relationship, ResourceMetadata
-from api.http.protocol.long_lists import list_reply
+from api.http.protocol.long_lists import ListReply, list_reply
 from api.http.routing.context import context_of
 from api.http.routing.public_url import public_url
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from aiohttp import web
+
 L = TypeVar("L", bound=Listing)
-
-
-class ListReply(web.StreamResponse, Generic[L]):
-    """The return type of a handler that sends a list of type `L` with `Links.reply`. It is only for annotations."""
 
 
 class Links:
@@ -63,8 +59,7 @@ class Links:
         self, kind: type[L], path: str, data: Iterable[Any], *, following: str | None = None
     ) -> ListReply[L]:
         """Answer with a list resource that may be long. `data` is encoded in steps, and must not raise."""
-        reply = await list_reply(self._request, self.list_of(kind, path, (), following=following), data)
-        return cast("ListReply[L]", reply)
+        return await list_reply(self._request, self.list_of(kind, path, (), following=following), data)
 
 
 def next_path(path: str, request: web.Request, after: str) -> str:

@@ -17,11 +17,12 @@ from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER, SEE_TOPICS
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import bad_request
+from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import Query
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
-from api.http.routing.resources import Links, ListReply, next_path
+from api.http.routing.resources import Links, next_path
 from api.http.routing.route import SecondCopy
 from api.http.schedules.views import LONG_PAGE_BYTES, client_of
 from archive.schedule_pages import unpack_schedules

@@ -16,6 +16,7 @@ from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import OffsetField, date_time
 from api.http.protocol.in_flight import request_bytes
+from api.http.protocol.long_lists import ListReply
 from api.http.protocol.media import OCTET_STREAM, STORE_FILE
 from api.http.protocol.query import Query
 from api.http.protocol.replies import body_reply
@@ -24,7 +25,7 @@ from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER, SCHEDULES
 from api.http.routing.paths import check_partition, path_text
-from api.http.routing.resources import Links, ListReply, next_path
+from api.http.routing.resources import Links, next_path
 from api.http.routing.route import SecondCopy
 from archive.schedule_pages import encode_export, unpack_schedules
 from broker.schedules.calls import Pending

@@ -10,7 +10,7 @@ from api.http.access.needs import DESCRIBE_SCHEMA, LOGIN, READ_TOPIC, SEE_TOPICS
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import BAD_GATEWAY, NOT_FOUND, ApiError, bad_request
 from api.http.protocol.in_flight import request_bytes
-from api.http.protocol.long_lists import array_reply
+from api.http.protocol.long_lists import ListReply, array_reply
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import TOPIC
@@ -130,9 +130,8 @@ async def _versions_with(request: web.Request, query: DeletedQuery) -> list[Stor
     "listSchemaSubjects",
     needs=DESCRIBE_SCHEMA,
     path_values={"schema_id": 1},
-    answers={200: list[str]},
 )
-async def list_subjects_with(request: web.Request, query: DeletedQuery) -> web.StreamResponse:
+async def list_subjects_with(request: web.Request, query: DeletedQuery) -> ListReply[list[str]]:
     """List the subjects that contain this schema."""
     subjects = dict.fromkeys(one.subject for one in await _versions_with(request, query))
     return await array_reply(request, query.page_of(list(subjects)))
@@ -144,9 +143,8 @@ async def list_subjects_with(request: web.Request, query: DeletedQuery) -> web.S
     "listSchemaVersions",
     needs=DESCRIBE_SCHEMA,
     path_values={"schema_id": 1},
-    answers={200: list[SubjectVersion]},
 )
-async def list_versions_with(request: web.Request, query: DeletedQuery) -> web.StreamResponse:
+async def list_versions_with(request: web.Request, query: DeletedQuery) -> ListReply[list[SubjectVersion]]:
     """List the versions that contain this schema."""
     versions = query.page_of(await _versions_with(request, query))
     return await array_reply(request, (SubjectVersion(subject=one.subject, version=one.version) for one in versions))
@@ -158,9 +156,8 @@ async def list_versions_with(request: web.Request, query: DeletedQuery) -> web.S
     "listSchemas",
     needs=SEE_TOPICS,
     about=f"At most {LISTED_MAX:,} at a time: continue with `offset`.",
-    answers={200: list[RegisteredSchema]},
 )
-async def list_schemas(request: web.Request, query: SchemasQuery) -> web.StreamResponse:
+async def list_schemas(request: web.Request, query: SchemasQuery) -> ListReply[list[RegisteredSchema]]:
     """List versions with their schemas."""
     end = query.offset + (query.limit if 0 < query.limit < LISTED_MAX else LISTED_MAX)
     versions: list[StoredVersion] = []

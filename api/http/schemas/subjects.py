@@ -15,7 +15,7 @@ from api.http.access.needs import (
 )
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import bad_request
-from api.http.protocol.long_lists import array_reply
+from api.http.protocol.long_lists import ListReply, array_reply
 from api.http.protocol.query import LenientQuery
 from api.http.protocol.replies import body_reply
 from api.http.routing.path_templates import SUBJECT
@@ -94,8 +94,8 @@ class CheckQuery(LenientQuery):
     """Include the reasons in the answer if the schema is not compatible."""
 
 
-@registry_route("GET", "/subjects", "listSubjects", needs=SEE_TOPICS, answers={200: list[str]})
-async def list_subjects(request: web.Request, query: SubjectsQuery) -> web.StreamResponse:
+@registry_route("GET", "/subjects", "listSubjects", needs=SEE_TOPICS)
+async def list_subjects(request: web.Request, query: SubjectsQuery) -> ListReply[list[str]]:
     """List the subjects."""
     subjects = await visible_subjects(await ask(request, calls.ListSubjects(query.prefix, query.selection)))
     return await array_reply(request, query.page_of(subjects))

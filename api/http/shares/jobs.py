@@ -18,12 +18,10 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField
 from api.http.protocol.group_errors import share_errors, share_group_not_found
-from api.http.protocol.long_lists import list_reply
+from api.http.protocol.long_lists import ListReply, list_reply
 from api.http.protocol.query import SHOWN_MAX, Query
-from api.http.protocol.replies import json_reply
-from api.http.routing.context import Context
-from api.http.routing.declaration import route
-from api.http.routing.declared_input import query_of
+from api.http.routing.context import context_of
+from api.http.routing.declaration import Responder, route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.shares.dead_letters import CALL_S, DeadLetter, find_job_and_letter
 from broker.errors import OutcomeUnknownError
@@ -89,26 +87,26 @@ class JobList(Answer):
     """The partitions whose jobs are missing, because their leaders have not answered."""
 
 
+async def _at_coordinator(request: web.Request, respond: Responder) -> web.StreamResponse:
+    """Check the metadata version before the request is forwarded, because an older coordinator lacks the route."""
+    check_version(context_of(request).node.image, CONTINUITY_METADATA_VERSION, "a list of jobs")
+    return await at_coordinator(request, respond, wait_s=CALL_S, not_found=share_group_not_found)
+
+
 @route(
     "GET",
     SHARE_GROUP + "/jobs",
     "listKraftShareGroupJobs",
     needs=SEE_OFFSETS,
-    query=JobQuery,
+    via=_at_coordinator,
     path_values=A_SHARE_GROUP,
-    answers={200: JobList},
 )
-async def get_jobs(request: web.Request, context: Context) -> web.StreamResponse:
+async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList]:
     """List the running and delayed jobs, or show the state of one record.
 
     The list leaves out jobs that were never given to a worker. The route needs metadata version 7.
     """
-    check_version(context.node.image, CONTINUITY_METADATA_VERSION, "a list of jobs")
-    return await at_coordinator(request, _answer, wait_s=CALL_S, not_found=share_group_not_found)
-
-
-async def _answer(received: GroupRequest) -> web.StreamResponse:
-    node, query, rights = received.context.node, query_of(received.request, JobQuery), client_rights()
+    node, rights = received.context.node, client_rights()
     with share_errors(received.group_id):
         group = node.shares.coordinator.group(received.group_id)
     settings = node.shares.context.settings_of_group(received.group_id, group.presets)
@@ -145,8 +143,8 @@ async def _answer(received: GroupRequest) -> web.StreamResponse:
     if query.offset is not None:
         call = FindJob(received.group_id, next(iter(topics)), query.offset)
         job, letter, is_certain = await find_job_and_letter(received, call)
-        answer.jobs.append(_with_letter(data_of(job), letter, is_certain=is_certain))
-        return json_reply(answer)
+        found = _with_letter(data_of(job), letter, is_certain=is_certain)
+        return await list_reply(received.request, answer, [found], field="jobs")
     listings = await _ask_leaders(received, ListJobs(received.group_id, [*topics], query.state, query.limit))
     jobs = await sort((job for listing in listings for job in listing.jobs), key=place_in_list)
     answer.total_count = sum(listing.total_count for listing in listings)

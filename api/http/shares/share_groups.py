@@ -16,10 +16,10 @@ from api.http.groups.group_resources import GroupFacts, StateName, facts_of
 from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
 from api.http.protocol.answers import Answer, Listing, Relationship, Resource
 from api.http.protocol.group_errors import IF_IN_USE, share_errors, share_group_not_found
-from api.http.protocol.long_lists import list_reply
+from api.http.protocol.long_lists import ListReply, list_reply
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, CLUSTER, SHARE_GROUP
-from api.http.routing.resources import Links, ListReply
+from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from broker.groups.group import GroupType
 from broker.groups.share.settings import values_in_force
@@ -114,12 +114,11 @@ def _entry(links: Links, facts: GroupFacts) -> ShareGroupEntry:
     CLUSTER + "/share-groups",
     "listKraftShareGroups",
     needs=SEE_GROUPS,
-    query=GroupQuery,
     errors={503: "a coordinator does not answer, and the list would be incomplete: try again"},
 )
-async def list_share_groups(request: web.Request) -> ListReply[ShareGroupList]:
+async def list_share_groups(request: web.Request, query: GroupQuery) -> ListReply[ShareGroupList]:
     """List the share groups, in pages if you give a `limit`."""
-    page, following = await list_facts(request, PATH, GroupType.SHARE)
+    page, following = await list_facts(request, query, PATH, GroupType.SHARE)
     links = Links(request)
     return await links.reply(ShareGroupList, PATH, (_entry(links, one) for one in page), following=following)
 
@@ -131,9 +130,8 @@ async def list_share_groups(request: web.Request) -> ListReply[ShareGroupList]:
     needs=SEE_OFFSETS,
     via=partial(at_coordinator, not_found=share_group_not_found),
     path_values=A_SHARE_GROUP,
-    answers={200: ShareGroupData},
 )
-async def get_share_group(received: GroupRequest) -> web.StreamResponse:
+async def get_share_group(received: GroupRequest) -> ListReply[ShareGroupData]:
     """Show a share group's jobs by state, and its settings."""
     node, group_id = received.context.node, received.group_id
     with share_errors(group_id):
@@ -183,10 +181,9 @@ def _http_workers(views: list[PartitionView]) -> list[HttpWorkerData]:
     via=partial(at_coordinator, makes_topic=True),
     example={"topics": ["orders"], "to": "earliest", "dry_run": True},
     path_values=A_SHARE_GROUP,
-    answers={200: ResetOffsetDataList},
     errors=IF_IN_USE,
 )
-async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> web.StreamResponse:
+async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> ListReply[ResetOffsetDataList]:
     """Reset the offsets of a share group that has no workers.
 
     The body is the same as for consumer groups. Every record from the new offset on becomes a job again, and earlier

@@ -33,7 +33,6 @@ from api.http.reads.record_shapes import JsonShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import Details, route
-from api.http.routing.declared_input import query_of
 from api.http.routing.path_templates import PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_TOPIC_ID, check_topic_id, find_partition, topic_id_header
 from api.http.streams import events
@@ -96,7 +95,6 @@ class _EndedError(Exception):
 
 
 _STREAM: Final[Details] = {
-    "query": StreamQuery,
     "headers": {events.LAST_EVENT_ID: "The `id` of the last event that the client has: the stream continues there."},
     "example": {"offset": "earliest", "timeout": 0},
     "answers": {200: {EVENT_STREAM: _EVENT, NDJSON: _EVENT}},
@@ -109,27 +107,28 @@ _STREAM: Final[Details] = {
 
 
 @route("GET", TOPIC + "/records:stream", "streamRecords", needs=READ_TOPIC, **_STREAM)
-async def stream_topic(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+async def stream_topic(request: web.Request, context: Context, topic: Topic, query: StreamQuery) -> web.StreamResponse:
     """Follow or search the records of a topic.
 
     Sends records as they are written, as Server-Sent Events or as lines of JSON.
     """
-    return await _stream(request, context, topic)
+    return await _stream(request, context, topic, query)
 
 
 @route("GET", PARTITION + "/records:stream", "streamPartitionRecords", needs=READ_TOPIC, **_STREAM)
-async def stream_partition(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+async def stream_partition(
+    request: web.Request, context: Context, topic: Topic, query: StreamQuery
+) -> web.StreamResponse:
     """Follow or search the records of a partition.
 
     Sends records as they are written, as Server-Sent Events or as lines of JSON.
     """
-    return await _stream(request, context, topic)
+    return await _stream(request, context, topic, query)
 
 
-async def _stream(request: web.Request, context: Context, topic: Topic) -> web.StreamResponse:
+async def _stream(request: web.Request, context: Context, topic: Topic, query: StreamQuery) -> web.StreamResponse:
     is_whole = "partition" not in request.match_info
     media_type = negotiate(request, EVENT_STREAM, NDJSON)
-    query = query_of(request, StreamQuery)
     check_topic_id(topic, query.topic_id)
     partitions = list(range(len(topic.partitions))) if is_whole else [find_partition(request, topic)]
     if len(partitions) > PARTITIONS_MAX:

@@ -16,7 +16,7 @@ from api.http.forwarding.leading import Target, at_leader
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import ApiError, Outcome
 from api.http.protocol.node_headers import TOPIC_ID
-from api.http.protocol.replies import json_reply
+from api.http.protocol.replies import Reply, json_reply
 from api.http.reads.isolation import READ_UNCOMMITTED, forwarded_isolation
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
@@ -52,11 +52,12 @@ class TrimmedPartition(Answer):
     needs=DELETE_TOPIC,
     second_copy=SecondCopy.RESOLVES_AGAIN,
     example={"before_offset": None},
-    answers={200: TrimmedPartition},
     answer_headers=ABOUT_LEADER,
     errors={416: "`before_offset` is beyond the records that can be read"},
 )
-async def post_trim(request: web.Request, context: Context, topic: Topic, partition: int, body: Trim) -> web.Response:
+async def post_trim(
+    request: web.Request, context: Context, topic: Topic, partition: int, body: Trim
+) -> Reply[TrimmedPartition | msgspec.Raw]:
     """Delete the oldest records of a partition.
 
     Deletes the records below `before_offset`, or all records if `before_offset` is null.

@@ -11,13 +11,14 @@ from api.http.access.quotas import changing_partitions
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Listing, Relationship, Resource
 from api.http.protocol.config_values import ConfigText, config_text
+from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import Query
-from api.http.protocol.replies import json_reply
+from api.http.protocol.replies import Reply, json_reply
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER, TOPIC
 from api.http.routing.paths import check_topic_id
-from api.http.routing.resources import Links, ListReply
+from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from broker.controller.partition_admin import ordered_assignments
 from broker.steps import keep
@@ -158,10 +159,11 @@ async def get_topic(request: web.Request, topic: Topic, query: TopicQuery) -> To
         "partitions_count": 3,
         "configs": [{"name": "retention.ms", "value": "3600000"}],
     },
-    answers={201: TopicData, 200: TopicData},
+    status=201,
+    other_status=200,
     answer_headers={"Location": "Of a new topic: its address."},
 )
-async def create_topic(request: web.Request, context: Context, body: NewTopic) -> web.Response:
+async def create_topic(request: web.Request, context: Context, body: NewTopic) -> Reply[TopicData]:
     """Create a topic.
 
     With `validate_only`, the node only checks the request and says what it would create.

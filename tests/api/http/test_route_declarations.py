@@ -7,11 +7,13 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
-from msgspec import Struct
+from msgspec import Raw, Struct
 
 import api.http
 from api.http.access.needs import LOGIN
+from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import Query
+from api.http.protocol.replies import Reply
 from api.http.routes import routes
 from api.http.routing import declaration
 from api.http.routing.declaration import route
@@ -48,6 +50,14 @@ def test_a_route_is_made_from_the_docstring_and_the_signature(declared):
     (made,) = declared
     assert ("Set the count.", "A description may have several lines.\n\nAnd paragraphs.") == (made.summary, made.about)
     assert (Flags, Wanted, {202: list[int]}) == (made.query, made.body, made.answers)
+
+
+@pytest.mark.parametrize("result", [Wanted | Raw, Reply[Wanted], Reply[Wanted | Raw], ListReply[Wanted]])
+def test_the_document_names_the_type_of_the_body_however_it_is_sent(declared, result):
+    @route("GET", "/count", "getCount", needs=LOGIN, other_status=503)
+    async def get_count() -> result: ...
+
+    assert {200: Wanted, 503: Wanted} == declared[0].answers
 
 
 def test_an_incomplete_declaration_fails_at_its_import(declared):
