@@ -35,16 +35,7 @@ import msgspec
 from msgspec import Struct
 
 from kraft_log.core.blocking_runtime import JobThreads
-from kraft_log.core.handlers import (
-    Verdict,
-    await_function,
-    call_function,
-    check_function,
-    enable_log,
-    escaped,
-    job_name,
-    log,
-)
+from kraft_log.core.handlers import Verdict, await_function, call_function, check_function, enable_log, job_name, log
 from kraft_log.records import Job
 
 SIZE_BYTES: Final = 4
@@ -133,13 +124,6 @@ class _Executor(ThreadPoolExecutor):
         self.unfinished.add(future)
         future.add_done_callback(self.unfinished.discard)
         return future
-
-
-class _EscapingFormatter(logging.Formatter):
-    """Escapes the control characters in each line, because the text of an exception often quotes the job's record."""
-
-    def format(self, record: logging.LogRecord) -> str:
-        return "\n".join(escaped(line.expandtabs()) for line in super().format(record).split("\n"))
 
 
 class _Host:
@@ -381,7 +365,7 @@ def main() -> None:
         enable_log()
         if not log.hasHandlers():  # else the application has chosen where its log goes
             log.addHandler(handler := logging.NullHandler() if is_quiet else logging.StreamHandler())
-            handler.setFormatter(_EscapingFormatter("kraft: %(message)s"))
+            handler.setFormatter(logging.Formatter("kraft: %(message)s"))
         # With a factory, the loop does not become the thread's current loop, which a blocking function might close.
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
             _Host(function, link, runner, slots_count).serve()

@@ -82,7 +82,7 @@ def _columns(answer: JobList) -> Columns[JobData]:
 
 
 def _advise(invocation: Invocation, group: str, answer: JobList) -> None:
-    shown = answer["jobs"]
+    shown, group = answer["jobs"], printable(group)
     if not shown:
         invocation.notice(f"No jobs to list. `kraft group describe {group}` counts the new jobs and the dead letters.")
     elif len(shown) < answer["total_count"]:

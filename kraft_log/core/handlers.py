@@ -179,6 +179,21 @@ def escaped(text: str) -> str:
     return "".join(one if one.isprintable() else one.encode("unicode_escape").decode() for one in text)
 
 
+def escape_traceback(entry: logging.LogRecord) -> bool:
+    """Escape the traceback of a log entry for all handlers, because an exception often quotes the job's record.
+
+    This is a filter for a logger. Formatters print `exc_text` if it is set, so other tracebacks keep their format.
+    """
+    if entry.exc_info:
+        lines = logging.Formatter().formatException(entry.exc_info).expandtabs().split("\n")
+        if not all(map(str.isprintable, lines)):
+            entry.exc_text = "\n".join(map(escaped, lines))
+    return True
+
+
+log.addFilter(escape_traceback)
+
+
 def job_name(job: Job) -> str:
     """Return the words with which a log line names this delivery of a job."""
     return f"{job.topic}-{job.partition} offset {job.offset}, delivery {job.delivery_count}"

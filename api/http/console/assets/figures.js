@@ -1,6 +1,6 @@
 // Figures of a resource at a glance, and lists that keep themselves up to date.
 
-import { badge, element, show } from "./elements.js";
+import { badge, element, show, visible } from "./elements.js";
 import { bytes } from "./format.js";
 import { errorNotice } from "./notices.js";
 import { repeat } from "./store.js";
@@ -60,7 +60,7 @@ export function keepLoadedIfAllowed(part, load, everyMs) {
     const error = await load(signal).then(() => null, (failure) => failure);
     if (signal.aborted) return;
     part.classList.toggle("is-stale", error !== null);
-    part.title = error?.message ?? "";
+    part.title = visible(error?.message ?? "");
     part.hidden = error?.status === 403;
     if (part.hidden) loading.end(); // nodes log each refusal
   }, everyMs);
