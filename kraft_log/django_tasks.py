@@ -133,8 +133,8 @@ class KraftBackend(BaseTaskBackend):
 def declared_task(path: str) -> Task | None:
     """Return the task with this dotted path, if its module is imported. No code of that module runs."""
     module_name, _, name = path.rpartition(".")
-    # `getattr` could run a module's `__getattr__`, and `isinstance` would evaluate a lazy object.
-    found = getattr(sys.modules.get(module_name), "__dict__", {}).get(name)
+    # `getattr` could run a module's `__getattr__` or load a lazy module, and `isinstance` would evaluate a lazy object.
+    found = inspect.getattr_static(sys.modules.get(module_name), name, None)
     return found if issubclass(type(found), Task) else None
 
 

@@ -10,6 +10,7 @@ import logging
 import os
 import socket
 import sys
+import warnings
 from dataclasses import replace
 from importlib import import_module  # noqa: TID251 - for the user's modules
 from traceback import format_exception
@@ -24,12 +25,13 @@ from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
 from kraft_log._django_modules import application_modules, declares_tasks
-from kraft_log.core.handlers import enable_log, escaped, job_name, log
+from kraft_log.core.handlers import enable_log, escape_traceback, escaped, job_name, log
 from kraft_log.django_tasks import TaskCall, configured_imports, declared_task
 from kraft_log.errors import Reject, Retry
 from kraft_log.records import Job
 
 _django_log = logging.getLogger("django.tasks")
+_django_log.addFilter(escape_traceback)  # with the setting DEBUG, Django prints this log
 
 
 def run(job: Job) -> None:
@@ -70,7 +72,7 @@ def _running_result(job: Job) -> TaskResult:
     now = timezone.now()
     return replace(
         call.result_for(task),
-        id=call.id or f"{job.topic}-{job.partition}-{job.offset}",
+        id=escaped(call.id or f"{job.topic}-{job.partition}-{job.offset}"),  # Django logs it
         status=TaskResultStatus.RUNNING,
         started_at=now,
         last_attempted_at=now,
@@ -105,15 +107,16 @@ def _import_tasks() -> None:
     autodiscover_modules("tasks")
     for module_name in configured_imports():
         import_module(module_name)
+    with warnings.catch_warnings(action="ignore"):  # the parser warns of modules that nobody imports
+        found = [name for name in application_modules() if name not in sys.modules and declares_tasks(name)]
+    for module_name in found:
+        try:
+            import_module(module_name)
+        except (Exception, SystemExit):  # noqa: BLE001 - it may be a script, or a part of a library that is not used
+            enable_log()
+            log.exception("the import of %s has failed, so its tasks can't run", module_name)
     # Without this module, the logger would be created only after the setting LOGGING has disabled the existing loggers.
     _django_log.disabled = False
-    enable_log()
-    for module_name in application_modules():
-        if module_name not in sys.modules and declares_tasks(module_name):
-            try:
-                import_module(module_name)
-            except Exception:  # noqa: BLE001 - it may be a part of a library that the project does not use
-                log.exception("the import of %s has failed, so its tasks can't run", module_name)
 
 
 _import_tasks()
