@@ -7,7 +7,8 @@ question about a task's module, so that it can warn of a task that no worker wil
 import ast
 import os
 import re
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from functools import cache
 from importlib.util import resolve_name
 from pathlib import Path
@@ -19,6 +20,7 @@ _DECORATORS: Final = frozenset({"django.tasks.task", "django.tasks.base.task"})
 _LEFT_OUT: Final = re.compile(r"tests?|tests?_.*|.*_tests?|conftest|__main__|__pycache__|locale|node_modules")
 _IMPORTS_TASKS: Final = re.compile(rb"django\.tasks|from django import [^\n]*\btasks\b")
 _DECORATED: Final = re.compile(rb"^@", re.MULTILINE)
+_Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 @cache
@@ -26,6 +28,8 @@ def application_modules() -> dict[str, Path]:
     """Return the source file of each module in the installed applications, by the module's name. Tests are left out."""
     files = {}
     for application in apps.get_app_configs():
+        if file := getattr(application.module, "__file__", None):  # an application may be a single module
+            files[application.name] = Path(file)
         for root in getattr(application.module, "__path__", ()):
             for folder, folders, names in os.walk(root):
                 folders[:] = sorted(filter(_may_be_imported, folders))
@@ -37,35 +41,67 @@ def application_modules() -> dict[str, Path]:
 
 
 def declares_tasks(module_name: str) -> bool:
-    """Return whether this module of an application uses Django's `task`, or a decorator that may wrap it.
+    """Return whether this module of an application uses Django's `task`, or a decorator that wraps it.
 
-    A decorator may wrap `task` if it comes from a module of an application that imports `django.tasks`. The `task` of
-    Celery or another library does not count, because that library may be missing.
+    The `task` of Celery or another library does not count, because that library may be missing.
     """
     source = _source_of(module_name)
     if not (_IMPORTS_TASKS.search(source) or _DECORATED.search(source)):
         return False
-    try:
-        tree = ast.parse(source)
-    except (SyntaxError, ValueError):
+    if (tree := _parse(source)) is None:
         return bool(_IMPORTS_TASKS.search(source))  # the import then reports the error
-    is_package = application_modules()[module_name].stem == "__init__"
-    origins = dict(_imported_names(tree, module_name if is_package else module_name.rpartition(".")[0]))
+    nodes, origins = list(ast.walk(tree)), _origins(tree, module_name)
+    if _DECORATORS & _paths_of(nodes, origins, module_name):
+        return True
+    decorators = (decorator for node in nodes if isinstance(node, _Function) for decorator in node.decorator_list)
+    return _leads_to_task(_paths_of(decorators, origins, module_name))
 
-    def origin_of(node: ast.expr) -> str:
-        if isinstance(node, ast.Attribute):
-            return f"{origin_of(node.value)}.{node.attr}"
-        if isinstance(node, ast.Call):
-            return origin_of(node.func)
-        return origins.get(node.id, "") if isinstance(node, ast.Name) else ""
 
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Name | ast.Attribute) and origin_of(node) in _DECORATORS:
-            return True
-        for decorator in node.decorator_list if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) else ():
-            if _IMPORTS_TASKS.search(_source_of(origin_of(decorator).rpartition(".")[0])):
-                return True
-    return False
+def _leads_to_task(paths: set[str]) -> bool:
+    """Return whether one of these dotted paths is Django's `task`, under another name or inside a wrapper."""
+    seen = set[str]()
+    while paths and not paths & _DECORATORS:
+        seen |= paths
+        following = set[str]()
+        for path in paths:
+            parent, _, name = path.rpartition(".")
+            following |= _references(parent).get(name, set()) if parent in application_modules() else {parent}
+        paths = following - seen
+    return bool(paths)
+
+
+@cache
+def _references(module_name: str) -> dict[str, set[str]]:
+    """Return the dotted paths that each name of a module is imported from, or that its definition uses.
+
+    Definitions count only in a module that imports `django.tasks`, or else the search would read most of a project.
+    """
+    if (tree := _parse(source := _source_of(module_name))) is None:
+        return {}
+    origins, references = _origins(tree, module_name), _origins(tree, module_name)
+    for node in ast.walk(tree) if _IMPORTS_TASKS.search(source) else ():
+        if isinstance(node, _Function | ast.ClassDef):  # without its decorators, because a task is no wrapper
+            used = (part for statement in node.body for part in ast.walk(statement))
+            references[node.name] |= _paths_of(used, origins, module_name)
+        elif isinstance(node, ast.Assign | ast.AnnAssign):
+            for target in node.targets if isinstance(node, ast.Assign) else [node.target]:
+                if isinstance(target, ast.Name):
+                    references[target.id] |= _paths_of(ast.walk(node), origins, module_name)
+    return references
+
+
+def _paths_of(nodes: Iterable[ast.AST], origins: dict[str, set[str]], module_name: str) -> set[str]:
+    """Return the dotted paths that these expressions may stand for. A call stands for its function."""
+    paths = set[str]()
+    for node in nodes:
+        start, attributes = node, ""
+        while isinstance(start, ast.Attribute | ast.Call):
+            if isinstance(start, ast.Attribute):
+                attributes = f".{start.attr}{attributes}"
+            start = start.value if isinstance(start, ast.Attribute) else start.func
+        if isinstance(start, ast.Name):
+            paths.update(origin + attributes for origin in origins.get(start.id, [f"{module_name}.{start.id}"]))
+    return paths
 
 
 def _may_be_imported(name: str) -> bool:
@@ -79,6 +115,22 @@ def _source_of(module_name: str) -> bytes:
         return b""
 
 
+def _parse(source: bytes) -> ast.Module | None:
+    try:
+        return ast.parse(source)
+    except (SyntaxError, ValueError, RecursionError, MemoryError):  # the last two are for deeply nested expressions
+        return None
+
+
+def _origins(tree: ast.Module, module_name: str) -> defaultdict[str, set[str]]:
+    """Return the dotted paths of each imported name. A name has several if its import has a fallback."""
+    is_package = application_modules()[module_name].stem == "__init__"
+    origins = defaultdict[str, set[str]](set)
+    for name, path in _imported_names(tree, module_name if is_package else module_name.rpartition(".")[0]):
+        origins[name].add(path)
+    return origins
+
+
 def _imported_names(tree: ast.Module, package: str) -> Iterator[tuple[str, str]]:
     """Yield each name that the module imports, with the dotted path of what the name stands for."""
     for node in ast.walk(tree):
@@ -86,7 +138,7 @@ def _imported_names(tree: ast.Module, package: str) -> Iterator[tuple[str, str]]
             for alias in node.names:
                 top = alias.name.partition(".")[0]
                 yield (alias.asname, alias.name) if alias.asname else (top, top)
-        elif isinstance(node, ast.ImportFrom) and node.level <= package.count(".") + 1:
+        elif isinstance(node, ast.ImportFrom) and node.level <= package.count(".") + bool(package):
             origin = resolve_name("." * node.level + (node.module or ""), package)
             for alias in node.names:
                 if alias.name != "*":

@@ -128,6 +128,16 @@ TASKS = {"default": {"BACKEND": "kraft_log.django_tasks.KraftBackend", "OPTIONS"
 LANGUAGE_CODE, TIME_ZONE = "en", "UTC"
 """
 TRAP = "open('sprung', 'w')\n"
+QUEUES = """
+from django.tasks import task
+urgent = task(priority=0)
+class Queue:
+    def declare(self, function): return urgent(function)
+nightly = Queue()
+@task
+def audit(): pass
+def audited(function): return lambda: (audit.enqueue(), function())
+"""
 
 
 @pytest.fixture
@@ -159,6 +169,10 @@ def test_a_task_in_any_module_runs_or_enqueue_says_why_not(project, tmp_path):
         "shop.management.commands.sync": "from django import tasks\n@tasks.task",
         "shop.testimonials": "from django.tasks import *\n@task",
         "shop.deep.wrapped": "from ..queues import urgent\n@urgent",
+        "shop.backport": "try: from django.tasks import task\nexcept ImportError: from django_tasks import task\n@task",
+        "shop.exported": "from shop.jobs import slow\n@slow",
+        "shop.indirect": "from shop import queues\n@queues.nightly.declare",
+        "single": "from django.tasks import task\n@task",
         "outside": "from django.tasks import task\n@task",
     }
     body = "\ndef job(): print(__name__)\n"
@@ -166,7 +180,11 @@ def test_a_task_in_any_module_runs_or_enqueue_says_why_not(project, tmp_path):
     never_imported = ["shop/tests.py", "shop/tests/helpers.py", "shop/test_views.py", "shop/__main__.py", "beside.py"]
     write(tmp_path, dict.fromkeys(never_imported, TRAP + declarations["shop.views"] + body))
     files = {
-        "shop/queues.py": "from django.tasks import task\nurgent = task(priority=0)",
+        "shop/queues.py": QUEUES,
+        "shop/purge.py": TRAP + "from shop.queues import audited\n@audited" + body,
+        "shop/jobs/__init__.py": "from .decorators import slow",
+        "shop/jobs/decorators.py": "from django.tasks import task\nslow = task(priority=0)",
+        "shop/circle.py": TRAP + "from shop.circle import circular\n@circular" + body,
         "shop/celery_jobs.py": TRAP + "# not django.tasks\nfrom celery import task\n@task" + body,
         "shop/template.py": "@{{ not Python }}",
         "shop/optional.py": "import missing_library\n" + declarations["shop.views"] + body,
@@ -197,6 +215,44 @@ for name in {[*declarations, "outside"]}:
     assert "the import of shop.optional has failed" in worker.stderr
 
 
+def test_no_file_of_an_application_stops_the_worker_or_adds_noise(project, tmp_path, kraft_client, kraft_topic):
+    files = {
+        "shop/sums.py": "@decorated\ndef total(): return 1" + " + 1" * 50_000,
+        "shop/chain.py": "@decorated\ndef query(): return rows" + ".all()" * 600,
+        "shop/signs.py": "@decorated\ndef sign(): return " + "-" * 50_000 + "1",
+        "shop/patterns.py": "@decorated\ndef digit(): return '\\d'",
+        "shop/script.py": "from django.tasks import task\n@task\ndef job(): pass\nraise SystemExit('usage')",
+        "shop/views.py": "from django.tasks import task\n@task\ndef job(): print('done')",
+    }
+    write(tmp_path, files)
+    kraft_client.send(f"{kraft_topic}.default", {"task": "shop.views.job"})
+    worker = project()
+    assert ("done\n", ["shop.script"]) == (worker.stdout, re.findall(r"import of (\S+) has failed", worker.stderr))
+    assert "Warning" not in worker.stderr
+
+
+def test_a_record_loads_no_lazy_module_and_controls_no_terminal(project, tmp_path, kraft_client, kraft_topic):
+    """With `DEBUG`, Django's default handler prints the id of each task and the traceback of each failure."""
+    tasks = """
+import importlib.util, sys
+from django.tasks import task
+from kraft_log import Reject
+spec = importlib.util.find_spec("lazy")
+spec.loader = importlib.util.LazyLoader(spec.loader)
+sys.modules["lazy"] = importlib.util.module_from_spec(spec)
+spec.loader.exec_module(sys.modules["lazy"])
+@task
+def refuse(text): raise Reject(text)
+"""
+    write(tmp_path, {"settings.py": "from usual import *\nDEBUG = True", "shop/tasks.py": tasks, "lazy.py": TRAP})
+    call = {"task": "shop.tasks.refuse", "args": ["plain"]}
+    changes = [{"id": "\x1b[1J"}, {"args": ["\x1b[2J"]}, {"backend": "\x1b[3J"}, {"task": "lazy.job"}]
+    kraft_client.send_many(f"{kraft_topic}.default", [call | change for change in changes])
+    printed = project().stderr
+    assert ([], False) == (re.findall("\x1b...", printed), (tmp_path / "sprung").exists())
+    assert all(text in printed for text in (r"id=\x1b[1J", r"Reject: \x1b[2J", r"\x1b[3J"))
+
+
 def test_tasks_start_clean_and_only_real_failures_are_errors(project, tmp_path, kraft_client, kraft_topic):
     settings = """
 from usual import *
@@ -219,7 +275,8 @@ def patient(context, attempts):
     if context.attempt < attempts:
         raise Retry(f"needs {attempts}", delay_s=0)
 """
-    write(tmp_path, {"settings.py": settings, "shop/tasks.py": tasks})
+    configures = "import logging.config\nfrom django.tasks import task\ntask\nlogging.config.dictConfig({'version': 1})"
+    write(tmp_path, {"settings.py": settings, "shop/tasks.py": tasks, "shop/found.py": configures})
     calls = [{"task": f"shop.tasks.{name}"} for name in ("abroad", "awaited", "abroad", "renamed")]
     calls += [{"task": "shop.tasks.patient", "args": [attempts]} for attempts in (2, 3)]
     kraft_client.send_many(f"{kraft_topic}.default", [*calls, {"task": "shop.tasks.abroad", "backend": "gone"}, "{"])
