@@ -41,6 +41,8 @@ COMMANDS: Final = {
     "config": (f"{_HERE}:config", "Show or change a group's settings."),
     "seek": (f"{_HERE}:seek", "Change the committed offsets of a group without members."),
     "jobs": ("cli.jobs.job_list:jobs", "List a queue's running and delayed jobs, or show the state of one."),
+    "pause": ("cli.jobs.pause:pause", "Stop a queue from handing out jobs."),
+    "resume": ("cli.jobs.pause:resume", "Let a paused queue hand out jobs again."),
     "retry": ("cli.jobs.retry:retry", "Try the dead letters of a queue again."),
     "delete": (f"{_HERE}:delete", "Delete groups that have no members, with their offsets."),
 }
@@ -62,7 +64,7 @@ class _Member(ConsumerData):
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def group() -> None:
-    """List, describe, configure, seek and delete groups, and try dead letters again."""
+    """List, describe, configure, seek and delete groups, pause queues, and retry dead letters."""
 
 
 def _start() -> tuple[Invocation, HttpClient]:
@@ -76,6 +78,8 @@ def _type_of(row: ConsumerGroupData) -> str:
 
 def _state_of(row: ConsumerGroupData) -> str:
     """Return the state to show. For Kafka's protocol, a queue that has only HTTP workers is empty."""
+    if row.get("is_paused"):  # nodes of release 0.5.0 do not send it
+        return "PAUSED"
     return "STABLE" if row.get("workers_count") else row["state"]
 
 
@@ -97,7 +101,7 @@ _LIST_COLUMNS: Final[Columns[ConsumerGroupData]] = (
 @click.option(
     "--state",
     metavar="STATE",
-    help="List only the groups in this state, such as stable, empty, reconciling or preparing-rebalance.",
+    help="List only the groups in this state, such as stable, empty, paused, reconciling or preparing-rebalance.",
 )
 @click.option(
     "--type", "kind", type=click.Choice(_TYPES, case_sensitive=False), help="List only the groups of this type."
@@ -108,8 +112,8 @@ def list_groups(*, state: str | None, kind: str | None) -> None:
     The members of a queue include its HTTP workers, such as kraft work. DEAD counts its waiting dead letters.
     """
     invocation, client = _start()
-    # A node would count a queue that has only HTTP workers as empty, so the command chooses these two states itself.
-    own_state = state.upper() if state and state.upper() in ("STABLE", "EMPTY") else None
+    # A node would count a queue that has only HTTP workers as empty, and knows no state "paused".
+    own_state = state.upper() if state and state.upper() in ("STABLE", "EMPTY", "PAUSED") else None
     listed = client.api.list_consumer_groups(state=None if own_state else state and state.replace("-", "_"))["data"]
     rows = [
         without_links(row)
@@ -265,8 +269,7 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
         elif lags is not None:
             offsets += lags
         else:
-            partitions = client.api.get_share_group(name)["partitions"]
-            queues += [{"consumer_group_id": name, **partition} for partition in partitions]
+            queues += _describe_queue(invocation, client, name)
     if invocation.is_machine_readable:
         print_rows(invocation, (), [*member_rows, *workers, *offsets, *queues])
     else:
@@ -278,6 +281,16 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
         _print_table(invocation, _QUEUE_COLUMNS, queues, is_one_group=len(groups) == 1)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters wait: {failure}")
+
+
+def _describe_queue(invocation: Invocation, client: HttpClient, name: str) -> list[_Queue]:
+    """Return a row for each partition of the queue, and print a notice if the queue is paused or has a rate limit."""
+    queue = client.api.get_share_group(name)
+    if queue.get("is_paused"):
+        invocation.notice(f"Queue '{printable(name)}' is paused.")
+    if rate := queue["settings"].get("share.rate.limit"):
+        invocation.notice(f"Queue '{printable(name)}' is limited to {rate}.")
+    return [{"consumer_group_id": name, **partition} for partition in queue["partitions"]]
 
 
 def _print_members(invocation: Invocation, rows: Sequence[_Member], *, is_one_group: bool) -> None:

@@ -248,6 +248,8 @@ class AcquiredRecords(TypedDict):
     """
     must_run_alone: bool
     """Whether the answer's only job is at its last delivery and may crash its worker. Run no other job beside it."""
+    is_paused: bool
+    """Whether the queue is paused. Keep asking: a waiting request gets jobs as soon as the queue is resumed."""
 
 
 class VoterChangeData(TypedDict):
@@ -1322,6 +1324,8 @@ class ConsumerGroupData(TypedDict):
     """For a share group, the number of its members and its HTTP workers, as of a few seconds ago."""
     dead_count: int | None
     """For a share group, how many of its dead letters wait, in the topics that the client may describe."""
+    is_paused: bool
+    """True for a share group that hands out no jobs, because it has `share.paused`."""
     coordinator_id: int
     """The broker that coordinates the group."""
     coordinator: Relationship
@@ -1966,6 +1970,8 @@ class ShareGroupData(TypedDict):
     """The number of its members and its HTTP workers, as of a few seconds ago."""
     dead_count: int
     """How many of its dead letters wait, in the topics that the client may describe."""
+    is_paused: bool
+    """Whether the group hands out no jobs, because it has `share.paused`."""
     coordinator_id: int
     consumers: Relationship
     """The link to the group's members."""
@@ -2415,6 +2421,8 @@ class ShareGroupEntry(TypedDict):
     """The number of its members and its HTTP workers, as of a few seconds ago."""
     dead_count: int | None
     """How many of its dead letters wait, in the topics that the client may describe."""
+    is_paused: bool
+    """Whether the group hands out no jobs, because it has `share.paused`."""
     coordinator_id: int
     consumers: Relationship
     """The link to the group's members."""

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
+from metadata.image import LONGEVITY_METADATA_VERSION
 from metadata.integers import MAX_INT32
 from metadata.topic_configs import ConfigType, TopicConfig, unknown_config, validate_value
 from wire.errors import ErrorCode, RefusedError
@@ -31,6 +32,8 @@ SHARE_DELIVERY_LIMIT: Final = "share.delivery.count.limit"
 SHARE_HEARTBEAT_INTERVAL: Final = "share.heartbeat.interval.ms"
 SHARE_ISOLATION: Final = "share.isolation.level"
 SHARE_LOCKS_MAX: Final = "share.partition.max.record.locks"
+SHARE_PAUSED: Final = "share.paused"
+SHARE_RATE_LIMIT: Final = "share.rate.limit"
 SHARE_LOCK_DURATION: Final = "share.record.lock.duration.ms"
 SHARE_RENEW: Final = "share.renew.acknowledge.enable"
 SHARE_DELAYS: Final = "share.retry.delays.ms"
@@ -42,6 +45,8 @@ SHARE_UNFINISHED_MAX: Final = 10_000
 WAIT_MS_MAX: Final = 12 * 3_600_000
 """The longest time for which a share group locks a record, or delays its next delivery."""
 DELAYS_MAX: Final = 100
+RATE_COUNT_MAX: Final = 1_000_000
+_RATE_PERIODS_S: Final = {"s": 1, "min": 60, "h": 3_600}
 _TOPIC_NAME: Final = r"[a-zA-Z0-9._-]{1,249}"
 _DURATION: Final = (
     r"(?i)P(?=.)(?:([0-9]{1,5})D)?(?:T(?=.)(?:([0-9]{1,7})H)?(?:([0-9]{1,9})M)?(?:([0-9]{1,11}(?:\.[0-9]{0,9})?)S)?)?"
@@ -109,6 +114,12 @@ _CONFIGS: Final = (
     _number(SHARE_LOCKS_MAX, 2_000, (1, SHARE_UNFINISHED_MAX),
             "The most records of a partition that may be locked, delayed or on their way to the dead letters at one "
             "time. With 1, jobs run in the partition's order."),
+    replace(_text(SHARE_PAUSED, ConfigType.BOOLEAN, "false",
+                  "Whether the queue hands out no jobs. Running jobs finish. Kafka does not have this setting."),
+            metadata_version=LONGEVITY_METADATA_VERSION),
+    replace(_text(SHARE_RATE_LIMIT, ConfigType.STRING, "",
+                  "The most deliveries over all workers and partitions, such as `20/s`, `100/min` or `500/h`. Kafka "
+                  "does not have this setting."), metadata_version=LONGEVITY_METADATA_VERSION),
     _number(SHARE_LOCK_DURATION, 30_000, (TIME_MS_MIN, WAIT_MS_MAX),
             "How long a worker has for a record, unless it renews the lock."),
     _text(SHARE_RENEW, ConfigType.BOOLEAN, "true", "Whether members of Kafka's protocol may renew their locks."),
@@ -150,6 +161,11 @@ def validate(name: str, text: str) -> str:
         ):
             return ",".join(str(int(part)) for part in parts)
         allowed = f"up to {DELAYS_MAX} whole numbers from 0 to {WAIT_MS_MAX} with commas, or empty"
+    elif name == SHARE_RATE_LIMIT and value:
+        found = re.fullmatch(f"([0-9]{{1,7}}) ?/ ?({'|'.join(_RATE_PERIODS_S)}|m)", value)
+        if found and 0 < int(found[1]) <= RATE_COUNT_MAX:
+            return f"{int(found[1])}/{'min' if found[2] == 'm' else found[2]}"  # Celery writes `100/m`
+        allowed = f"a whole number from 1 to {RATE_COUNT_MAX} with /s, /min or /h, such as 20/s, or empty for no limit"
     if allowed is not None:
         raise RefusedError(ErrorCode.INVALID_CONFIG, f"config {name!r} can't be {value[:60]!r}: it must be {allowed}")
     return value
@@ -174,6 +190,17 @@ def parse_start(value: str) -> int | None:
     Return 0 for `latest`, and None for `earliest`.
     """
     return 0 if value == "latest" else _duration_ms(value)
+
+
+def parse_rate(value: str) -> float | None:
+    """Convert a value of `share.rate.limit` to deliveries a second. Return None if there is no limit."""
+    count, _, period = value.partition("/")
+    return int(count) / _RATE_PERIODS_S[period] if value else None
+
+
+def is_paused(own: Mapping[str, str] | None) -> bool:
+    """Return whether a group with these settings of its own, or with none, is paused."""
+    return own is not None and own.get(SHARE_PAUSED) == "true"
 
 
 def _duration_ms(value: str) -> int | None:

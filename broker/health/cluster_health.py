@@ -7,6 +7,7 @@ Invariant (H3): a command that a reason advises stands in backticks, and helps w
 campaigns run these commands.
 """
 
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -44,6 +45,7 @@ from metadata.broker_reports import (
 )
 from metadata.broker_settings import SLOW_DISK_HANDOVER
 from metadata.deciding.disk_speeds import DiskSpeeds
+from metadata.group_configs import is_paused
 from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION, Image, Partition, Topic
 from metadata.keeping import GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
 from metadata.locations import Locations, location_of, spread_of
@@ -137,6 +139,7 @@ def health_of(
         *refused_link_notices(view),
         *expiry_notices(troubles),
         *dropped_job_notices(troubles),
+        *paused_queue_notices(image),
         *moved_group_notices(troubles),
         *refused_webhook_notices(troubles, image.topic_ids),
         *(Finding(Condition.STORE_LEFTOVERS, notice) for store in stores for notice in store.notices),
@@ -436,6 +439,20 @@ def growth_advice(image: Image, *, voters: Collection[int], wanted_voters: int, 
             f"{GROWN_REPLICAS} --to {','.join(map(str, staying))}`, then `kraft topic config {name} -c "
             f"min.insync.replicas={GROWN_MIN_IN_SYNC_REPLICAS}`"
         )
+
+
+def paused_queue_notices(image: Image) -> Iterator[Finding]:
+    """Yield a notice for each of the first paused queues, and one for all the others."""
+    paused = sorted(group_id for group_id, own in image.group_configs.items() if is_paused(own))
+    for group_id in paused[:NAMED_MAX]:
+        argument = "-- " * group_id.startswith("-") + shlex.quote(group_id)
+        yield Finding(
+            Condition.QUEUE_PAUSED,
+            f"queue {group_id!r} is paused, while retention continues: `kraft group resume {argument}` ends the pause",
+        )
+    if more := len(paused[NAMED_MAX:]):
+        subject = "1 more queue is" if more == 1 else f"{more:,} more queues are"
+        yield Finding(Condition.QUEUE_PAUSED, f"{subject} paused: see `kraft group list --state paused`")
 
 
 # What health says about schedules: which are overdue and why, and what a loss of records means for them (pure).

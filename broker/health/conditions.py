@@ -166,6 +166,7 @@ class Condition(Enum):
     )
     JOBS_EXPIRED = ("notice", "Unfinished jobs have left the log.", "guides/queues.md#dropped-and-expired-jobs")
     JOBS_DROPPED = ("notice", "Jobs were given up without a dead letter.", "guides/queues.md#dropped-and-expired-jobs")
+    QUEUE_PAUSED = ("notice", "A queue is paused.", "guides/queues.md#pause-a-queue")
     SCHEDULES_OVERDUE = ("warning", "Scheduled records are late.", "guides/schedules.md#when-a-record-is-overdue")
     WEBHOOKS_REFUSED = ("notice", "A topic has refused webhooks.", "guides/webhooks.md#refused-webhooks")
 

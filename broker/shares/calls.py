@@ -19,6 +19,8 @@ SAVE_WAIT_S: Final = 10.0
 """How long a request waits for its state to be stored: enough for the election of another coordinator."""
 OPEN_WAIT_S: Final = 2.0
 """How long a call waits for the leader to open a queue, which means to get its stored state from the coordinator."""
+PERMIT_MS: Final = 500
+"""How long a leader may use a permit of a queue with a rate limit."""
 
 # ---- to the coordinator
 
@@ -61,6 +63,23 @@ class EnlistWorkers(BrokerCall[Presets | None], frozen=True):
     group_id: str
     topic_ids: list[UUID]
     presets: Presets | None
+
+
+class Grant(NamedTuple):
+    permit_count: int
+    wait_ms: int = 0
+    """If there are no permits, how long the leader waits before it asks again."""
+
+
+class TakePermits(BrokerCall[Grant], frozen=True):
+    """A leader asks the coordinator for up to `count` permits, each of which allows one delivery.
+
+    It is sent only for a group with `share.rate.limit`, and so not before metadata version 8.
+    """
+
+    group_id: str
+    broker_id: int
+    count: int
 
 
 # ---- from the coordinator to leaders

@@ -28,15 +28,18 @@ from broker.now_or_later import NowOrLater, result_of, then
 from broker.shares.calls import (
     DropShares,
     EnlistWorkers,
+    Grant,
     InspectedShare,
     InspectShares,
     OpenShare,
     SaveShares,
     ShareProgress,
+    TakePermits,
     WorkerName,
 )
 from broker.shares.context import ShareContext
 from broker.shares.presets import make_dead_letter_topic
+from broker.shares.rate_limit import PORTION_MS, PermitBucket
 from broker.steps import Pace
 from metadata.requests import AlterConfigsRequest, ConfigChange
 from wire.errors import ErrorCode, RefusedError
@@ -92,6 +95,7 @@ class ShareCoordinatorDriver:
         self._context = context
         self._groups = context.groups
         self._starting: set[str] = set()
+        self._buckets: dict[str, PermitBucket] = {}
         context.tasks.start(self._watch_regularly(), "watch of share groups")
 
     def group(self, group_id: str) -> ShareGroup:
@@ -159,6 +163,19 @@ class ShareCoordinatorDriver:
     async def save(self, call: SaveShares) -> list[bool]:
         answer = self._ask(call.group_id, lambda core, now: core.save(call.group_id, call.shares, call.bases, now))
         return await _result(answer)
+
+    async def grant(self, call: TakePermits) -> Grant:
+        """Give a leader permits, once the writes so far are committed.
+
+        Deliveries wait for those writes. So permits that were given out during a stall would all be used at its end.
+        """
+        group_id = call.group_id
+        presets = await _result(self._ask(group_id, lambda core, _: core.require(group_id).presets))
+        if (rate_per_s := self._context.settings_of_group(group_id, presets).rate_per_s) is None:
+            return Grant(0, PORTION_MS)  # one of the two nodes has yet to apply a change of the setting
+        bucket = self._buckets.get(group_id) or self._buckets.setdefault(group_id, PermitBucket())
+        now_ms = self._context.node.clock.monotonic_ms()
+        return bucket.take(call.broker_id, call.count, rate_per_s=rate_per_s, now_ms=now_ms)
 
     async def enlist(self, call: EnlistWorkers) -> Presets | None:
         group_id, topic_ids = call.group_id, call.topic_ids
@@ -396,6 +413,7 @@ class ShareCoordinatorDriver:
         """Update every coordinated share group for deleted topics and new partitions, and collect its progress."""
         shards, pace = self._groups.loaded_shards(), Pace()
         groups = [(shard, group) for shard in shards for group in shard.core.shares.groups.values()]
+        self._buckets = {key: self._buckets[key] for _, group in groups if (key := group.group_id) in self._buckets}
         for shard, group in groups:
             await _follow_topics(shard, group, pace)
         views = await self._inspect(groups)

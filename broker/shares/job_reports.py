@@ -11,7 +11,7 @@ from broker.shares.letter_review import JobReader
 from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, REJECTED, Run
 from broker.shares.queue import Queue
 from broker.steps import Pace, sort
-from metadata.group_configs import SHARE_LOCKS_MAX
+from metadata.group_configs import SHARE_LOCKS_MAX, SHARE_RATE_LIMIT
 
 _STATES: Final[dict[RecordState, JobState]] = {
     ACQUIRED: "running",
@@ -89,10 +89,16 @@ def _report(queue: Queue, run: Run, offset: int, now_ms: float) -> JobReport:
 def _obstacle(queue: Queue, offset: int) -> str | None:
     """Return what a waiting job needs besides a free slot at a worker, if anything."""
     core = queue.core
+    if queue.settings.is_paused:
+        return "the queue is paused"
     if (span := core.next_span()) is None:
         return f"its partition has as many unfinished jobs as {SHARE_LOCKS_MAX} allows"
     if core.must_run_alone(offset):
         return "its last delivery must run alone, and needs an idle worker"
     if core.must_run_alone(span.first):
         return f"it is behind offset {span.first}, whose last delivery needs an idle worker"
-    return None
+    return (
+        None
+        if queue.settings.rate_per_s is None
+        else f"the queue hands out jobs only as fast as {SHARE_RATE_LIMIT} allows"
+    )

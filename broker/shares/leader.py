@@ -50,6 +50,7 @@ from broker.shares.dead_letters import append_letters, read_letters
 from broker.shares.job_log import KeptReads
 from broker.shares.job_reports import find_job, list_jobs
 from broker.shares.letter_review import discard_all, review_letters
+from broker.shares.permits import Permits
 from broker.shares.queue import Queue, in_turn
 from broker.shares.state_writer import StateWriter
 from broker.steps import Pace, runs
@@ -68,6 +69,8 @@ TRIM_READS_MAX: Final = 64
 """The number of reads that the censuses of a partition's queues share before a trim."""
 DISK_WAIT_S: Final = 0.5
 """How long a call or a sweep waits in all for records that are not in the page cache, before it does without them."""
+PERMIT_WAIT_S: Final = 0.5
+"""How long a call that does not wait for jobs waits for the coordinator to say whether it has permits."""
 REASON_SHOWN_MAX: Final = 1_000
 UNUSED_MS: Final = 120_000
 """A queue is closed if no worker or coordinator has used it for this time, because its group must have been deleted."""
@@ -79,10 +82,11 @@ LOCK_ENDED: Final = "its lock has ended: the record is given out again, or has b
 
 
 class _Group:
-    __slots__ = ("openings", "queues", "writer")
+    __slots__ = ("openings", "permits", "queues", "writer")
 
-    def __init__(self, writer: StateWriter) -> None:
+    def __init__(self, writer: StateWriter, permits: Permits) -> None:
         self.writer = writer
+        self.permits = permits
         self.openings = asyncio.Semaphore(OPENINGS_MAX)
         self.queues: dict[SharedPartition, Queue] = {}
 
@@ -125,8 +129,10 @@ class ShareLeader:
             if group is None:
                 save = partial(context.ask_coordinator, group_id)
                 writer = StateWriter(group_id, save, context.tasks, context.node.leader_changes)
-                group = self._groups[group_id] = _Group(writer)
-            queue = Queue(context, group_id, replica, group.writer, self._kept, openings=group.openings)
+                group = self._groups[group_id] = _Group(writer, Permits(context, group_id))
+            queue = Queue(
+                context, group_id, replica, group.writer, self._kept, openings=group.openings, permits=group.permits
+            )
             group.queues[partition] = queue
         queue.used_ms = context.node.clock.monotonic_ms()
         if queue.replica.is_cut_off:
@@ -177,6 +183,8 @@ class ShareLeader:
 
     async def await_jobs(self, call: AwaitJobs) -> bool | int:
         queues = await self._queues_for_http(call.group_id, call.partitions, call.presets, call.worker)
+        if not call.timeout_ms and queues and queues[0].settings.rate_per_s is not None:
+            await queues[0].permits.fetch(queues, call.max_records, PERMIT_WAIT_S)
         if (ready_count := sum(queue.has_work() for queue in queues)) or not call.timeout_ms:
             return ready_count if self._context.has_version_5 else bool(ready_count)
         waiter = _HttpWaiter([queue for queue in queues if not queue.is_closed], call.max_records)
@@ -191,6 +199,8 @@ class ShareLeader:
         queues = await self._queues_for_http(call.group_id, call.partitions, call.presets, call.worker)
         deadline_s = self._context.node.loop.time() + DISK_WAIT_S
         while True:
+            if queues and queues[0].settings.rate_per_s is not None:
+                await queues[0].permits.fetch(queues, call.max_records, PERMIT_WAIT_S)
             found = await self._acquire_cached(queues, call)
             if found.jobs or call.has_records:
                 return found
@@ -460,12 +470,12 @@ class _HttpWaiter:
     It does not acquire them, because the worker's request waits at other leaders too.
     """
 
-    __slots__ = ("_max_records", "_queues", "future")
+    __slots__ = ("_queues", "future", "max_records")
 
     def __init__(self, queues: list[Queue], max_records: int) -> None:
         self.future: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._queues = queues
-        self._max_records = max_records
+        self.max_records = max_records
         for queue in queues:
             queue.add_waiter(self)
 
@@ -474,7 +484,7 @@ class _HttpWaiter:
         if self.future.done():
             return 0
         self.future.set_result(True)
-        return self._max_records
+        return self.max_records
 
     def on_timeout(self) -> None:
         if not self.future.done():

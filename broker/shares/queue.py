@@ -7,12 +7,13 @@ that number.
 Invariants:
 - Q1, Q3: a worker gets records, or the success of a verdict, only after the state with that change is stored. So a
   leader that has been replaced, or whose group was reset, gives out nothing.
+- Q8: no record is locked while the group is paused, or without a permit if the group has a rate limit.
 - A record is copied to the dead letters only after the state that gives it up is stored.
 """
 
 import asyncio
 import itertools
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET, UnsetType, structs
 
@@ -32,6 +33,7 @@ from broker.shares.job_log import JobLog, KeptReads
 from broker.shares.letter_book import LetterBook
 from broker.shares.next_write import NextWrite
 from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, NEVER_MS, REJECTED, Limits, SharePartition
+from broker.shares.permits import OFFER_S, Permits, Waiter
 from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
 from runtime.background.backoff import Backoff
 from runtime.background.timer import Timer
@@ -43,8 +45,6 @@ if TYPE_CHECKING:
 
 READ_PAUSE_S: Final = 0.2
 """How long a queue gives out no records after a read of its log has failed."""
-OFFER_S: Final = 0.05
-"""How long a queue waits for the HTTP workers that it has woken to take the records, before it wakes all others."""
 TIMER_MS_MIN: Final = 5.0
 COPY_PAUSE_S: Final = 1.0
 RANGES_WITHOUT_TURN_MAX: Final = 50
@@ -53,14 +53,6 @@ LETTERS_MAX: Final = 500
 LETTER_BYTES_MAX: Final = 512 * 1024
 """The size at which a batch of dead letters takes no further letter. Its last letter may take it beyond this size."""
 _turns: Final = itertools.count(1)
-
-
-class Waiter(Protocol):
-    def on_work(self) -> int:
-        """Wake the waiter, because a queue has records or was closed.
-
-        Return how many records its worker will ask for soon. A waiter that acquires within this call returns 0.
-        """
 
 
 class Queue:
@@ -75,6 +67,7 @@ class Queue:
         kept: KeptReads,
         *,
         openings: asyncio.Semaphore,
+        permits: Permits,
     ) -> None:
         """`openings` limits how many of the group's queues ask the coordinator for their state at a time."""
         self.group_id = group_id
@@ -110,6 +103,7 @@ class Queue:
         self._failure: str | None = "its state is being read"
         """Why the queue can't read or store its state at the coordinator now, or None if the last call succeeded."""
         self._log = JobLog(replica, kept)
+        self.permits = permits
         self.settings = self._settings()
         self.core = SharePartition(ShareState(), self._limits(), self.used_ms)
         self._finder = JobFinder(self.core, replica, self._log)
@@ -117,7 +111,7 @@ class Queue:
         self._timer_ms = NEVER_MS
         self._wake: asyncio.Handle | None = None
         self._offer = Timer(context.node.loop)
-        self._is_paused = False
+        self._has_read_failed = False
         self._copying: asyncio.Task[None] | None = None
         self.opening = context.tasks.start(self._open(openings), "opening of a queue")
         context.node.purgatory.watch(replica.high_watermark_key, self._on_log_change)
@@ -318,7 +312,17 @@ class Queue:
 
     def has_work(self) -> bool:
         """Return whether `acquire` may find records. It is False while the queue can't store its state."""
-        can_read = not self._is_paused and self.loading is None
+        settings = self.settings
+        if settings.is_paused or (settings.rate_per_s is not None and not self.permits.count):
+            return False
+        return self._has_records()
+
+    def needs_permits(self) -> bool:
+        """Return whether the queue has a rate limit, and has records that it would give out with permits."""
+        return self.settings.rate_per_s is not None and not self.settings.is_paused and self._has_records()
+
+    def _has_records(self) -> bool:
+        can_read = not self._has_read_failed and self.loading is None
         return self.is_open and self._failure is None and can_read and self._finder.has_work()
 
     def acquire(self, member_id: str | None, lock_ms: int, budget: Budget) -> Acquired | None:
@@ -328,14 +332,18 @@ class Queue:
         """
         if not self.has_work():
             return None
+        if is_limited := self.settings.rate_per_s is not None:
+            budget.records = min(budget.records, self.permits.count)
         acquired = self._finder.acquire(member_id, lock_ms, budget, self._clock.wall_ms())
         if acquired is not None:
             self.turn = next(_turns)
+            if is_limited:
+                self.permits.use(sum(span.end - span.first for span in acquired.spans))
         if self._log.loading is not None:
             self.loading = self._log.loading
             self.loading.add_done_callback(self._on_loaded)
         elif self._finder.failure is not None:
-            self._is_paused = True
+            self._has_read_failed = True
             self._context.node.loop.call_later(READ_PAUSE_S, self._resume)
         self._store_if_changed()
         return acquired
@@ -345,7 +353,7 @@ class Queue:
         self._on_progress()
 
     def _resume(self) -> None:
-        self._is_paused = False
+        self._has_read_failed = False
         self._on_progress()
 
     def deliver(self, acquired: Acquired) -> None:
@@ -402,46 +410,55 @@ class Queue:
     def add_waiter(self, waiter: Waiter) -> None:
         self.waiters[waiter] = None
         # The waiter's last attempt may have stopped among offsets without records, with more offsets left to read.
-        if self.has_work():
+        if self.has_work() or self.settings.rate_per_s is not None:
             self._wake_soon()
 
     def _on_log_change(self) -> None:
-        self._is_paused = False  # the end of a download from the store is announced as a change of the log too
+        self._has_read_failed = False  # the end of a download from the store is announced as a change of the log too
         self._wake_soon()
 
     def _wake_soon(self) -> None:
         if self._wake is None and (self.waiters or not self.leads):
-            self._wake = self._context.node.loop.call_soon(self._wake_waiters)
+            self._wake = self._context.node.loop.call_soon(self.wake_waiters)
 
     def _on_progress(self) -> None:
         if self.is_open:
             self._arm()
             self._wake_soon()
 
-    def _wake_waiters(self, *, wakes_all: bool = False) -> None:
-        """Wake waiters in the order of their arrival, but only as many as there are records for, unless `wakes_all`."""
+    def wake_waiters(self, *, wakes_all: bool = False) -> int:
+        """Wake waiters in the order of their arrival, but only as many as there are records for, unless `wakes_all`.
+
+        Return how many records the woken HTTP workers will ask for.
+        """
+        if self._wake is not None:
+            self._wake.cancel()
         self._wake = None
         if not self.leads:
             self.close_as_follower()
+        if (is_limited := self.settings.rate_per_s is not None) and self.waiters and self.needs_permits():
+            self.permits.request([self])
         offered = 0
         while self.waiters and self.has_work():
-            if offered and not wakes_all and offered >= self._available_count():
+            if is_limited and offered >= self.permits.count:
+                break  # `Permits` offers again what these workers leave
+            if offered and not wakes_all and offered >= self.available_count():
                 if not self._offer.is_set:
                     self._offer.set_after(OFFER_S, self._end_offer)
-                return
+                break
             waiter = next(iter(self.waiters))
             offered += waiter.on_work()
             if waiter in self.waiters:  # it has found only offsets without records
                 self._wake_soon()
-                return
+                break
+        return offered
 
     def _end_offer(self) -> None:
         """Wake the other waiters too, in case the HTTP workers that were woken first have not taken the records."""
-        if self._wake is not None:
-            self._wake.cancel()
-        self._wake_waiters(wakes_all=True)
+        self.wake_waiters(wakes_all=True)
 
-    def _available_count(self) -> int:
+    def available_count(self) -> int:
+        """Return about how many records could be locked now."""
         core = self.core
         new_count = min(core.limits.unfinished_max - core.unfinished_count, self._log.end_offset - core.next_offset)
         return core.counts[AVAILABLE] + max(0, new_count)

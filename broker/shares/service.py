@@ -34,6 +34,7 @@ class Shares:
         serve = broker_calls.incoming.serve
         serve(calls.OpenShare, lambda call: self.coordinator.open(call))  # noqa: PLW0108 - the part starts at the call
         serve(calls.SaveShares, lambda call: self.coordinator.save(call))  # noqa: PLW0108 - as above
+        serve(calls.TakePermits, lambda call: self.coordinator.grant(call))  # noqa: PLW0108 - as above
         serve(calls.EnlistWorkers, self._enlist)
         serve(calls.InspectShares, lambda call: self.leader.inspect(call))  # noqa: PLW0108 - as above
         serve(calls.DropShares, lambda call: self.leader.drop(call))  # noqa: PLW0108 - as above

@@ -80,7 +80,7 @@ GROUP_RULES: Final = _rules(
         Rule.IN_FORCE: """
             share.auto.offset.reset share.isolation.level share.delivery.count.limit share.retry.delays.ms
             share.record.lock.duration.ms share.renew.acknowledge.enable share.partition.max.record.locks
-            errors.deadletterqueue.topic.name errors.deadletterqueue.copy.record.enable
+            errors.deadletterqueue.topic.name errors.deadletterqueue.copy.record.enable share.paused share.rate.limit
         """,
         Rule.OWN: """
             consumer.session.timeout.ms consumer.heartbeat.interval.ms

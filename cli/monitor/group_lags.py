@@ -96,7 +96,7 @@ def _group_lag(facts: ConsumerGroupData, known: Sequence[_Summary]) -> GroupLag:
     return GroupLag(
         facts["consumer_group_id"],
         facts["type"],
-        facts["state"],
+        "PAUSED" if facts.get("is_paused") else facts["state"],
         facts.get("workers_count") or facts["members_count"],
         known[-1].lag if known else None,
         _growth_per_s([*known]),

@@ -98,7 +98,7 @@ GROUPS: Final = (
     _Column("TYPE", lambda row: row["type"].lower(), to_right=False),
 )
 QUEUES: Final = (
-    _Column("QUEUE", lambda row: row["consumer_group_id"], to_right=False),
+    _Column("QUEUE", lambda row: row["consumer_group_id"] + " (paused)" * (row["state"] == "PAUSED"), to_right=False),
     _Column("WAITING", _of_queue(lambda queue: queue["waiting_count"])),
     _Column("ACQUIRED", _of_queue(lambda queue: queue["acquired_count"])),
     _Column("DELAYED", _of_queue(lambda queue: queue["delayed_count"])),

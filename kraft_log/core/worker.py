@@ -389,6 +389,8 @@ class Worker:
             settings = (await self._session.ask(call, retry=False, patient=False, timeout_s=QUIET_S))["settings"]
         except KraftError:
             return  # the jobs matter more, and the next request for them meets the same failure if it lasts
+        if settings.get("share.paused") == "true":  # a node of release 0.5.0 does not have the setting
+            log.warning("queue %s is paused: this worker waits until kraft group resume is run", self._order.group)
         letters_topic = settings["errors.deadletterqueue.topic.name"]
         if letters_topic in self._topics:
             log.warning(

@@ -167,6 +167,11 @@ async def test_a_queue_shows_its_jobs_by_state(tab, cluster):
     await button(tab, "Try all again").click()
     await button(tab.get_by_role("dialog"), "Try again").click()
     await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Acquired2Delayed0Dead letters0")
+    ask(cluster, "PUT", "/groups/senders/configs/share.paused", {"value": "true"})
+    await expect(tab.locator(".tiles").first).to_contain_text("Statepaused")
+    await tab.goto(address(cluster, "/console/"))
+    await expect(tab.get_by_role("grid", name="Queues")).to_contain_text("senders paused")
+    ask(cluster, "DELETE", "/groups/senders/configs/share.paused")
 
 
 async def test_a_delayed_a_hanging_and_a_dead_job_are_found_from_the_overview(tab, cluster):

@@ -343,3 +343,32 @@ def test_describe_marks_the_member_that_a_rebalance_waits_for(cluster):
         assert {"CLIENT-ID": "PROTOCOL", "busy": "CLASSIC"} == marks()
         new.subscribe(["stalled"])
         wait_until(lambda: {"CLIENT-ID": "AWAITED", "busy": "JOIN", "new": "-"} == marks())
+
+
+def test_a_worker_says_that_its_queue_is_paused_and_drains_it_after_the_pause(cluster):
+    make(cluster, "bills", "-p", "1")
+    cluster.run("produce", "bills", stdin=b"job\n")
+    here(cluster, "group", "seek", "payers", "--to", "start", "-t", "bills", "--queue")
+    assert "Paused queue payers." in here(cluster, "group", "pause", "payers")[1]
+    assert ["payers"] == [row["consumer_group_id"] for row in rows(cluster, "list", "--state", "paused")]
+    assert "PAUSED" in here(cluster, "group", "list")[1]
+    assert "'payers' is paused" in here(cluster, "group", "describe", "payers")[2]
+    assert "the queue is paused" in "".join(here(cluster, "group", "jobs", "payers", "-t", "bills", "-p0", "-o0")[1:])
+    with cluster.open("work", "bills", "-g", "payers", "--drain", "--", "cat") as worker:
+        try:
+            assert b"queue payers is paused" in worker.stderr.readline()
+            assert worker.poll() is None
+        finally:
+            assert {"consumer_group_id": "payers", "is_paused": False} == rows(cluster, "resume", "payers")
+        assert (b"job", 0) == (worker.communicate(timeout=60)[0], worker.returncode)
+
+
+def test_only_a_queue_can_be_paused_and_a_pause_can_be_ended_without_its_queue(cluster):
+    make(cluster, "news", "-p", "1")
+    here(cluster, "group", "seek", "readers", "--to", "start", "-t", "news")
+    for verb in ("pause", "resume"):
+        assert "is a consumer group" in refusal(cluster, "group", verb, "readers")[1]
+        assert "mistyped" in refusal(cluster, "group", verb, "mistyped")[1]
+    here(cluster, "group", "config", "deleted", "-c", "share.paused=true")
+    assert 0 == here(cluster, "group", "resume", "deleted")[0]
+    assert ("share.paused", "false") in [(row["name"], row["value"]) for row in rows(cluster, "config", "deleted")]

@@ -206,6 +206,16 @@ def test_settings_of_groups_wait_for_the_upgrade_and_are_kept_in_snapshots(world
     assert {} == world.image.group_configs
 
 
+@pytest.mark.parametrize(("name", "value"), [("share.paused", "true"), ("share.rate.limit", "20/s")])
+def test_a_pause_and_a_rate_limit_wait_for_version_8(world, name, value):
+    world.ask(SetMetadataVersionRequest(version=7))
+    with pytest.raises(RefusedError, match="kraft cluster upgrade"):
+        alter_group(world, "g", (name, value, "SET"))
+    world.ask(SetMetadataVersionRequest(version=8))
+    alter_group(world, "g", (name, value, "SET"))
+    assert {"g": {name: value}} == codec.decode_snapshot(codec.encode_snapshot(world.image)).group_configs
+
+
 def test_only_so_many_groups_have_settings(world, monkeypatch):
     monkeypatch.setattr("metadata.applying.group_entries.GROUPS_MAX", 1)
     upgrade(world)

@@ -21,6 +21,7 @@ from tests.simulation.operator.mistakes import Mistakes
 from tests.simulation.outages import OutageCourse
 from tests.simulation.progress.course import LastingCut, ProgressCourse
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
+from tests.simulation.queues.throttling import ThrottledCourse
 from tests.simulation.schedules.course import ScheduleCourse, ScheduleNemesis
 from tests.simulation.slow_disks import SlowDiskCourse
 from tests.simulation.tiering.cluster import TieredCluster
@@ -44,6 +45,7 @@ OPERATOR: Final = "operator"
 BACKUPS: Final = "backups"
 MIRRORS: Final = "mirrors"
 QUEUES: Final = "queues"
+THROTTLED_QUEUES: Final = "throttled-queues"
 SCHEDULES: Final = "schedules"
 TIERING: Final = "tiering"
 TIERED_TRANSACTIONS: Final = "tiered-transactions"
@@ -75,6 +77,7 @@ KINDS: Final = {
     MIRRORS: Kind(MirrorCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
     BACKUPS: Kind(BackupCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
     QUEUES: Kind(QueueCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
+    THROTTLED_QUEUES: Kind(ThrottledCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
     SCHEDULES: Kind(ScheduleCourse, ScheduleNemesis, ((3, 3), (3, 3), (4, 3))),
     TIERING: Kind(TieredCourse, TieredNemesis, ((3, 3), (4, 3), (4, 3), (5, 3)), TieredCluster),
     TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),

@@ -35,6 +35,7 @@ from tests.simulation.kinds import (
     REPLICATION,
     SCHEDULES,
     SLOW_DISKS,
+    THROTTLED_QUEUES,
     TIERED_TRANSACTIONS,
     TIERING,
     TRANSACTIONS,
@@ -278,6 +279,14 @@ def test_m1_to_m3_a_mirror_has_exactly_the_committed_records_whatever_fails(seed
 def test_every_job_ends_once_whatever_fails(seeds: range) -> None:
     counts = sum((checked(seed, QUEUES).transactions for seed in seeds), Counter[str]())
     assert counts["accepts"] >= 10 * len(seeds)
+
+
+@pytest.mark.timeout(1_800)
+@pytest.mark.long
+@pytest.mark.parametrize("seeds", [pytest.param(range(2), marks=pytest.mark.ci), range(2, 60)], ids=str)
+def test_a_paused_and_limited_queue_keeps_its_rate_and_loses_no_job_whatever_fails(seeds: range) -> None:
+    counts = sum((checked(seed, THROTTLED_QUEUES).transactions for seed in seeds), Counter[str]())
+    assert (len(seeds), True) == (counts["pauses"], counts["accepts"] >= 10 * len(seeds))
 
 
 @pytest.mark.timeout(1_800)

@@ -44,6 +44,8 @@ class ConsumerGroupData(Resource, tag="KafkaConsumerGroup"):
     """For a share group, the number of its members and its HTTP workers, as of a few seconds ago."""
     dead_count: int | None
     """For a share group, how many of its dead letters wait, in the topics that the client may describe."""
+    is_paused: bool
+    """True for a share group that hands out no jobs, because it has `share.paused`."""
     coordinator_id: int
     """The broker that coordinates the group."""
     coordinator: Relationship
@@ -93,6 +95,7 @@ class GroupFacts(Struct, omit_defaults=True):
     workers_count: int | None = None
     """This field and the next are for share groups. A node of release 0.4.0 does not send them, and skips them."""
     dead_count: int | None = None
+    is_paused: bool = False
 
 
 def facts_of(group: Group, broker_id: int) -> GroupFacts:
@@ -104,6 +107,7 @@ def facts_of(group: Group, broker_id: int) -> GroupFacts:
     if group.type is GroupType.SHARE:
         queue = cast("ShareGroup", group)
         facts.workers_count, facts.dead_count = len(queue.members) + queue.http_workers_count, _dead_count(queue)
+        facts.is_paused = queue.is_paused
     return facts
 
 
@@ -135,6 +139,7 @@ def group_resource(links: Links, facts: GroupFacts) -> ConsumerGroupData:
         members_count=facts.members_count,
         workers_count=facts.workers_count,
         dead_count=facts.dead_count,
+        is_paused=facts.is_paused,
         coordinator_id=facts.coordinator_id,
         coordinator=links.relationship(f"/brokers/{facts.coordinator_id}"),
         consumers=links.relationship(f"{path}/consumers"),

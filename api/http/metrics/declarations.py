@@ -231,6 +231,19 @@ BY_SUBJECT: Final = {
             ["sharegroup", "topic"],
         ),
         Metric(
+            "kraft_share_group_paused",
+            Kind.GAUGE,
+            "1 while the share group is paused, and otherwise 0.",
+            ["sharegroup", "topic"],
+        ),
+        Metric(
+            "kraft_share_group_retention_seconds",
+            Kind.GAUGE,
+            "For a paused share group, how long the topic keeps a job. Absent if the topic is compacted or has "
+            "`retention.bytes`, because a job may then be removed at any age.",
+            ["sharegroup", "topic"],
+        ),
+        Metric(
             "kraft_share_group_failed_jobs_total",
             Kind.COUNTER,
             "Jobs by their end: dead, dropped or (at most) expired.",

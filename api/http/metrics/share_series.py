@@ -6,11 +6,14 @@ topic have series, and `kraft_share_group_topics_omitted` counts the others.
 
 from __future__ import annotations
 
+import math
 from itertools import groupby
 from typing import TYPE_CHECKING, Final
 
 from api.http.groups.queue_counts import counts_of
 from api.http.metrics.exposition import Family, LoopTurns, labels_of
+from metadata.group_configs import is_paused
+from metadata.topic_configs import in_force
 
 if TYPE_CHECKING:
     from broker.node import Node
@@ -24,6 +27,8 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
     age = Family("kraft_share_group_oldest_job_age_seconds")
     lost = Family("kraft_share_group_failed_jobs_total")
     letters = Family("kraft_share_group_dead_letters")
+    paused = Family("kraft_share_group_paused")
+    retention = Family("kraft_share_group_retention_seconds")
     coordinator, now_ms = node.shares.running_coordinator, node.clock.wall_ms()
     pairs = (
         (group.group_id, topic, list(views))
@@ -42,6 +47,9 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
         # Include the letters that were tried again or discarded, because a counter must never fall.
         lost.add(counts.dead_count + cleared_count, labels_of(**names, end="dead"))
         letters.add(counts.dead_count, labels_of(**names))
+        paused.add(int(has_pause := is_paused(node.image.group_configs.get(group_id))), labels_of(**names))
+        if has_pause and (retention_s := _retention_s(node, topic)) is not None:
+            retention.add(retention_s, labels_of(**names))
         for end in ("dropped", "expired"):
             lost.add(getattr(counts, f"{end}_count"), labels_of(**names, end=end))
         if counts.lag is not None:
@@ -50,4 +58,17 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
             for state in ("waiting", "acquired", "delayed", "dying"):
                 jobs.add(getattr(counts, f"{state}_count"), labels_of(**names, state=state))
     omitted.add(omitted_count)
-    return [lag, jobs, age, lost, letters, omitted]
+    return [lag, jobs, age, paused, retention, lost, letters, omitted]
+
+
+def _retention_s(node: Node, name: str) -> float | None:
+    """Return how long the topic keeps a record, or None if that does not depend on the record's age alone."""
+    if (topic := node.image.topic(name)) is None:
+        return None
+    policy, size_bytes, time_ms = (
+        in_force(key, topic.configs, node.topic_defaults)
+        for key in ("cleanup.policy", "retention.bytes", "retention.ms")
+    )
+    if "compact" in policy or int(size_bytes) >= 0:
+        return None
+    return math.inf if int(time_ms) < 0 else int(time_ms) / 1000

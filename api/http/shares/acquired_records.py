@@ -51,6 +51,8 @@ class AcquiredRecords(Struct, forbid_unknown_fields=True):
     """
     must_run_alone: bool
     """Whether the answer's only job is at its last delivery and may crash its worker. Run no other job beside it."""
+    is_paused: bool
+    """Whether the queue is paused. Keep asking: a waiting request gets jobs as soon as the queue is resumed."""
 
 
 def acquired_records(group_id: str, topic: str, jobs: AcquiredJobs, form: Form) -> list[AcquiredRecord]:

@@ -39,6 +39,8 @@ class ShareGroupEntry(Resource, tag="KraftShareGroup"):
     """The number of its members and its HTTP workers, as of a few seconds ago."""
     dead_count: int | None
     """How many of its dead letters wait, in the topics that the client may describe."""
+    is_paused: bool
+    """Whether the group hands out no jobs, because it has `share.paused`."""
     coordinator_id: int
     consumers: Relationship
     """The link to the group's members."""
@@ -103,6 +105,7 @@ def _entry(links: Links, facts: GroupFacts) -> ShareGroupEntry:
         members_count=facts.members_count,
         workers_count=facts.workers_count,
         dead_count=facts.dead_count,
+        is_paused=facts.is_paused,
         coordinator_id=facts.coordinator_id,
         consumers=links.relationship(f"/consumer-groups/{name}/consumers"),
         configs=links.relationship(f"/groups/{name}/configs"),

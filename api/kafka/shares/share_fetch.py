@@ -133,6 +133,12 @@ class _ShareFetch:
         session.fetches[self] = None
         wait_ms = 0 if context.is_draining else min(request.max_wait_ms, context.settings.fetch_wait_ms_max)
         may_acquire = self._acquire()
+        is_limited = bool(self._queues) and self._queues[0].settings.rate_per_s is not None
+        if is_limited and (held_back := [queue for queue in self._queues if queue.needs_permits()]):
+            if self._outcomes:
+                wait_ms = 0  # the response to a verdict must not wait for a permit (Q7)
+            if wait_ms <= 0 and may_acquire and not self._acquired:
+                held_back[0].permits.request(held_back, request.max_records)  # for the client's next fetch
         has_moved = any(error.code in NOT_LEADING for error in self._errors.values())
         if has_moved and not self._acquired and any(isinstance(one, CutOffError) for one in self._errors.values()):
             # The client may have no other node to go to, and would then ask again at once.
@@ -206,8 +212,12 @@ class _ShareFetch:
             max_bytes = min(max_bytes, usage.burst(READS, client))
         return Budget(request.max_records, max_bytes)
 
+    @property
+    def max_records(self) -> int:
+        return self._request.max_records
+
     def on_work(self) -> int:
-        """Try again to acquire records, because a queue has some, is closed or is cut off (`queue.Waiter`)."""
+        """Try again to acquire records, because a queue has some, is closed or is cut off (`permits.Waiter`)."""
         if self._future.cancelled():
             self.give_back()
             return 0

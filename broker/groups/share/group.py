@@ -23,7 +23,7 @@ from broker.groups.share.assignor import Placement, Plan
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import NOT_STARTED, HttpUse, RecordState, SharedPartition, ShareState, StoredRange
 from broker.groups.share.updates import NO_CHAIN, Chain, applied, replayed, size_bytes
-from metadata.group_configs import SHARE_SESSION_TIMEOUT
+from metadata.group_configs import SHARE_SESSION_TIMEOUT, is_paused
 from metadata.image import Image, Topic
 from metadata.integers import MAX_INT32
 from wire.errors import ErrorCode
@@ -188,6 +188,10 @@ class ShareGroup(Group):
     def session_timeout_ms(self) -> int:
         context = self._context
         return context.number(self.group_id, SHARE_SESSION_TIMEOUT, context.settings.share_session_timeout_ms)
+
+    @property
+    def is_paused(self) -> bool:
+        return is_paused(self._context.image().group_configs.get(self.group_id))
 
     def new_member(self, member_id: str, client_id: str, client_host: str) -> ShareMember:
         return ShareMember(

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from broker.configuration.part_settings import GroupSettings
 from metadata import group_configs as keys
 from metadata.broker_settings import CLUSTER_WIDE, PRESETS_FOR_ALL
-from metadata.group_configs import DEAD_LETTER_PREFIX, GROUP_CONFIGS, parse_start
+from metadata.group_configs import DEAD_LETTER_PREFIX, GROUP_CONFIGS, parse_rate, parse_start
 from metadata.image import Image
 
 Presets = dict[str, str]
@@ -32,6 +32,8 @@ class ShareSettings(NamedTuple):
     dead_letter_topic: str
     """The name of the group's topic of dead letters, or "" if the group has none."""
     copies_record: bool
+    is_paused: bool
+    rate_per_s: float | None
 
 
 def safe_presets(group_id: str) -> Presets:
@@ -76,4 +78,6 @@ def settings_of(values: Mapping[str, str]) -> ShareSettings:
         may_renew=values[keys.SHARE_RENEW] == "true",
         dead_letter_topic=values[keys.DEAD_LETTER_TOPIC],
         copies_record=values[keys.DEAD_LETTER_COPY] == "true",
+        is_paused=keys.is_paused(values),
+        rate_per_s=parse_rate(values[keys.SHARE_RATE_LIMIT]),
     )

@@ -207,12 +207,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}, and loses ground"
+      - record: queue:kraft_oldest_job_age_seconds:max
+        expr: max by (job, namespace, app_kubernetes_io_instance, sharegroup, topic) (max_over_time(kraft_share_group_oldest_job_age_seconds[5m]))
+      # Only a paused queue has this series, and only if nothing but their age removes its jobs.
+      - record: queue:kraft_paused_retention_seconds:min
+        expr: min by (job, namespace, app_kubernetes_io_instance, sharegroup, topic) (last_over_time(kraft_share_group_retention_seconds[5m]))
       - alert: KraftJobOld
         # Raise the 900 s if your jobs may run or wait for a retry that long.
-        expr: max by (job, namespace, app_kubernetes_io_instance, sharegroup, topic) (max_over_time(kraft_share_group_oldest_job_age_seconds[5m])) > 900
+        expr: |
+          queue:kraft_oldest_job_age_seconds:max > 900 unless queue:kraft_paused_retention_seconds:min
+          or queue:kraft_oldest_job_age_seconds:max > queue:kraft_paused_retention_seconds:min / 2
         labels: {severity: warning}
         annotations:
-          summary: "A job of queue {{ $labels.sharegroup }} in {{ $labels.topic }} is {{ $value | humanizeDuration }} old: check its workers"
+          summary: "A job of queue {{ $labels.sharegroup }} in {{ $labels.topic }} is {{ $value | humanizeDuration }} old: check its workers, or resume it before retention removes the job"
       # A queue's counts move with its coordinator, and no node or two nodes may report them for a moment.
       - record: queue:kraft_failed_jobs:max
         expr: max by (job, namespace, app_kubernetes_io_instance, sharegroup, topic, end) (kraft_share_group_failed_jobs_total)

@@ -136,6 +136,17 @@ def near_every_limit():
     return story.condition("link_cut", lambda minute: minute in (3, 3.5, 9), is_named=False)
 
 
+def paused_queue(*alerts, retention_s, age_s, until=99, minutes=12):
+    """The queue's coordinator moves around minute 4, so that no node reports the queue then."""
+
+    def reported(value, until=99):
+        return lambda minute: None if 3 < minute < 5 or minute > until else value
+
+    story = Story("Notice", *alerts, minutes=minutes).condition("queue_paused", 1)
+    story.add("kraft_share_group_oldest_job_age_seconds", reported(age_s), **QUEUE)
+    return story.add("kraft_share_group_retention_seconds", reported(retention_s, until), **QUEUE)
+
+
 def at_times(minute):
     return minute % 2 == 0
 
@@ -193,6 +204,12 @@ STORIES = {
         "kafka_consumergroup_lag", lambda minute: None if at_times(minute) else 20_000 * minute
     ),
     "workers stop": lasting("JobOld", "kraft_share_group_oldest_job_age_seconds", 901, **QUEUE),
+    "a paused queue has old jobs": paused_queue(retention_s=7200, age_s=3600),
+    "a paused queue keeps its jobs for ever": paused_queue(retention_s=float("inf"), age_s=10**8),
+    "a paused queue has used half of its retention": paused_queue("JobOld", retention_s=7200, age_s=3601),
+    "a paused queue has a short retention": paused_queue("JobOld", retention_s=600, age_s=301),
+    "a paused queue has a retention by size": paused_queue("JobOld", retention_s=None, age_s=901),
+    "a resumed queue stays behind": paused_queue("JobOld", retention_s=7200, age_s=901, until=6),
     "the first dead letter": lasting("NewDeadLetters", FAILED_JOBS, appearing, minutes=8, end="dead", **QUEUE),
     "another dead letter": Story("NewDeadLetters").add(FAILED_JOBS, lambda m: 5 + (m > 20), end="dead", **QUEUE),
     "jobs expire": lasting("JobsLost", FAILED_JOBS, appearing, minutes=8, end="expired", **QUEUE),

@@ -223,6 +223,7 @@ async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
     await api.ready("orders", 1)
     await api.produce("orders", 0, "a")
     assert 200 == (await api.commit("g", {("orders", 0): 0})).status
+    await api("PUT", "/v3/clusters/-/groups/q/configs/share.paused", json={"value": "true"})
     await api("POST", "/v3/clusters/-/share-groups/q/records:acquire", json={"topics": ["orders"]})
     await api.cluster.members[api.coordinator("q")].node.shares.coordinator.watch()
     found = await scraped_with_lags(api, 1)

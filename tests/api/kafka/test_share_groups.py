@@ -139,6 +139,22 @@ async def test_latest_is_fixed_by_the_first_assignment_and_new_partitions_begin_
     ]
 
 
+async def test_q8_a_member_gets_no_job_of_a_paused_queue_and_only_as_many_as_the_limit_allows(node):
+    queue = await HttpQueue(node).create("a", "b", "c", share_paused="true", share_rate_limit="1/h", **EARLIEST)
+    member = await join(queue)
+    assert {} == await member.fetch(wait_ms=20)
+    waiting = asyncio.ensure_future(member.fetch(wait_ms=30_000))
+    await queue.configure(share_paused="false")
+    assert {0: 1} == await waiting
+    async with asyncio.timeout(10):  # Q7: the response to the verdict does not wait for the next permit
+        assert {} == await member.fetch((0, 0, ACCEPT), wait_ms=30_000)
+    await queue.configure(share_rate_limit="1000/s")
+    async with asyncio.timeout(60):  # a member that never waits gets jobs too
+        while not (found := await member.fetch()):
+            pass
+    assert 1 == found[1]
+
+
 async def test_one_setting_gives_the_presets_to_new_groups_of_kafka_clients(node):
     earlier, queue = await HttpQueue(node).create(), await HttpQueue(node).create("old")
     await join(earlier)

@@ -31,6 +31,19 @@ async def test_a_queue_goes_on_with_its_unfinished_jobs(source, target, kraft, f
     assert 1 == len((await target.read("dlq.q"))[2])
 
 
+async def test_a_restored_queue_is_still_paused_and_limited(source, target, kraft, folder):
+    await source.create("t")
+    await source.write(records(*[b"job"] * 6))
+    await acknowledge(source, accept=list((await acquire(source)).values()))
+    await kraft(source, "group", "config", "q", "-c", "share.rate.limit=1/h")
+    await kraft(source, "group", "pause", "q")
+    await kraft(source, "backup", folder)
+    await kraft(target, "restore", folder)
+    assert {} == await acquire(target)
+    await kraft(target, "group", "resume", "q")
+    assert [(4, 1)] == list(await acquire(target, timeout=30_000))
+
+
 async def test_a_queue_is_never_ahead_of_the_copy_of_its_records(source, target, kraft, folder, monkeypatch):
     await source.create("t")
     await source.write(records(*[b"job"] * 4))

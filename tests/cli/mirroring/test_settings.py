@@ -95,6 +95,7 @@ async def test_m5_topics_and_groups_get_what_is_in_force_and_the_brokers_differe
         for group in ("jobs", "tuned"):
             await source.http("POST", f"/share-groups/{group}/offsets:reset", json={"topics": ["t"], "offset": 0})
         await configure(source, "jobs", START, "earliest")
+        await configure(source, "jobs", "share.paused", "true")
         await configure(source, "not-begun", START, "earliest")
         await configure(target, "tuned", LOCK, "90000")
         await target.http("PUT", f"/broker-configs/{PRESETS_FOR_ALL}", json={"value": "true"})
@@ -106,7 +107,7 @@ async def test_m5_topics_and_groups_get_what_is_in_force_and_the_brokers_differe
         assert f"group tuned keeps {LOCK}=90000, which it has here already, but at the source it has {LOCK}=6" in said
         assert "jobs that they have finished may run again: jobs, tuned." in said
         assert {
-            "jobs": {START: "earliest", LOCK: "60000"},
+            "jobs": {START: "earliest", LOCK: "60000", "share.paused": "true"},
             "not-begun": {START: "earliest"},
             "tuned": {LOCK: "90000"},
         } == dict(target.node.image.group_configs)

@@ -46,9 +46,12 @@ class QueueNemesis(TransactionNemesis):
 
 
 class QueueCourse(MixedFaultsCourse):
+    ledger_type = Ledger
+
     def __init__(self, cluster: SimulatedCluster, nemesis: Nemesis) -> None:
         super().__init__(cluster, nemesis)
-        self._ledger = Ledger(cluster, self._history, self.transactions)
+        self._settings = dict(SETTINGS)
+        self._ledger = self.ledger_type(cluster, self._history, self.transactions)
         self._workers = [kind(cluster, next(self._history.client_numbers), self._ledger) for kind in WORKERS]
 
     async def run(self) -> None:
@@ -63,7 +66,7 @@ class QueueCourse(MixedFaultsCourse):
         await super().run()
         for worker in self._workers:
             worker.is_calm = True
-        await self._cluster.until(self._has_no_lag, "all jobs finished", HEALED_WITHIN_S, promise="Q2")
+        await self._cluster.until(self._has_no_lag, "all jobs finished", self._time_to_finish_s(), promise="Q2")
         dead = self._dead_letters()
         for source in data_partitions(self._cluster):
             offsets = {offset for *partition, offset in dead if partition == [source.topic, source.partition]}
@@ -80,16 +83,22 @@ class QueueCourse(MixedFaultsCourse):
         cluster = self._cluster
         if not (is_late := cluster.seed % 5 == 4):
             await self._create_dead_letters()
-        changes = tuple(ConfigChange(name=name, value=str(value)) for name, value in SETTINGS.items())
+        changes = tuple(ConfigChange(name=name, value=str(value)) for name, value in self._settings.items())
         cluster.ask(1, AlterGroupConfigsRequest(group_id=GROUP, changes=changes))
         await cluster.until(
             lambda: all(one.node.image.group_configs for one in cluster.processes.values()), "the settings known", 15
         )
-        for worker in self._workers:
-            worker.run(worker.work(), "worker")
+        self._start_workers()
         await super()._work()
         if is_late:
             await self._create_dead_letters()
+
+    def _time_to_finish_s(self) -> float:
+        return HEALED_WITHIN_S
+
+    def _start_workers(self) -> None:
+        for worker in self._workers:
+            worker.run(worker.work(), "worker")
 
     def _leader(self, name: str, partition: int) -> Any:
         process = self._cluster.processes.get(leader_of(self._cluster, name, partition))

@@ -9,11 +9,12 @@ from msgspec import structs
 
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import RecordState, Verdict
-from broker.shares import queue
+from broker.shares import context, queue
 from broker.shares.job_log import JobLog
 from broker.shares.partition import Form, SharePartition
+from broker.shares.rate_limit import PermitBucket
 from broker.shares.state_writer import StateWriter
-from tests.simulation.kinds import QUEUES
+from tests.simulation.kinds import QUEUES, THROTTLED_QUEUES
 from tests.simulation.mutant import Mutants
 from wire.errors import RefusedError
 
@@ -100,4 +101,34 @@ def delays_forgotten_after_failover() -> Iterator[None]:
         return structs.replace(one, wait_ms=0) if one.state == RecordState.DELAYED else one
 
     with _storing(lambda ranges: list(map(without_delay, ranges))):
+        yield
+
+
+@mutant("leaders ignore a pause", "Q8", kind=THROTTLED_QUEUES)
+def pause_ignored() -> Iterator[None]:
+    settings_of = context.settings_of
+    with patch.object(context, "settings_of", lambda values: settings_of(values)._replace(is_paused=False)):
+        yield
+
+
+@mutant("each leader gets the whole rate of a queue", "Q8", kind=THROTTLED_QUEUES)
+def rate_for_each_leader() -> Iterator[None]:
+    take = PermitBucket.take
+
+    def take_from_own(bucket: PermitBucket, broker_id: int, *args: Any, **kwargs: Any) -> Any:
+        return take(vars(bucket).setdefault(f"own_{broker_id}", PermitBucket()), broker_id, *args, **kwargs)
+
+    with patch.object(PermitBucket, "take", take_from_own):
+        yield
+
+
+@mutant("the rate of a queue is divided evenly between two leaders", "Q8", "Q2", kind=THROTTLED_QUEUES)
+def rate_divided_among_leaders() -> Iterator[None]:
+    take = PermitBucket.take
+
+    def take_half(bucket: PermitBucket, broker_id: int, count: int, *, rate_per_s: float, now_ms: float) -> Any:
+        own = vars(bucket).setdefault(f"own_{broker_id}", PermitBucket())
+        return take(own, broker_id, count, rate_per_s=rate_per_s / 2, now_ms=now_ms)
+
+    with patch.object(PermitBucket, "take", take_half):
         yield

@@ -42,6 +42,7 @@ class Worker(Client, ABC):
     def __init__(self, cluster: SimulatedCluster, number: int, ledger: Ledger) -> None:
         super().__init__(cluster, number)
         self.is_calm = False
+        self.only_source: TransactionPartition | None = None
         self.answer_timeout_s = ANSWER_S
         self._ledger = ledger
         self._leader_id = 0
@@ -51,7 +52,7 @@ class Worker(Client, ABC):
             if not (partitions := data_partitions(self.cluster)):
                 await self.rest(0.03)
                 continue
-            source = self.rng.choice(partitions)
+            source = self.only_source or self.rng.choice(partitions)
             self._leader_id = self.leader_of(source.partition, source.topic)
             held = await self._begin(source)
             while held:

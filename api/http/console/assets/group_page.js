@@ -18,6 +18,7 @@ const LOAD_MS = 3000;
 const HISTORY_MS = 10_000;
 const LOOKS_KEPT = 20;
 const TREND_MS = 30_000;
+const RATE_LIMIT = "share.rate.limit";
 const STATES = { STABLE: "good", EMPTY: "", DEAD: "bad" };
 const AWAITED = { JOIN: "must join", ASSIGN: "must assign", REVOKE: "must give up partitions", HEARTBEAT: "must send a heartbeat" };
 
@@ -26,7 +27,7 @@ export function typeText(group) {
 }
 
 /** To Kafka's protocol, a queue that has only HTTP workers is empty and has no members. */
-export const stateOf = (group) => (group.workers_count > 0 ? "STABLE" : group.state);
+export const stateOf = (group) => (group.is_paused ? "PAUSED" : group.workers_count > 0 ? "STABLE" : group.state);
 export const membersOf = (group) => group.workers_count ?? group.members_count;
 
 export function stateBadge(state) {
@@ -140,7 +141,7 @@ export function openGroup(root, route, group) {
     show(
       figures,
       tiles([
-        ["State", stateBadge(queue?.http_workers.length > 0 ? "STABLE" : facts.state)],
+        ["State", stateBadge(facts.is_paused ? "PAUSED" : queue?.http_workers.length > 0 ? "STABLE" : facts.state)],
         ["Lag", count(total), "Messages that the group has yet to read"],
         ["Change/s", growthText(perSecond)],
         ["Caught up", total === 0 ? (shortfall(queue) ?? "yes") : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–", "At the speed of the last half minute"],
@@ -149,6 +150,8 @@ export function openGroup(root, route, group) {
         ["Coordinator", `node ${facts.coordinator_id}`],
       ]),
       queue && tiles(queueTiles(queue)),
+      facts.is_paused && notice("warning", "The queue is paused and hands out no jobs, while retention continues. The command kraft group resume ends the pause."),
+      queue?.settings[RATE_LIMIT] ? notice("", `The queue is limited to ${queue.settings[RATE_LIMIT]}, over all its workers.`) : null,
       queue?.dropped_count > 0 && notice("warning", `The group has dropped ${counted(queue.dropped_count, "job")} without a dead letter.`),
       [...new Set(queue?.partitions.map((one) => one.copy_failure))].filter(Boolean).map((text) => notice("warning", `Dead letters wait: ${text}`)),
     );

@@ -2,7 +2,7 @@
 
 import { groupAddress, HOME, pageAddress, topicAddress } from "./addresses.js";
 import { createChart, lastHour } from "./chart.js";
-import { element, pageHead, pane, show } from "./elements.js";
+import { badge, element, pageHead, pane, show } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { bytes, count, duration, rate } from "./format.js";
 import { createTroubles, health, verdictOf } from "./health.js";
@@ -139,7 +139,7 @@ function createQueues() {
   const table = createTable({
     label: "Queues",
     columns: [
-      { title: "Queue", cell: (one) => element("a", { href: groupAddress(one.share_group_id) }, one.share_group_id) },
+      { title: "Queue", cell: (one) => [element("a", { href: groupAddress(one.share_group_id) }, one.share_group_id), ...(one.is_paused ? [" ", badge("paused", "warning")] : [])] },
       { title: "Workers", cell: (one) => count(one.workers_count), isNumber: true, width: "100px" },
       { ...DEAD_COLUMN, order: null },
     ],
