@@ -445,7 +445,8 @@ def paused_queue_notices(image: Image) -> Iterator[Finding]:
     """Yield a notice for each of the first paused queues, and one for all the others."""
     paused = sorted(group_id for group_id, own in image.group_configs.items() if is_paused(own))
     for group_id in paused[:NAMED_MAX]:
-        argument = "-- " * group_id.startswith("-") + shlex.quote(group_id)
+        # Quotes for the shell would leave control characters as they are, and a terminal would obey them.
+        argument = "-- " * group_id.startswith("-") + shlex.quote(group_id) if group_id.isprintable() else "GROUP"
         yield Finding(
             Condition.QUEUE_PAUSED,
             f"queue {group_id!r} is paused, while retention continues: `kraft group resume {argument}` ends the pause",
