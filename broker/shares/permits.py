@@ -45,6 +45,8 @@ class Limited(Protocol):
 
     def needs_permits(self) -> bool: ...
 
+    def has_job(self) -> bool: ...
+
     def available_count(self) -> int: ...
 
     def wake_waiters(self) -> int: ...
@@ -106,10 +108,8 @@ class Permits:
             except (RefusedError, OutcomeUnknownError):
                 grant = Grant(0, RETRY_MS)
             self._count, self._expiry_s = grant.permit_count, self._loop.time() + PERMIT_MS / 1000
-            self._is_refused, self._wished_count = (
-                not grant.permit_count,
-                0,
-            )  # who still wishes for permits says so again
+            self._is_refused = not grant.permit_count
+            self._wished_count = 0  # a request that still wants permits asks again
             self._announce_answer()
             await (self._offer() if grant.permit_count else asyncio.sleep(grant.wait_ms / 1000))
             self._is_refused = False
@@ -126,17 +126,23 @@ class Permits:
         self._queues = {
             queue: None for queue in self._queues if (queue.waiters or wished_count) and queue.needs_permits()
         }
+        # Markers and aborted records must not use up a permit. This reads the log, so it stops at the first job.
+        if not any(queue.has_job() for queue in self._in_turn()):
+            self._queues = {}
         # A worker waits at many queues, so a sum over the queues would count it many times.
         waiters = max((queue.waiters for queue in self._queues), key=len, default=())
         jobs_count = sum(max(1, queue.available_count()) for queue in self._queues)
         return min(jobs_count, wished_count + sum(waiter.max_records for waiter in waiters))
+
+    def _in_turn(self) -> list[Limited]:
+        return sorted(self._queues, key=lambda queue: queue.turn)
 
     async def _offer(self) -> None:
         """Wake as many waiters as there are permits, until the permits are used up or have expired."""
         while self.count:
             self._used_up.clear()
             offered_count = 0
-            for queue in sorted(self._queues, key=lambda queue: queue.turn):
+            for queue in self._in_turn():
                 if offered_count >= self.count:
                     break
                 offered_count += queue.wake_waiters()

@@ -321,6 +321,12 @@ class Queue:
         """Return whether the queue has a rate limit, and has records that it would give out with permits."""
         return self.settings.rate_per_s is not None and not self.settings.is_paused and self._has_records()
 
+    def has_job(self) -> bool:
+        """Finish the offsets without a job, such as markers, and return whether a permit would still be of use."""
+        self._finder.pass_gaps(self._clock.wall_ms())
+        self._store_if_changed()
+        return self._has_records()
+
     def _has_records(self) -> bool:
         can_read = not self._has_read_failed and self.loading is None
         return self.is_open and self._failure is None and can_read and self._finder.has_work()

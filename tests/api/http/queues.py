@@ -3,10 +3,14 @@
 import asyncio
 import itertools
 
+from broker.replication.replica import ACKS_ALL
 from tests.api.http.real_groups import C
 from tests.waiting import until
+from wire.markers import Marker
+from wire.record_batch import build_batch
 
 _numbers = itertools.count()
+_producer_ids = itertools.count(1000)
 
 
 class HttpQueue:
@@ -69,3 +73,12 @@ class HttpQueue:
 
 def deliveries(records):
     return [(record["value"]["data"], record["delivery_count"]) for record in records]
+
+
+async def write_transaction(queue, count, *, commits):
+    replica = queue.api.cluster.leader(queue.topic).node.replica(queue.topic.topic_id, 0)
+    producer_id = next(_producer_ids)
+    stamp = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": 0, "is_transactional": True}
+    replica.append_now(build_batch([(b"key", b"t", (), 1)] * count, **stamp), acks=ACKS_ALL, in_transaction=True)
+    offset = replica.append_marker(Marker(producer_id, 0, commits, 0)).last_offset
+    await until(lambda: replica.log.last_stable_offset > offset)

@@ -1,7 +1,6 @@
 """Queues at their edges: turns, delays across leaders, and the count of lost jobs (Q2, Q5)."""
 
 import asyncio
-import itertools
 from collections import Counter
 
 import pytest
@@ -9,21 +8,17 @@ import pytest_asyncio
 
 from api.http.shares import acknowledge, acquire
 from broker.errors import OutcomeUnknownError
-from broker.replication.replica import ACKS_ALL
 from broker.shares import budget
 from broker.shares.calls import OpenShare
 from broker.shares.context import ShareContext
 from broker.shares.leader import ShareLeader
-from tests.api.http.queues import HttpQueue, deliveries
+from tests.api.http.queues import HttpQueue, deliveries, write_transaction
 from tests.api.http.real_groups import C, group_cluster
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
-from wire.markers import Marker
-from wire.record_batch import build_batch
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 HOUR_MS = 3_600_000
-_producer_ids = itertools.count(1000)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -39,14 +34,6 @@ def leader_of(queue):
 
 def open_queue(queue):
     return leader_of(queue).shares.leader.queue(queue.name, (queue.topic.topic_id, 0))
-
-
-async def write_transaction(queue, count, *, commits):
-    replica, producer_id = open_queue(queue).replica, next(_producer_ids)
-    stamp = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": 0, "is_transactional": True}
-    replica.append_now(build_batch([(b"key", b"t", (), 1)] * count, **stamp), acks=ACKS_ALL, in_transaction=True)
-    offset = replica.append_marker(Marker(producer_id, 0, commits, 0)).last_offset
-    await until(lambda: replica.log.last_stable_offset > offset)
 
 
 async def notices_of(queue):

@@ -2,13 +2,14 @@
 
 import asyncio
 import time
+from urllib.parse import quote
 
 import pytest
 import pytest_asyncio
 
 from broker.shares.calls import PERMIT_MS, TakePermits
 from broker.shares.context import ShareContext
-from tests.api.http.queues import HttpQueue, deliveries
+from tests.api.http.queues import HttpQueue, deliveries, write_transaction
 from tests.api.http.real_groups import C, group_cluster
 from tests.waiting import until
 
@@ -74,6 +75,17 @@ async def test_every_node_shows_a_pause(nodes):
     assert not any("paused" in notice for notice in nodes.cluster.running_nodes[0].health().notices)
 
 
+async def test_the_notice_of_a_pause_escapes_control_characters_in_the_name(nodes):
+    name = quote("red\x1b[31m\u202e")
+    path = f"{C}/groups/{name}/configs:alter"
+    assert 204 == (await nodes("POST", path, json={"data": [{"name": "share.paused", "value": "true"}]})).status
+    health = nodes.cluster.running_nodes[0].health
+    await until(lambda: any("is paused" in notice for notice in health().notices))
+    notices = health().notices
+    assert 204 == (await nodes("POST", path, json={"data": [{"name": "share.paused", "value": "false"}]})).status
+    assert [] == [notice for notice in notices if not notice.isprintable()]
+
+
 @pytest.mark.parametrize(
     ("topic", "retention_s"),
     [
@@ -117,6 +129,20 @@ async def test_q7_with_no_permit_left_verdicts_are_stored_and_waiting_jobs_use_n
 
     await queue.configure(share_rate_limit="")
     assert [("b", 1)] == deliveries(await waiting)
+
+
+@pytest.mark.parametrize("waits", [False, True])
+async def test_q8_markers_and_aborted_records_use_up_no_permit(nodes, waits):
+    queue = await HttpQueue(nodes).create(share_rate_limit="1/h")
+    await queue.acquire()
+    waiting = asyncio.ensure_future(queue.acquire(timeout=30_000)) if waits else None
+    await until(lambda: not waits or open_queue(queue).waiters)
+    await write_transaction(queue, 3, commits=False)
+    assert [] == await queue.acquire()
+    await until(lambda: not open_queue(queue).permits.count)
+    await queue.produce("a")
+    async with asyncio.timeout(10):
+        assert [("a", 1)] == deliveries(await (waiting or queue.acquire()))
 
 
 async def test_q8_permits_expire_and_are_requested_only_for_a_limited_queue_with_jobs_and_workers(nodes, monkeypatch):
