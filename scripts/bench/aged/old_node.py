@@ -23,6 +23,7 @@ WAIT_S_MAX: Final = 300
 WRITER_TOPIC: Final = "writer"
 WRITER_PAUSE_S: Final = 0.05
 IDLE_S: Final = 3
+IDLE_SHARE_MAX: Final = 0.15
 
 
 class Cost(NamedTuple):
@@ -88,9 +89,14 @@ class OldNode:
         return sum('"log compacted"' in line and f'"{topic}-' in line for line in lines)
 
     def measure_idle(self) -> None:
-        """Find the share of a core that the node needs without the measured work."""
+        """Wait until earlier work has ended, and find the share of a core that the node needs without any."""
+
+        def busy_share() -> float:
+            return self.measure(lambda: time.sleep(1)).cpu_ms / 1000
+
         self._idle_share = 0.0
-        self._idle_share = min(self.measure(lambda: time.sleep(1)).cpu_ms for _ in range(IDLE_S)) / 1000
+        wait_for(lambda: busy_share() < IDLE_SHARE_MAX, "the node to become idle")
+        self._idle_share = min(busy_share() for _ in range(IDLE_S))
 
     def measure(self, work: Callable[[], object]) -> Cost:
         is_over = threading.Event()
