@@ -86,8 +86,9 @@ def running_seaweed(folder):
         process.wait()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def seaweed(tmp_path_factory):
+    """A server for one module only, because an idle SeaweedFS can keep half a core busy."""
     with running_seaweed(tmp_path_factory.mktemp("seaweed")) as server:
         yield server
 
