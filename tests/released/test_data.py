@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 from kio.schema.produce.v9.request import PartitionProduceData, ProduceRequest, TopicProduceData
 
@@ -29,6 +29,7 @@ from tests.faults.client import Client
 from tests.faults.harness import Node
 from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, StepError
 from tests.ports import free_ports
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.sampled(1)  # the latest format, so that the fast tests share one cluster
 
@@ -120,7 +121,7 @@ def assert_records_are_whole(released: Released, names: list[str]) -> None:
         partition = released.manifest["partitions"][name]
         topic, _, number = name.rpartition("-")
         at = TopicPartition(topic, int(number))
-        assert (partition["begin"], partition["end"]) == consumer.get_watermark_offsets(at, timeout=30)
+        assert (partition["begin"], partition["end"]) == watermarks(consumer, at)
         consumer.assign([TopicPartition(topic, int(number), partition["begin"])])
         rows = [row(message) for message in read(consumer, until=partition["end"])]
         if topic == "state":  # compacted: the last record of each key stays
@@ -128,6 +129,22 @@ def assert_records_are_whole(released: Released, names: list[str]) -> None:
         else:
             assert partition["rows"] == rows
     consumer.close()
+
+
+def watermarks(consumer: Consumer, at: TopicPartition) -> tuple[int, int]:
+    """Leaders return to their preferred brokers just after a start, and librdkafka does not retry this request."""
+    found = []
+
+    def is_answered() -> bool:
+        try:
+            found.append(consumer.get_watermark_offsets(at, timeout=30))
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
+                raise
+        return bool(found)
+
+    wait_until(is_answered, f"the leader of {at} is known")
+    return found[0]
 
 
 def read(consumer: Consumer, *, until: int) -> Iterator[Any]:
