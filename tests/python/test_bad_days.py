@@ -18,7 +18,7 @@ from cli.client.http_client import HttpClient
 from cli.client.login import Login, ServerAccess
 from cli.jobs.worker_sessions import access_of
 from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
-from kraft_log.core.blocking_runtime import BlockingRuntime
+from kraft_log.core.blocking_runtime import BlockingRuntime, JobThreads
 from kraft_log.core.calls import Call
 from kraft_log.core.retries import Attempts, NoAnswerError
 from tests.python.both_clients import values
@@ -224,7 +224,7 @@ def test_a_job_that_gets_no_thread_is_given_back(kraft_client, topic, monkeypatc
     start, deliveries = threading.Thread.start, []
 
     def start_no_handler(thread):
-        if thread.name == "kraft" and thread._args[0].__qualname__ == "FunctionHandler._run":
+        if getattr(thread._target, "__func__", None) is JobThreads._serve_jobs:
             raise RuntimeError("can't start new thread")
         start(thread)
 

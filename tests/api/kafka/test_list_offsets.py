@@ -19,11 +19,12 @@ def asked_of(replica: Replica, timestamp: int) -> tuple[ErrorCode, int]:
     """(error, offset), as the broker of this replica answers a consumer."""
     topic = Topic(topic_id=TOPIC_ID, name="pay", partitions=(state_of((1, 2)),))
     image = SimpleNamespace(topic=lambda _name: topic)
-    node = SimpleNamespace(image=image, replica=lambda _topic_id, _partition: replica)
+    authorizer = SimpleNamespace(is_off=True)
+    node = SimpleNamespace(image=image, authorizer=authorizer, replica=lambda _topic_id, _partition: replica)
     caller: Any = SimpleNamespace(listener=SimpleNamespace(context=SimpleNamespace(node=node)))
     partition = ListOffsetsPartition(timestamp=timestamp)
     request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic("pay", [partition])])
-    (answer,) = handle(caller, RequestHeader(api_version=9), request).topics[0].partitions
+    (answer,) = handle.handle(caller, RequestHeader(api_version=9), request).topics[0].partitions
     return ErrorCode(answer.error_code), answer.offset
 
 
