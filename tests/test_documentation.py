@@ -240,7 +240,8 @@ def test_the_reference_has_every_method_of_the_client():
             for method, _ in inspect.getmembers(one, inspect.isfunction):
                 owners = {f"{owner.__name__}{method}".lower() for owner in one.__mro__}
                 assert method.startswith("_") or owners & classes, f"{name}.{method}"
-    assert {name for name in vars(Routes) if name[0] != "_"} <= anchors(references.FOLDER / "python-routes.md")
+    listed = re.findall(r"\| `(\w+)\(", (references.FOLDER / "python-routes.md").read_text())
+    assert sorted(name for name in vars(Routes) if name[0] != "_") == sorted(listed)
 
 
 def test_the_declared_metrics_are_those_that_a_node_reports():
@@ -310,12 +311,11 @@ def test_every_page_is_in_the_index():
     assert [] == [name for name in names if f"({name})" not in text]
 
 
-def test_only_the_pages_about_upgrades_say_which_metadata_version_a_feature_needs():
+def test_only_the_page_about_upgrades_says_which_metadata_version_a_feature_needs():
     """A new cluster has the latest version, so the other pages would burden most readers with the past."""
     pages = [page for page in (ROOT / "README.md", *PAGES) if page.parent.name != "internals"]
     naming = {page.name for page in pages if re.search(r"(?i)metadata\s+version\s+(?:below\s+)?\d", page.read_text())}
-    naming -= {"python-routes.md", "python-types.md"}  # these repeat the OpenAPI document
-    assert {"upgrade.md", "earlier-releases.md"} == naming
+    assert {"upgrade.md"} == naming
 
 
 def test_the_table_of_conditions_says_what_is_declared():

@@ -15,7 +15,7 @@ from types import ModuleType
 from typing import Any, Final, TypeAlias
 
 import kraft_log
-from kraft_log import api_types, testing
+from kraft_log import testing
 from kraft_log.core.calls import Options
 from kraft_log.core.routes import Routes
 from scripts.manual.markup import fenced, page, prose, table
@@ -26,11 +26,13 @@ MODULES: Final = ("client", "async_client", "records", "errors", "testing")
 """The modules that define the public names, in the order of the page."""
 ABOUT_CLASSES: Final = """These are the public names of `kraft_log`, followed by those of `kraft_log.testing`.
 [The Python client](python-client.md) explains how they behave when something fails."""
-ABOUT_ROUTES: Final = """`Client.api` has a method for each [route](routes.md) of the HTTP API.
-`AsyncClient.api` has the same methods as coroutines.
-[Call any route](python-client.md#call-any-route) has examples."""
-ABOUT_TYPES: Final = """The [methods for routes](python-routes.md) take and return plain dicts.
-These `TypedDict` classes of `kraft_log.api_types` describe their keys. Bytes are text in base64."""
+ABOUT_ROUTES: Final = """`Client.api` has a method for each [route](routes.md) of the HTTP API, and `AsyncClient.api`
+has the same methods as coroutines. [Call any route](python-client.md#call-any-route) has examples.
+
+Request bodies and responses are plain dicts, in which bytes are base64 text. The `TypedDict` classes of
+`kraft_log.api_types` describe their keys to your editor and type checker. `help(kraft.api.create_topic)` shows a
+method's query parameters and types, and the page `/docs` of any node shows every field."""
+CLUSTER_PATH: Final = "/v3/clusters/-"
 
 
 def classes() -> str:
@@ -47,51 +49,23 @@ def classes() -> str:
 
 
 def routes() -> str:
+    rows = []
+    for method in _node(Routes).body:
+        if isinstance(method, Function):
+            ((verb, path),) = re.findall(r"build\(f?'([A-Z]+) ([^']+)'", ast.unparse(method))
+            path = re.sub(r"segment\((\w+)\)", r"\1", path).replace(CLUSTER_PATH, "C")
+            arguments = ", ".join(argument.arg for argument in method.args.args[1:])
+            rows.append((path, verb, f"`{method.name}({arguments})`"))
     blocks = [
         ABOUT_ROUTES,
-        "## `using`",
+        "## Methods",
+        f"`C` stands for `{CLUSTER_PATH}`.",
+        table(("route", "method"), [(f"`{verb} {path}`", call) for path, verb, call in sorted(rows)]),
+        "## Options of a call",
         "`kraft.api.using(...)` returns the same methods with other options:",
         _attribute_table("option", _node(Options).body),
     ]
-    for method in _node(Routes).body:
-        if isinstance(method, Function):
-            signature = re.sub(r"-> Call\[(.*)\]$", r"-> \1", _signature(method, Routes, method.name))
-            names = dict.fromkeys(re.findall(r"api_types\.(\w+)", signature))
-            links = ", ".join(f"[`{name}`](python-types.md#{name.lower()})" for name in names)
-            (request,) = re.findall(r"build\(f?'([A-Z]+ [^']+)'", ast.unparse(method))
-            request = re.sub(r"segment\((\w+)\)", r"\1", request)
-            blocks += [
-                f"## `{method.name}`",
-                fenced("python", signature.replace("api_types.", "")),
-                *_docstring(method),
-                f"Route: `{request}`." + (f" Types: {links}." if links else ""),
-            ]
     return page("Python methods for routes", "the routes in api/http/", blocks)
-
-
-def types() -> str:
-    found: dict[str, tuple[list[str], list[tuple[str, str, str]]]] = {}
-    for node in _tree(api_types).body:
-        match node:
-            case ast.ClassDef():
-                found[node.name] = list(_docstring(node)), list(_attributes(node.body))
-            case ast.Assign([ast.Name(name)], ast.Call(args=[_, ast.Dict(keys, values)])):  # its keys are no names
-                pairs = zip(keys, values, strict=True)
-                found[name] = [], [(ast.literal_eval(key), ast.unparse(kind), "") for key, kind in pairs if key]
-            case ast.Expr(ast.Constant(str(text))) if found:  # the docstring of such an assignment
-                found[name][0].append(prose(text.strip()))
-
-    def shown(kind: str) -> str:
-        if optional := re.fullmatch(r"NotRequired\[(.*)\]", kind):
-            return f"{shown(optional[1])}, optional"
-        inner = [word for word in re.findall(r"\w+", kind) if word in found]
-        return f"[`{kind}`](#{inner[0].lower()})" if inner else f"`{kind}`"
-
-    blocks = [ABOUT_TYPES]
-    for name, (paragraphs, fields) in sorted(found.items()):
-        rows = [(f"`{key}`", shown(kind), meaning) for key, kind, meaning in fields]
-        blocks += [f"## `{name}`", *paragraphs, table(("key", "type", "meaning"), rows)]
-    return page("Python types for routes", "the routes in api/http/", blocks)
 
 
 @functools.cache

@@ -11,7 +11,6 @@ WRITERS: Final = {
     "metrics.md": metric_page.text,
     "python-classes.md": python_pages.classes,
     "python-routes.md": python_pages.routes,
-    "python-types.md": python_pages.types,
 }
 
 if __name__ == "__main__":
