@@ -28,12 +28,12 @@ class Condition(Enum):
     NODE_HANGS = (
         "warning",
         "A node is connected, but sends no heartbeats.",
-        "operate/node-failures.md#a-node-falls-silent",
+        "operate/node-failures.md#a-node-hangs-or-is-unreachable",
     )
     NODE_REFUSED = (
         "critical",
         "The cluster refuses a node's directories.",
-        "operate/directory-copies.md#what-happens-when-you-put-a-copy-back",
+        "operate/directory-copies.md#how-the-cluster-treats-restored-directories",
     )
     NO_CONTROLLER = ("critical", "The metadata quorum has no leader.", "operate/node-failures.md")
     MAJORITY_MISSING = ("critical", "Most voters are away, and may be lost.", "operate/lost-majority.md")
@@ -60,12 +60,12 @@ class Condition(Enum):
     )
 
     # The network, load and clocks.
-    LINK_CUT = ("warning", "Two nodes do not reach each other.", "operate/network-failures.md#a-link-is-cut")
+    LINK_CUT = ("warning", "Two nodes do not reach each other.", "operate/network-failures.md#network-partition-between-two-nodes")
     PORT_BLOCKED = ("warning", "A replication port can't be reached.", "operate/network-failures.md#a-port-is-blocked")
     LARGE_PACKETS_LOST = (
         "warning",
         "A link between nodes loses large packets.",
-        "operate/network-failures.md#large-packets-vanish",
+        "operate/network-failures.md#large-packets-are-dropped-mtu-mismatch",
     )
     NODE_FLAPS = ("warning", "A node keeps dropping out.", "operate/network-failures.md#a-node-flaps")
     CONNECTIONS_FULL = (
@@ -92,14 +92,14 @@ class Condition(Enum):
     REQUESTS_WAIT = (
         "critical",
         "Requests wait at an overloaded node.",
-        "operate/network-failures.md#requests-wait-at-a-node",
+        "operate/network-failures.md#a-node-is-overloaded-requests-wait",
     )
     CLIENTS_UNSERVED = (
         "critical",
         "Clients have waited for over a minute.",
         "operate/network-failures.md#clients-have-waited-for-over-a-minute",
     )
-    CLOCK_WRONG = ("warning", "The nodes' clocks are minutes apart.", "operate/network-failures.md#a-wrong-clock")
+    CLOCK_WRONG = ("warning", "The nodes' clocks are minutes apart.", "operate/network-failures.md#clock-skew")
 
     # Disks.
     DISK_FULL = ("critical", "A log directory takes no more records.", "operate/disk-failures.md#disk-full")
@@ -108,9 +108,9 @@ class Condition(Enum):
     DISK_OFFLINE = (
         "critical",
         "A log directory has failed.",
-        "operate/disk-failures.md#a-disk-error-eio-a-failed-sync",
+        "operate/disk-failures.md#disk-io-error-eio-failed-fsync",
     )
-    LOG_DAMAGED = ("critical", "A partition's files are damaged.", "operate/disk-failures.md#damage-on-disk")
+    LOG_DAMAGED = ("critical", "A partition's files are damaged.", "operate/disk-failures.md#data-corruption")
     PRODUCERS_FORGOTTEN = (
         "notice",
         "Idempotent producers were forgotten early, so a late retry may be written twice.",
@@ -120,11 +120,11 @@ class Condition(Enum):
     RECORDS_SET_ASIDE = ("notice", "A node has set records aside.", "operate/set-aside-records.md")
 
     # Partitions.
-    NO_LEADER = ("critical", "A partition has no leader.", "operate/troubleshooting.md#partitions-in-trouble")
+    NO_LEADER = ("critical", "A partition has no leader.", "operate/troubleshooting.md#under-replicated-and-offline-partitions")
     LAST_REPLICA_OFFLINE = (
         "critical",
         "The disk of a partition's last complete replica has failed.",
-        "operate/disk-failures.md#a-disk-error-eio-a-failed-sync",
+        "operate/disk-failures.md#disk-io-error-eio-failed-fsync",
     )
     LAST_REPLICA_LOST = (
         "critical",
@@ -134,14 +134,14 @@ class Condition(Enum):
     TOO_FEW_IN_SYNC = (
         "critical",
         "A partition is below `min.insync.replicas`.",
-        "operate/troubleshooting.md#partitions-in-trouble",
+        "operate/troubleshooting.md#under-replicated-and-offline-partitions",
     )
     READS_END_EARLY = (
         "warning",
         "A recovered partition may hide its last records.",
         "operate/lost-majority.md#recover-the-quorum",
     )
-    UNDER_REPLICATED = ("warning", "A replica is down or behind.", "operate/troubleshooting.md#partitions-in-trouble")
+    UNDER_REPLICATED = ("warning", "A replica is down or behind.", "operate/troubleshooting.md#under-replicated-and-offline-partitions")
 
     # Transactions, groups, queues, schedules and webhooks.
     TRANSACTION_HANGS = (
@@ -174,7 +174,7 @@ class Condition(Enum):
     STORE_FAILS = (
         "warning",
         "The store can't be used, or lacks a file.",
-        "operate/store-failures.md#when-the-store-fails",
+        "operate/store-failures.md#remote-storage-is-unavailable",
     )
     STORE_LEFTOVERS = ("notice", "The store has records that a take-over has left out.", "operate/take-over.md")
 

@@ -92,7 +92,7 @@ def test_a_node_behind_a_cut_link_to_the_controller_does_what_the_manual_says(cu
     write(producer_at(node), partition)
     cut.cut(node, controller)
     ends = "{} and {}".format(*sorted((node.node_id, controller.node_id)))
-    said = quoted("A link is cut", "nodes").replace("2 and 3", ends)
+    said = quoted("Network partition between two nodes", "nodes").replace("2 and 3", ends)
     wait_until(lambda: any(said in reason for reason in reasons(controller)), "health names the link")
     wait_until(lambda: controller.ask(f"/v3/clusters/-/brokers/{node.node_id}")["is_fenced"], "it is fenced")
     with node.client(timeout_s=30) as client:

@@ -216,10 +216,10 @@ def test_a_damaged_only_replica_is_restored_from_an_older_backup_and_takes_write
         file.seek(100)
         file.write(b"damage")
     assert "DAMAGED" in shell("kraft log verify access", may_fail=True)
-    shell(recipe("Damage on disk"))
+    shell(recipe("Data corruption"))
     shell.await_status()
     shell(
-        f"({quoted('Damage on disk', 'kraft log export')} || [ $? = 1 ]) | {quoted('Damage on disk', 'kraft produce')}"
+        f"({quoted('Data corruption', 'kraft log export')} || [ $? = 1 ]) | {quoted('Data corruption', 'kraft produce')}"
     )
     assert sorted([*map(str, range(1, 101)), *day("tuesday")]) == shell.read("access")
 
@@ -247,7 +247,7 @@ def test_one_nodes_data_is_restored(shell, is_snapshot):
 def test_a_running_cluster_is_backed_up_and_a_deleted_topic_is_restored(shell):
     shell("kraft up --any-port", "kraft topic create orders -p 3")
     shell.write("orders", "monday")
-    shell(recipe("Back up a running cluster"), recipe("Every night"))
+    shell(recipe("Back up a running cluster"), recipe("Nightly backups"))
     shell.write("orders", "tuesday")
     shell(recipe("Restore a topic"))
     shell.expect("monday", topic="old-orders")
