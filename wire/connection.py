@@ -21,6 +21,7 @@ from wire.schema import Buffer, Message
 __all__ = [
     "ClientConnection",
     "DecodeError",
+    "EncodedAnswer",
     "InvalidFrameError",
     "ReceiveBuffers",
     "RequestFrame",
@@ -72,6 +73,12 @@ class RequestFrame(Struct, frozen=True, gc=False):
         """
         header = self.header
         return decode_request(API[header.api_key].request, self.body, header.api_version, entries_max)
+
+
+class EncodedAnswer(Message, frozen=True):
+    """A response without errors that its handler has already encoded, with the length prefix and the header."""
+
+    buffers: list[Buffer]
 
 
 class InvalidFrameError(DecodeError):

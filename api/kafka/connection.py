@@ -48,6 +48,7 @@ from broker.access.quota_usage import quota_client
 from broker.calls.messages import CALLS_MECHANISM, RECORDS_MECHANISM
 from broker.event_log import logger
 from broker.fetches.fetch_set import FetchSet  # noqa: TC001 - the compiler needs it
+from broker.fetches.kept_fetch_set import KeptFetchSet
 from broker.fetches.refills import WINDOW_REQUESTS
 from broker.metrics import FOLLOWERS
 from kraft.peers.mutual_tls import is_certificate_of
@@ -56,6 +57,7 @@ from wire.answer_errors import error_codes
 from wire.codec import TooManyEntriesError
 from wire.connection import (
     DecodeError,
+    EncodedAnswer,
     InvalidFrameError,
     ReceiveBuffers,
     RequestFrame,
@@ -74,6 +76,8 @@ if TYPE_CHECKING:
     AnyAnswer = Answer | bytes | PendingProduce
 
 PRODUCE: Final = load_api(ApiKey.PRODUCE)
+PRODUCE_KEY: Final[int] = ApiKey.PRODUCE.value
+FETCH_KEY: Final[int] = ApiKey.FETCH.value
 NAMING_LEADERS: Final = frozenset({ApiKey.METADATA.value, ApiKey.FIND_COORDINATOR.value})
 """The APIs that name leaders and coordinators. Such a request is handled only when no earlier answer is pending.
 
@@ -111,6 +115,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._apis = self._served = apis
         self.client_software = ""
         self.record_checks = RecordChecks()
+        self.kept_fetch_set = KeptFetchSet(context.node.purgatory, context.kept_partitions)
         self.last_long_poll: FetchSet | None = None
         self.throttle = Throttle(context.node.quota_usage, on_change=self._on_throttle_change)
         self._context = context
@@ -183,6 +188,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         for pending in self._pending:
             pending.cancel()
         self._pending.clear()
+        self.kept_fetch_set.drop()
         self._context.share_sessions.on_connection_lost(self)
         self._unhandled.clear()
         self._repeated.close()
@@ -346,7 +352,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             out.append(answer)
             self._on_answered(header.api_key, began_s)
             return len(answer)
-        if isinstance(answer, Message) and is_long_answer(answer):
+        if isinstance(answer, Message) and _is_long(answer):
             self._waiting_apis.add(header.api_key)
             answer = asyncio.ensure_future(encode_long_answer(self, header, answer))
         if isinstance(answer, PendingProduce):
@@ -357,7 +363,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 self._waiting_apis.add(header.api_key)
             self._pending.append(PendingAnswer(header, answer, began_s))
             answer.add_done_callback(self._on_answer)
-            if header.api_key == ApiKey.PRODUCE:
+            if header.api_key == PRODUCE_KEY:
                 self._count_full_window()
         elif answer is not None and self._pending:
             self._queue_answer(PendingAnswer(header, None, began_s), answer)
@@ -397,7 +403,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _counted_as(self, header: RequestHeader) -> int:
         """Return the key under which the metrics count the request. The fetches of followers have their own key."""
-        return FOLLOWERS if self._has_follower and header.api_key == ApiKey.FETCH else header.api_key
+        return FOLLOWERS if self._has_follower and header.api_key == FETCH_KEY else header.api_key
 
     def _throttled_answer(self, served: "ServedApi", frame: RequestFrame) -> "Answer":
         header = frame.header
@@ -480,7 +486,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 self._outgoing.write(out)
                 self._fail(None if pending.future.cancelled() else pending.future.exception())
                 return
-            elif isinstance(answer := pending.future.result(), Message) and is_long_answer(answer):
+            elif isinstance(answer := pending.future.result(), Message) and _is_long(answer):
                 pending.future = asyncio.ensure_future(encode_long_answer(self, pending.header, answer))
                 pending.future.add_done_callback(self._on_answer)
                 break
@@ -506,6 +512,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
             return []
         if isinstance(answer, bytes):
             return [answer]
+        if isinstance(answer, EncodedAnswer):
+            return answer.buffers
         if codes := error_codes(answer):
             self._counts.on_errors(header.api_key, codes)
         return ServerConnection.respond(header, self.throttle.announce(answer) if self.throttle.is_on else answer)
@@ -537,11 +545,15 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def check_deadlines(self, now_s: float) -> None:
         """Close the connection if a deadline has passed or the login was revoked. The listener calls this every second.
 
-        The deadlines are for a client that does not read its answers, does not finish a request, or is idle.
+        The deadlines are for a client that does not read its answers, does not finish a request, or is idle. This also
+        frees the partitions of fetches that have ended.
         """
         settings = self._settings
         if self._transport is None or not self._context.is_serving:
             return
+        self.kept_fetch_set.drop_if_idle()
+        if self.last_long_poll is not None and self.last_long_poll.waiting is None:
+            self.last_long_poll = None
         if self._login.is_revoked():
             self._abort("the client must log in again: its user was deleted or has another password")
             return
@@ -610,3 +622,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         elif error is not None:
             _log.error("request failed", address=self.address, exc_info=error)
         self.abort()
+
+
+def _is_long(answer: Message) -> bool:
+    """Return whether the answer must be encoded in steps."""
+    return not isinstance(answer, EncodedAnswer) and is_long_answer(answer)

@@ -24,6 +24,7 @@ from broker.event_log import logger
 from broker.fetches.fetch_sessions import EPOCH_MAX, FetchSessions
 from broker.fetches.fetch_set import FetchSet
 from broker.fetches.fetch_values import Follower
+from broker.fetches.kept_fetch_set import KeptFetchSet, KeptPartitions
 from broker.fetches.partition_fetches import PartitionFetches
 from broker.node import Node
 from broker.shares.sessions import ShareSessions
@@ -127,6 +128,7 @@ class KafkaContext:
         self.sessions = FetchSessions(
             slots=settings.fetch_session_slots, new_id=lambda: draw.randint(1, EPOCH_MAX), now_s=loop.time
         )
+        self.kept_partitions = KeptPartitions()
         node.authorizer.observe(lambda: self.fetches.check_rights(self.sessions.fetch_sets()))
         self.login_bytes = 0
         """The number of bytes that all connections without a login have received and not yet handled."""
@@ -209,6 +211,7 @@ class Caller(Protocol):
 
     record_checks: RecordChecks
     throttle: Throttle
+    kept_fetch_set: KeptFetchSet
     last_long_poll: FetchSet | None
     """The partitions of the latest consumer fetch that had to wait on this connection. That wait may have ended."""
 

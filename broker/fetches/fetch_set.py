@@ -133,7 +133,7 @@ class FetchedPartition:
 class FetchSet:
     """The partitions that a client fetches, and which of them may have changed since they were read.
 
-    A set exists for one request, or as a fetch session (KIP-227) until `close`.
+    A set exists for one request, or until `close` as a fetch session (KIP-227) or a `KeptFetchSet`.
     """
 
     def __init__(
@@ -203,6 +203,12 @@ class FetchSet:
                 self._report_departure(partition, is_disconnected=False)
         if not partitions:
             del self._topics[topic]
+
+    def drop_all_but_unread(self) -> None:
+        """Remove the partitions that are not marked as unread."""
+        if len(self.unread) != self._count:
+            for partition in [one for one in self if one not in self.unread]:
+                self.drop(partition.topic, [partition.index])
 
     def look_up_again(self, topic: TopicKey) -> None:
         """Forget the replicas of a topic, so that the next read looks them up and checks the client's rights again.

@@ -23,23 +23,34 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
-from api.kafka.context import Caller
+from api.kafka.context import Caller, KafkaContext
 from api.kafka.declaration import kafka_api
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_leader, node_endpoints
 from api.kafka.lists.list_rule import ListRule
 from api.kafka.order.request_scope import Scope, State
+from api.kafka.records.plain_fetch_answer import PLAIN_SINCE, encode_plain, is_plain
 from api.kafka.rights.rights import Rights
-from broker.access.identity import UNPROVEN_FOLLOWER, node_principal
+from broker.access.identity import UNPROVEN_FOLLOWER, Identity, node_principal
 from broker.access.quota_usage import quota_client
-from broker.fetches.fetch_sessions import FULL_EPOCH, NO_SESSION, FetchMetadata, FetchSession, has_changed, note_sent
+from broker.fetches.fetch_sessions import (
+    FINAL_EPOCH,
+    FULL_EPOCH,
+    NO_SESSION,
+    FetchMetadata,
+    FetchSession,
+    has_changed,
+    note_sent,
+)
 from broker.fetches.fetch_set import FetchedPartition, FetchSet, TopicKey
-from broker.fetches.fetch_values import FetchBounds, Follower, ReadPosition
+from broker.fetches.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
 from broker.fetches.partition_fetches import Answers
 from broker.replication.replica import Fetched
 from broker.steps import Pace, runs
 from logstore.log_answers import OffsetOutOfRangeError
+from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.client_quotas import QuotaKey
+from wire.connection import EncodedAnswer
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_OFFSET
 from wire.messages.fetch import (
@@ -52,6 +63,7 @@ from wire.messages.fetch import (
     PartitionData,
 )
 from wire.messages.headers import RequestHeader
+from wire.schema import Message
 
 IDS_SINCE: Final = 13
 REPLICA_EPOCH_SINCE: Final = 15
@@ -103,13 +115,11 @@ def _scope(caller: Caller, request: FetchRequest) -> Scope:
 
 
 @kafka_api(needs=_needs, reads=_scope, lists=ListRule(at_once=4_000), one_at_a_time=True)
-def handle(
-    caller: Caller, header: RequestHeader, request: FetchRequest
-) -> FetchResponse | asyncio.Future[FetchResponse]:
-    context = caller.listener.context
+def handle(caller: Caller, header: RequestHeader, request: FetchRequest) -> Message | asyncio.Future[Message]:
+    context, count = caller.listener.context, _partitions_count(request)
+    is_long = count > AT_ONCE
     try:
-        fetch = _Fetch(caller, header, request)
-        is_long = _partitions_count(request) > AT_ONCE
+        fetch = _Fetch(caller, context, header, request, count)
         if not is_long:
             fetch.add_partitions(request.topics)
             fetch.open_session()
@@ -127,16 +137,23 @@ def handle(
 class _Fetch:
     """The state of one Fetch request: its fetch session if it has one, its partitions, and the making of its answer."""
 
-    __slots__ = ("_caller", "_client_id", "_is_incremental", "_request", "_session", "_version", "fetched")
+    __slots__ = (
+        "_caller", "_context", "_header", "_is_incremental", "_is_kept", "_request", "_session", "_version", "fetched",
+    )  # fmt: skip
 
-    def __init__(self, caller: Caller, header: RequestHeader, request: FetchRequest) -> None:
+    def __init__(
+        self, caller: Caller, context: KafkaContext, header: RequestHeader, request: FetchRequest, count: int
+    ) -> None:
+        """`count` is the number of partitions and topics in the request."""
         self._caller = caller
-        self._client_id = header.client_id
+        self._context = context
+        self._header = header
+        self._is_kept = False
         self._version = version = header.api_version
         self._request = request
         self._session: FetchSession | None = None
-        context, uses_ids = caller.listener.context, version >= IDS_SINCE
-        _check_cluster(caller, request)
+        uses_ids = version >= IDS_SINCE
+        _check_cluster(caller, context, request)
         follower = _follower(caller, version, request)
         identity = None if follower is not None else caller.identity
         named = FetchMetadata(request.session_id, request.session_epoch)
@@ -155,36 +172,58 @@ class _Fetch:
             return
         if named.session_id != NO_SESSION:
             context.sessions.close(named.session_id, follower=follower)
-        self.fetched = context.fetch_set(follower, identity)
+        kept = self._kept_set(identity, count) if identity is not None and named.epoch == FINAL_EPOCH else None
+        self._is_kept = kept is not None
+        self.fetched = context.fetch_set(follower, identity) if kept is None else kept
+
+    def _kept_set(self, identity: Identity, count: int) -> FetchSet | None:
+        """Return the connection's kept set for a consumer without a session, or None if this fetch needs its own set.
+
+        Any change of the metadata or of the ACLs replaces the set, so it never outlives a leader (S7), a topic id (S17)
+        or a permission. A fetch that begins later, in steps or in its turn, could miss such a change. And while ACLs
+        only report, every fetch must be checked, so that the report is complete.
+        """
+        context, request = self._context, self._request
+        authorizer = context.node.authorizer
+        if (
+            count > AT_ONCE
+            or context.bytes_in_flight.answers.must_wait
+            or not (authorizer.is_off or authorizer.control is AccessControl.ON)
+        ):
+            return None
+        conditions = (context.node.image.applied_index, authorizer.changes, request.isolation_level, request.rack_id)
+        return self._caller.kept_fetch_set.take(identity, conditions, count)
 
     def add_partitions(self, topics: Iterable[FetchTopic]) -> None:
         _add_partitions(self.fetched, topics, uses_ids=self._version >= IDS_SINCE)
+        if self._is_kept:
+            self.fetched.drop_all_but_unread()
 
     def open_session(self) -> None:
         """Open a fetch session if the client has asked for a new session. Call this after adding the partitions."""
         if self._request.session_epoch == FULL_EPOCH:
-            sessions, uses_ids = self._caller.listener.context.sessions, self._version >= IDS_SINCE
+            sessions, uses_ids = self._context.sessions, self._version >= IDS_SINCE
             self._session = sessions.open(self.fetched, uses_topic_ids=uses_ids, connection=self._caller)
 
-    def begin(self) -> FetchResponse | asyncio.Future[FetchResponse]:
+    def begin(self) -> Message | asyncio.Future[Message]:
         """Read the partitions within the limits of the request, the memory and the quota, and return the answer.
 
         Return a future if the fetch waits for records, or if it has so many partitions that it is answered in steps.
         """
-        request, context = self._request, self._caller.listener.context
+        request, context = self._request, self._context
         max_bytes = min(request.max_bytes, context.settings.fetch_bytes_max)
         if self.fetched.follower is None:
             self.fetched.set_isolation(committed_only=request.isolation_level == READ_COMMITTED)
             max_bytes = min(max_bytes, context.bytes_in_flight.answer_bytes_max)
             if context.node.quota_usage.is_active:
-                client = quota_client(self._caller.identity, self._client_id)
+                client = quota_client(self._caller.identity, self._header.client_id)
                 max_bytes = min(max_bytes, context.node.quota_usage.burst(QuotaKey.CONSUMER_BYTE_RATE, client))
         bounds = FetchBounds(
             max_bytes=max(0, max_bytes),
             min_bytes=min(request.min_bytes, max_bytes),
             max_wait_ms=0 if context.is_draining else min(request.max_wait_ms, context.settings.fetch_wait_ms_max),
         )
-        answer: FetchResponse | asyncio.Future[FetchResponse]
+        answer: Message | asyncio.Future[Message]
         if len(self.fetched) > AT_ONCE:
             read: Answers | asyncio.Future[Answers] = context.fetches.fetch(self.fetched, bounds, _as_read)
             answer = asyncio.ensure_future(self._answer_in_steps(read))
@@ -192,13 +231,17 @@ class _Fetch:
                 answer.add_done_callback(partial(_cancel, read))  # also if the task never starts
         else:
             answer = context.fetches.fetch(self.fetched, bounds, self.answer)
-        if self.fetched.follower is None and not isinstance(answer, FetchResponse):
-            self._caller.last_long_poll = self.fetched
-        if self._session is None and not isinstance(answer, FetchResponse):
-            answer.add_done_callback(lambda _: self._forget())  # also if it is cancelled
+        if not isinstance(answer, Message):
+            if self.fetched.follower is None:
+                self._caller.last_long_poll = self.fetched
+            if self._session is None and not self._is_kept:
+                answer.add_done_callback(self._on_done)  # also if it is cancelled
         return answer
 
-    async def begin_in_steps(self) -> FetchResponse:
+    def _on_done(self, _: object) -> None:
+        self._forget()
+
+    async def begin_in_steps(self) -> Message:
         """Add the partitions of a long request with pauses for other work, then fetch them and return the answer."""
         pace = Pace()
         for topic in self._request.topics:
@@ -208,16 +251,16 @@ class _Fetch:
             await pace.pause_if_due()
         self.open_session()
         await pace.pause_if_due()
-        if self.fetched.follower is None and self._caller.listener.context.bytes_in_flight.answers.must_wait:
+        if self.fetched.follower is None and self._context.bytes_in_flight.answers.must_wait:
             return await self.begin_in_turn()
         answer = self.begin()
-        return answer if isinstance(answer, FetchResponse) else await answer
+        return answer if isinstance(answer, Message) else await answer
 
-    async def begin_in_turn(self) -> FetchResponse:
+    async def begin_in_turn(self) -> Message:
         """Wait until the unread answers of other consumers leave enough memory, then fetch and return the answer."""
-        await self._caller.listener.context.bytes_in_flight.answers.turn()
+        await self._context.bytes_in_flight.answers.turn()
         answer = self.begin()
-        return answer if isinstance(answer, FetchResponse) else await answer
+        return answer if isinstance(answer, Message) else await answer
 
     def _is_above_quota(self, answers: Answers) -> bool:
         """Return whether the client's quota forbids sending these records. If it does not, charge them to the quota."""
@@ -225,7 +268,7 @@ class _Fetch:
         if not throttle.usage.is_active or self.fetched.follower is not None:
             return False
         size_bytes = sum(len(one.fetched.slice.data) for one in answers.values() if one.fetched is not None)
-        client = quota_client(self._caller.identity, self._client_id)
+        client = quota_client(self._caller.identity, self._header.client_id)
         return size_bytes > 0 and not throttle.may_fetch(client, size_bytes)
 
     def _answer_without_records(self) -> FetchResponse:
@@ -234,18 +277,58 @@ class _Fetch:
         As in Kafka, a full fetch then gets no session, and an incremental fetch keeps its session.
         """
         if self._session is None or self._is_incremental:
-            self._forget()
+            self._forget(may_have_refusals=True)
             return FetchResponse(session_id=NO_SESSION if self._session is None else self._session.session_id)
-        self._caller.listener.context.sessions.close(self._session.session_id, follower=None)
+        self._context.sessions.close(self._session.session_id, follower=None)
         return FetchResponse()
 
-    def answer(self, answers: Answers) -> FetchResponse:
-        if self._is_above_quota(answers):
-            return self._answer_without_records()
+    def answer(self, answers: Answers) -> Message:
+        if self._context.node.quota_usage.is_active:  # the connection may have to put a throttle time into the message
+            if self._is_above_quota(answers):
+                return self._answer_without_records()
+        elif self._version >= PLAIN_SINCE and is_plain(answers):
+            return self._plain_answer(answers)
         by_topic: dict[TopicKey, list[PartitionData]] = {}
         return self._response(by_topic, has_refusals=self._add_answers(by_topic, answers))
 
-    async def _answer_in_steps(self, read: Answers | asyncio.Future[Answers]) -> FetchResponse:
+    def _plain_answer(self, answers: Answers) -> EncodedAnswer:
+        by_topic: dict[TopicKey, list[FetchedPartition]] = {}
+        topic: object = None
+        found: list[FetchedPartition] = []
+        for partition, answered in answers.items():
+            if self._include(partition, answered):
+                if partition.topic is not topic:
+                    topic = partition.topic
+                    found = by_topic.setdefault(partition.topic, [])
+                found.append(partition)
+        self._forget()
+        return encode_plain(
+            by_topic,
+            answers,
+            version=self._version,
+            correlation_id=self._header.correlation_id,
+            session_id=NO_SESSION if self._session is None else self._session.session_id,
+            lists_aborted=self._request.isolation_level == READ_COMMITTED,
+        )
+
+    def _include(self, partition: FetchedPartition, answered: FetchResult) -> bool:
+        """Return whether the answer includes this result. If it does, note that in the session and in the metrics.
+
+        An incremental fetch leaves out the partitions in which nothing has changed since the session's last answer.
+        """
+        if self._session is not None:
+            if self._is_incremental and not has_changed(partition, answered):
+                return False
+            note_sent(partition, answered)
+        replica, found = partition.replica, answered.fetched
+        if self.fetched.follower is None and replica is not None and found is not None:
+            read_bytes = len(found.slice.data)
+            if read_bytes:
+                replica.counts.bytes_out += read_bytes
+                replica.bytes_out += read_bytes
+        return True
+
+    async def _answer_in_steps(self, read: Answers | asyncio.Future[Answers]) -> Message:
         answers = read if isinstance(read, dict) else await read
         if self._is_above_quota(answers):
             return self._answer_without_records()
@@ -257,18 +340,13 @@ class _Fetch:
         return self._response(by_topic, has_refusals=has_refusals)
 
     def _add_answers(self, by_topic: dict[TopicKey, list[PartitionData]], answers: Answers) -> bool:
-        """Add the results of these partitions to `by_topic`, and return whether any added partition has an error.
-
-        An incremental fetch leaves out the partitions in which nothing has changed since the session's last answer.
-        """
+        """Add the results of these partitions to `by_topic`, and return whether any added partition has an error."""
         topic: TopicKey | None = None
         found: list[PartitionData] = []
         refused = False
         for partition, answered in answers.items():
-            if self._session is not None:
-                if self._is_incremental and not has_changed(partition, answered):
-                    continue
-                note_sent(partition, answered)
+            if not self._include(partition, answered):
+                continue
             if partition.topic is not topic:
                 topic = partition.topic
                 found = by_topic.setdefault(topic, [])
@@ -277,15 +355,11 @@ class _Fetch:
                 found.append(self._refusal(partition, answered.refused))
             else:
                 assert answered.fetched is not None
-                if partition.replica is not None and self.fetched.follower is None:
-                    read_bytes = len(answered.fetched.slice.data)
-                    partition.replica.counts.bytes_out += read_bytes
-                    partition.replica.bytes_out += read_bytes
                 found.append(self._partition(partition.index, answered.fetched))
         return refused
 
     def _response(self, by_topic: dict[TopicKey, list[PartitionData]], *, has_refusals: bool) -> FetchResponse:
-        self._forget()
+        self._forget(may_have_refusals=has_refusals)
         session_id = NO_SESSION if self._session is None else self._session.session_id
         if not has_refusals:
             return FetchResponse(0, 0, session_id, self._topics(by_topic))
@@ -293,9 +367,15 @@ class _Fetch:
         endpoints = node_endpoints(self._caller.listener, leaders)
         return FetchResponse(0, 0, session_id, self._topics(by_topic), endpoints)
 
-    def _forget(self) -> None:
-        """Release the partitions of this fetch, unless a session keeps them for the next request."""
-        if self._session is None:
+    def _forget(self, *, may_have_refusals: bool = False) -> None:
+        """Release the partitions of this fetch, unless a session or the connection keeps them for the next request.
+
+        The connection keeps no refused partition, because the name of an unknown topic can take much memory.
+        """
+        if self._is_kept:
+            if may_have_refusals:
+                self._caller.kept_fetch_set.drop()
+        elif self._session is None:
             self.fetched.close()
 
     def _topics(self, by_topic: dict[TopicKey, list[PartitionData]]) -> list[FetchableTopicResponse]:
@@ -329,7 +409,7 @@ class _Fetch:
         code = refused.code if self._version >= IDS_SINCE else code_by_name(refused.code)
         leader = NO_LEADER
         if code in NOT_LEADING:
-            node, topic = self._caller.listener.context.node, partition.topic
+            node, topic = self._context.node, partition.topic
             topic_id = topic if isinstance(topic, UUID) else node.image.topic_ids.get(topic)
             leader = current_leader(node, topic_id, partition.index)
         return PartitionData(
@@ -377,9 +457,8 @@ def _add_partitions(fetched: FetchSet, topics: Iterable[FetchTopic], *, uses_ids
         fetched.add(topic.topic_id if uses_ids else topic.topic, wanted)
 
 
-def _check_cluster(caller: Caller, request: FetchRequest) -> None:
-    cluster_id = caller.listener.context.node.cluster_id
-    if request.cluster_id is not None and request.cluster_id != cluster_id:
+def _check_cluster(caller: Caller, context: KafkaContext, request: FetchRequest) -> None:
+    if request.cluster_id is not None and request.cluster_id != (cluster_id := context.node.cluster_id):
         raise _refusal_error(
             caller,
             request,
