@@ -33,5 +33,5 @@ async def test_a_search_finds_the_guide_and_no_other_host_is_asked(address, tab)
     await tab.get_by_role("button", name="Search").first.click()
     await tab.get_by_placeholder("Search").fill("dead letter")
     await tab.locator("ol a[href*='guides/dead-letters/?h=']").first.click()
-    await expect(tab.locator("article h1")).to_contain_text("Dead letters")
+    await expect(tab.locator("article h1")).to_contain_text("Dead-letter queue")
     assert [] == foreign
