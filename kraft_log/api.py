@@ -26,7 +26,7 @@ class Api(_Bound):
     """A blocking method for each route of the HTTP API. `Client.api` returns it."""
 
     def run_blocking(self, call: Call[T]) -> T:
-        """Make a call and return its answer."""
+        """Make a call and return its response."""
         answer: T = self._ask(call, self._options)
         return answer
 
@@ -37,7 +37,7 @@ class AsyncApi(_Bound):
     """A coroutine method for each route of the HTTP API. `AsyncClient.api` returns it."""
 
     def run_async(self, call: Call[T]) -> Coroutine[Any, Any, T]:
-        """Make a call and return its answer."""
+        """Make a call and return its response."""
         answer: Coroutine[Any, Any, T] = self._ask(call, self._options)
         return answer
 

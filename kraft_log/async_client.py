@@ -58,7 +58,7 @@ class AsyncClient(BaseClient):
         await self.close()
 
     async def close(self) -> None:
-        """Wait for the sends that are under way, and close the connections. A later call opens new ones."""
+        """Wait for the sends in flight, and close the connections. A later call opens new ones."""
         await asyncio.sleep(0)  # a task that was created to send may not have begun yet
         if (parts := self._parts_by_owner.pop((os.getpid(), asyncio.get_running_loop()), None)) is not None:
             await parts.close()
@@ -166,7 +166,7 @@ class AsyncClient(BaseClient):
     ) -> AsyncIterator[Record]:
         """Return an async iterator over a topic's committed records. `Client.read` explains the arguments.
 
-        The iterator stops at the topic's present end. With `follow`, it keeps waiting for new records.
+        The iterator stops at the topic's current end. With `follow`, it keeps waiting for new records.
         """
         return _Items(Reader(self._parts.lasting_session(), topic, start, partition, follow=follow, schema=schema))
 
@@ -264,7 +264,7 @@ class AsyncConsumer:
         await self._member.exit(is_clean=error_type is None)
 
     def __aiter__(self) -> Self:
-        """Return the consumer itself, so a second loop goes on where the first has stopped."""
+        """Return the consumer itself, so a second loop resumes where the first has stopped."""
         self._member.warn_of_unconfirmed()
         return self
 
@@ -295,7 +295,7 @@ class AsyncConsumer:
         return records[0] if records else None
 
     async def commit(self) -> bool:
-        """Commit all records that you have taken. Returns False if some will come again. See `Consumer.commit`."""
+        """Commit all records that you have taken. Returns False if some will be redelivered. See `Consumer.commit`."""
         return await self._member.commit()
 
     def stop(self) -> None:

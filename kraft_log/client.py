@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 class Client(BaseClient):
     """A blocking client of one Kraft cluster. Threads may share it, and a forked child may keep using it.
 
-    A call that fails raises `Refused`, `Unavailable` or `OutcomeUnknown`, at the latest after trying for `timeout_s`.
+    A call that fails raises `Refused`, `Unavailable` or `OutcomeUnknown`, at the latest after retrying for `timeout_s`.
     """
 
     def __enter__(self) -> Self:
@@ -42,7 +42,7 @@ class Client(BaseClient):
         self.close()
 
     def close(self) -> None:
-        """Wait for the sends that are under way, and close the connections. A later call opens new ones."""
+        """Wait for the sends in flight, and close the connections. A later call opens new ones."""
         if (parts := self._parts_by_owner.pop(_owner(), None)) is not None:
             run(parts.close())
 
@@ -131,9 +131,9 @@ class Client(BaseClient):
         """Have the cluster write a record later, exactly once and never early. Return when the schedule is stored.
 
         Give the time as `delay_s`, or as a datetime with a time zone in `at`. A time in the past means now. With
-        `every_s`, or with a `cron` line and its `timezone`, the record is written again and again until you cancel it.
+        `every_s`, or with a `cron` expression and its `timezone`, the record is written repeatedly until you cancel it.
         `every_s` begins after one interval, unless `delay_s` or `at` names its first time. Seconds may also be a
-        `timedelta`, and the time zone a `ZoneInfo`. A cron line that is often misunderstood causes a warning.
+        `timedelta`, and the time zone a `ZoneInfo`. A cron expression that is often misunderstood causes a warning.
 
         A schedule replaces the topic's pending schedule with the same `id`. A repeating schedule needs an id, and keeps
         its next time if you declare it again with the same times. The other arguments are those of `send`.
@@ -172,7 +172,7 @@ class Client(BaseClient):
     ) -> Iterator[Record]:
         """Return an iterator over a topic's committed records, without joining a consumer group.
 
-        The iterator stops at the topic's present end. With `follow`, it keeps waiting for new records. The records of
+        The iterator stops at the topic's current end. With `follow`, it keeps waiting for new records. The records of
         each partition come in their order, and `partition` restricts the read to one partition.
         If the topic is recreated meanwhile, the iterator raises `Refused`. With `follow`, it logs a warning instead,
         and reads the new topic from its start.
@@ -215,7 +215,7 @@ class Client(BaseClient):
         takes longer than `rebalance_timeout_s`, the record goes to another member.
 
         With `isolation="read_uncommitted"` you also get the records of open and aborted transactions. Damaged records
-        raise `Refused`, unless `skip_damaged` lets the consumer log a warning and go on after them. With `schema`, a
+        raise `Refused`, unless `skip_damaged` lets the consumer log a warning and skip them. With `schema`, a
         key or value that was encoded with a schema arrives as JSON.
         """
         session = self._parts.lasting_session()
@@ -249,8 +249,8 @@ class Client(BaseClient):
     ) -> None:
         """Call `handler` for each job of a queue, in up to `concurrency` threads, and renew the jobs' locks meanwhile.
 
-        If the handler returns, the job is done. If it raises `Reject`, the job goes to the dead letters. After `Retry`
-        or any other exception, the job runs again later, until it has used up its deliveries.
+        If the handler returns, the job is done. If it raises `Reject`, the job becomes a dead letter. After `Retry`
+        or any other exception, the job is retried later, until it has used up its deliveries.
 
         `work` returns when the event `stop` is set, or with `drain` when the group has finished all jobs. In both
         cases, and after Ctrl-C, the running jobs finish first.
@@ -262,6 +262,8 @@ class Client(BaseClient):
         be killed either, so the job keeps its lock and its slot until the handler returns. To end jobs that hang, use
         `AsyncClient.work` or `kraft work --call`. With `accept_late`, a job is done if its handler returns, even after
         the limit.
+
+        With `schema`, a key or value that was encoded with a schema arrives as JSON.
         """
         from kraft_log.core.worker import WorkOrder, work  # noqa: PLC0415 - inspect and logging are slow to import
 
@@ -318,7 +320,7 @@ class Consumer:
         run(self._member.exit(is_clean=error_type is None))
 
     def __iter__(self) -> Self:
-        """Return the consumer itself, so a second loop goes on where the first has stopped."""
+        """Return the consumer itself, so a second loop resumes where the first has stopped."""
         self._member.warn_of_unconfirmed()
         return self
 

@@ -32,12 +32,12 @@ class KraftError(Exception):
     """A request has failed. The client always raises a subclass: `Refused`, `Unavailable` or `OutcomeUnknown`."""
 
     def __init__(self, message: str, status: int | None = None, details: Error | None = None) -> None:
-        """Create an error from a message, and from the HTTP status and the body of a node's answer if there is one."""
+        """Create an error from a message, and from the HTTP status and body of a node's response if there is one."""
         super().__init__(message)
         self.status: int | None = status
-        """The HTTP status of the last answer, or None if there was none. A proxy's own 5xx counts as no answer."""
+        """The HTTP status of the last response, or None if there was none. A 5xx from a proxy counts as none."""
         self.details: Error = details or {"error_code": status or 0, "message": message}
-        """The body of the last answer: `error_code`, `message`, and for some errors more, such as `earliest_offset`."""
+        """The body of the last response: `error_code`, `message`, and sometimes more, such as `earliest_offset`."""
         self.retry_after_s: float | None = None
         """The seconds that the node asks the client to wait after status 429, as above a quota. Otherwise None."""
         self.progress: Progress | None = None
@@ -47,7 +47,7 @@ class KraftError(Exception):
     def code(self) -> int | None:
         """The error code of the HTTP API, such as 40401 for a missing topic. docs/reference/http-errors.md lists them.
 
-        It is the HTTP status if the answer had no error code, and None if no node has answered.
+        It is the HTTP status if the response had no error code, and None if no node has responded.
         """
         return self.details.get("error_code") or self.status
 
@@ -73,7 +73,7 @@ class OutcomeUnknown(KraftError):  # noqa: N818 - as above
 class Reject(Exception):  # noqa: N818 - a verdict, not a fault
     """Raise this in a handler if no worker can do the job.
 
-    The job goes to the dead letters without another attempt, with the exception's text as the reason.
+    The job goes to the dead-letter queue without another attempt, with the exception's text as the reason.
     """
 
 

@@ -27,7 +27,7 @@ class Message(Struct, frozen=True):
 class Receipt(NamedTuple):
     """The topic, partition and offset of a record that was written. Every in-sync replica has the record on disk.
 
-    The offset is -1 in the rare case that the client repeated the write so late that the leader had forgotten it.
+    The offset is -1 in the rare case that the client retried the write so late that the leader had forgotten it.
     """
 
     topic: str
@@ -66,7 +66,7 @@ class Schedule(Struct, frozen=True, kw_only=True, gc=False):
     missed_count: int = 0
     """How many records a repeating schedule has skipped, because a later time was already due."""
     obstacle: str | None = None
-    """Why the record is not written although it is due, or None. The cluster keeps trying."""
+    """Why the record is not written although it is due, or None. The cluster keeps retrying."""
 
 
 class Header(Struct, gc=False, frozen=True):
@@ -134,7 +134,7 @@ class Job(Record, gc=False, kw_only=True):
     delivery_count: int = 1
     """How often the job has been delivered to a worker, including this time. It is 1 at the first delivery."""
     is_last_delivery: bool = False
-    """Whether this is the job's last attempt. If it fails, the job goes to the dead letters."""
+    """Whether this is the job's last attempt. If it fails, the job goes to the dead-letter queue."""
     has_lock: bool = True
     """Whether this worker still has the job's lock. A handler that runs for long should check it from time to time.
 

@@ -131,12 +131,12 @@ class Cluster:
         self._unreachable.add(node)
 
     def start(self, node: int) -> None:
-        """Start a killed node, with the data that it had, and wait until it is in service."""
+        """Start a killed node, with the data that it had, and wait until it is online."""
         self._order("start", node=node)
         self._unreachable.discard(node)
 
     def pause(self, node: int) -> None:
-        """Freeze a node, so that it keeps its connections open but answers nothing.
+        """Freeze a node, so that it keeps its connections open but never responds.
 
         The other nodes take over its partitions only after `broker.session.timeout.ms`.
         """
@@ -144,12 +144,12 @@ class Cluster:
         self._unreachable.add(node)
 
     def resume(self, node: int) -> None:
-        """Let a paused node go on, and wait until it is in service."""
+        """Resume a paused node, and wait until it is online."""
         self._order("resume", node=node)
         self._unreachable.discard(node)
 
     def fail_next(self, api: str, error: str, *, times: int = 1) -> None:
-        """Answer the next `times` requests of an API with an error, at whichever node. These requests have no effect.
+        """Fail the next `times` requests of an API with an error, on any node. These requests have no effect.
 
         `api` is the name of a Kafka API, such as `produce`, `fetch`, `offset_commit` or `join_group`. Errors for
         `produce` and `fetch` also apply to HTTP requests. `error` is Kafka's name of the error, such as
@@ -162,7 +162,7 @@ class Cluster:
         self._order("move_time", ms=ahead // timedelta(milliseconds=1))
 
     def mend(self) -> None:
-        """Undo all faults, and wait until every node is in service. It returns at once if there was no fault.
+        """Undo all faults, and wait until every node is online. It returns at once if there was no fault.
 
         If a node has ended by itself, it is started again, and ClusterError is raised with the reason for its end.
         """
@@ -250,7 +250,7 @@ class Cluster:
                 raise ClusterError(str(error)) from None
             # The node may have ended by itself. The next `mend` then reports the reason, and starts the node again.
             self._has_faults = True
-            raise ClusterError(f"node {node.node_id} does not answer at {node.http_url}: {error}") from None
+            raise ClusterError(f"node {node.node_id} does not respond at {node.http_url}: {error}") from None
 
     # -- the end
 

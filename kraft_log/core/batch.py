@@ -59,7 +59,7 @@ class OpenBatch:
         entries, self._entries = self._entries if is_clean else None, None
         if os.getpid() != self._pid:  # a forked child leaves the block too, and the batch is its parent's
             if entries is not None:
-                raise RuntimeError("a batch is written by the process that has made it, and not by a forked child")
+                raise RuntimeError("a forked child can't write its parent's batch: create the batch after the fork")
             return
         if self._member is not None:
             answer = await Background(self._member.runtime, self._member.end_batch(entries)).result()

@@ -68,9 +68,9 @@ class Options(TypedDict, total=False):
     """The options for sending a call, which `kraft.api.using` takes."""
 
     timeout_s: float
-    """How long the call keeps trying, in place of the client's `timeout_s`."""
+    """How long the call keeps retrying, in place of the client's `timeout_s`."""
     attempt_s: float
-    """How long to wait for the answer of one node before the next is asked.
+    """How long to wait for one node's response before the client tries the next node.
 
     The first attempt of a read gets at most half of the timeout.
     """
@@ -80,11 +80,11 @@ class Options(TypedDict, total=False):
     With False the error is raised at once, unless an attempt may have changed something.
     """
     patient: bool
-    """Whether to go on trying while no node is reachable."""
+    """Whether to keep retrying while no node is reachable."""
     repeatable: bool
-    """Whether the request may be sent again after a lost answer, in place of what its route declares."""
+    """Whether the request may be retried after a lost response, in place of what its route declares."""
     first_page: bool
-    """Whether to return only the first page of a list. By default the answer's `data` has the items of all pages."""
+    """Whether to return only the first page of a list. By default the response's `data` has the items of all pages."""
     headers: Mapping[str, str]
     """More HTTP headers for the request."""
     _first_attempt_s: float

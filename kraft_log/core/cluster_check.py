@@ -154,7 +154,7 @@ class ClusterCheck(Generic[S]):
 
     def not_a_node(self, server: S, found: str | None = None) -> NotANodeError:
         """Return the error for a server that can't be used for this cluster, and has named `found` as its own."""
-        reason = f"it does not answer as a node of cluster {_cluster_id(self.identity)}"
+        reason = f"it does not respond as a node of cluster {_cluster_id(self.identity)}"
         if found is not None and _cluster_id(found) == _cluster_id(self.identity):
             reason = "it leads to another cluster, which has the same id but was formed separately"
         return NotANodeError(server, reason, is_sent=False)
@@ -193,7 +193,7 @@ class ClusterCheck(Generic[S]):
                 return False
             self.identity, self._confirmed_s, self._next_look_s = found, {}, math.inf
             self.changes_count += 1
-        self._on_change(f"{self.replacement}: going on there")
+        self._on_change(f"{self.replacement}: switching to that cluster")
         return True
 
 

@@ -112,24 +112,24 @@ def explain(call: Call[Any], answer: Answer) -> str:
     """Return the message of the error for a foreign answer: what has come, and what to do."""
     if answer.status == TOO_LARGE:
         return (
-            f"a proxy answered 413, because a request of {len(call.body or b''):,} bytes is above its limit for "
+            f"a proxy responded with 413, because a request of {len(call.body or b''):,} bytes is above its limit for "
             "bodies: raise that limit, which is client_max_body_size in nginx"
         )
     return (
-        f"the server answered {summary(answer)}, which is not the answer of a Kraft node: check the address with its "
+        f"the server responded with {summary(answer)}, which is not a Kraft response: check the address with its "
         "path, and the rules of the proxy"
     )
 
 
 def unconfirmed_write(answer: Answer) -> OutcomeUnknown:
     """Return the error for a write whose answer looks like a success, but has no offsets."""
-    return OutcomeUnknown(f"the server answered {summary(answer)}, but not with the offsets of the records")
+    return OutcomeUnknown(f"the server responded with {summary(answer)}, but without the offsets of the records")
 
 
 def check_receipts(receipts: object, count: int) -> None:
     """Raise OutcomeUnknown unless these are the receipts of `count` schedules. Many programs answer with `data`."""
     if not (isinstance(receipts, list) and len(receipts) == count and _fits(receipts, "[]id due")):
-        raise OutcomeUnknown("the server answered with JSON, but its field data lacks the receipts of the schedules")
+        raise OutcomeUnknown("the server responded with JSON, but its field data lacks the schedules' receipts")
 
 
 def _fields(answer: Answer) -> dict[str, Any]:

@@ -81,7 +81,9 @@ class FunctionHandler:
             nonlocal is_interrupted
             is_interrupted = True
             if not self._runtime.can_await:
-                log.warning("%s: its handler runs in a thread, which can't be stopped, and goes on", job_name(job))
+                log.warning(
+                    "%s: its handler runs in a thread, which can't be stopped, so it keeps running", job_name(job)
+                )
             cancel()
 
         cancel = self._runtime.spawn(self._run(job, on_end, lambda: is_interrupted))

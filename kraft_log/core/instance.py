@@ -315,7 +315,7 @@ class Instance:
                     if not is_lost and not (may_resume and await self.resume(error, left_s)):
                         raise
                     if left_s <= 0:
-                        raise Unavailable(f"no answer from the coordinator of group {self._group} in time") from None
+                        raise Unavailable(f"no response from the coordinator of group {self._group} in time") from None
                 else:
                     self._received = self._sequence
                     return answer

@@ -161,7 +161,7 @@ class JobLocks:
                 give_up_s = math.inf
             for held in jobs:
                 if now_s > give_up_s:
-                    self._lose(held, "the cluster has not confirmed its verdict")
+                    self._lose(held, "the cluster has not confirmed its acknowledgement")
                 if not held.job.has_lock and not held.is_running:
                     self._forget([held])
                     self.wake()

@@ -149,7 +149,7 @@ class Member:
     async def enter(self) -> None:
         """Join the group; raises KraftError."""
         if self._has_entered:
-            raise RuntimeError("a consumer serves one `with` block: call consume again")
+            raise RuntimeError("a consumer can be used in only one `with` block: call consume again")
         for topic in self._reading.topics:
             await self._cluster.size(topic)  # a member of a misspelt topic would wait for ever
         self._has_entered = True
@@ -186,7 +186,9 @@ class Member:
             if leaving.ended.is_set():
                 await leaving.result()
             elif self._held.ranges_due():
-                message = f"group {self._reading.group} has not confirmed the last commit: its records may come again"
+                message = (
+                    f"group {self._reading.group} has not confirmed the last commit: its records may be redelivered"
+                )
                 raise OutcomeUnknown(message)
         except KraftError:
             if is_clean:
@@ -316,14 +318,14 @@ class Member:
 
     def _check_entered(self) -> None:
         if not self._has_entered or os.getpid() != self._pid:
-            raise RuntimeError("a consumer is read inside its `with` block, in the process that has entered it")
+            raise RuntimeError("read a consumer inside its `with` block, in the process that entered the block")
 
     # ---- atomic batches
 
     def begin_batch(self) -> None:
         """Open an atomic batch. The member commits nothing by itself until `end_batch`."""
         if self._held.is_in_batch or not self._has_entered or self._left.is_set():
-            raise RuntimeError("a batch commits a consumer inside its `with` block, and one batch at a time")
+            raise RuntimeError("use atomic(commit=...) inside the consumer's `with` block, one batch at a time")
         self._put_back_abandoned()
         self._held.is_in_batch = self._has_used_batches = True
 
@@ -568,7 +570,7 @@ class Member:
         elif error.code == TOPIC_NOT_FOUND:
             why = "one of the member's topics was deleted"
         if self._held.in_hand or self._held.finished:
-            why += ", so the last records may come again"
+            why += ", so the last records may be redelivered"
         elif self.is_stopped:
             why = ""
         if why:

@@ -51,10 +51,10 @@ class Notices:
         if offset < next_offset:
             self.warn(
                 f"skipped offsets {offset} to {next_offset - 1} of {partition}, because retention or a trim has"
-                f" deleted records that the group had not read; going on at the {start} offset"
+                f" deleted records that the group had not read; resuming at the {start} offset"
             )
         else:
-            self.warn(f"offset {offset} is beyond the end of {partition}; going on at {next_offset}")
+            self.warn(f"offset {offset} is beyond the end of {partition}; resuming at {next_offset}")
 
     def warn_of_old_cluster(self) -> None:
         """Say once that this cluster's rebalances do not wait for their members."""

@@ -164,7 +164,7 @@ class PartitionWriter:
                     break
                 self.waiting_bytes -= self._waiting.popleft().size
                 if write.is_withdrawn or write.deadline_s < too_late_s:
-                    write.error = Unavailable(f"partition {self._topic}-{self.partition} has taken no records in time")
+                    write.error = Unavailable(f"partition {self._topic}-{self.partition} accepted no records in time")
                     write.ended.set()
                 else:
                     writes.append(write)

@@ -240,7 +240,7 @@ async def _look_up_size(session: Session, topic: str) -> int:
 
 
 def _too_much_waits() -> Unavailable:
-    return Unavailable(f"{WAITING_BYTES_MAX >> 20} MiB of records wait for the cluster already")
+    return Unavailable(f"{WAITING_BYTES_MAX >> 20} MiB of records are already waiting for the cluster: retry later")
 
 
 class _Run:

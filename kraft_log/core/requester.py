@@ -137,7 +137,7 @@ class Requester(Generic[S]):
         self._silent_s[server.host, server.port] = now_s = monotonic()
         if str(server) not in self._lost_s:
             self._lost_s[str(server)] = now_s
-            _log.info("%s does not answer: %s", server, _logged_reason(silence))
+            _log.info("%s does not respond: %s", server, _logged_reason(silence))
         try:
             return attempts.on_silence(silence, now_s, has_connected=self.has_connected)
         except KraftError:
@@ -177,7 +177,7 @@ class Requester(Generic[S]):
             silence.server, silence.is_sent, silence.is_final = server, False, False
             raise
         if not is_misdirected(answer):
-            reason = f"{usual_reason}; port {PUBLIC_PORT} answered {summary(answer)}, and not as a Kraft node"
+            reason = f"{usual_reason}; port {PUBLIC_PORT} responded with {summary(answer)}, and not as a Kraft node"
             raise NoAnswerError(server, f"{reason}: write :{PUBLIC_PORT} if it leads to one", is_sent=False)
         return PUBLIC_PORT
 
@@ -257,7 +257,7 @@ class Requester(Generic[S]):
             if not is_misdirected(answer):
                 cluster.note_answer(server, answer)
                 if self._lost_s and (lost_s := self._lost_s.pop(str(server), None)) is not None:
-                    _log.info("%s answers again after %.1f s", server, monotonic() - lost_s)
+                    _log.info("%s responds again after %.1f s", server, monotonic() - lost_s)
                 return answer
             await cluster.on_misdirected(server, ask, timeout_s=timeout_s, expected=expected)
         raise cluster.not_a_node(server)
@@ -318,7 +318,7 @@ class Requester(Generic[S]):
             silence.is_sent = False  # the caller's request has not left
             raise
         if not is_own_answer(question.call, answer):
-            reason = f"it answered {summary(answer)}, and not as a Kraft node, so it got no password or token"
+            reason = f"it responded with {summary(answer)}, and not as a Kraft node, so it got no password or token"
             advice = f"write https://{server} for TLS, or http://{server} to send them unencrypted"
             is_final = not self.has_connected and answer.status != ABOVE_QUOTA
             raise NotANodeError(server, f"{reason}: {advice}", is_sent=False, is_final=is_final)
@@ -339,7 +339,9 @@ class Requester(Generic[S]):
                 raise
             # The application's token function has raised. Its error must not hide that an earlier attempt may have been
             # carried out.
-            raise NoAnswerError(server, f"its login has raised {type(error).__name__}", is_sent=False) from error
+            raise NoAnswerError(
+                server, f"getting the credentials raised {type(error).__name__}", is_sent=False
+            ) from error
         if authorization is not None:
             headers["Authorization"] = authorization
         headers.update(options.get("headers", {}))
@@ -369,7 +371,7 @@ def _log_attempt(server: Address, call: Call[Any], result: Answer | NoAnswerErro
 
 def _logged_reason(silence: NoAnswerError) -> str:
     """Return why no answer came, without the words of a proxy's page, which may quote the request."""
-    return f"a proxy answered {silence.status}" if isinstance(silence, ProxyFailureError) else silence.reason
+    return f"a proxy responded with {silence.status}" if isinstance(silence, ProxyFailureError) else silence.reason
 
 
 async def read_answer(request: Callable[[Call[T]], Awaitable[Answer]], call: Call[T], options: Options) -> T:
@@ -397,7 +399,7 @@ def _document(answer: Answer) -> Any:
         return answer.document()
     except ValueError:
         kind = answer.headers.get("content-type", "no type")
-        raise Refused(f"the answer is {kind}, not {JSON}: is this the HTTP listener of a node?") from None
+        raise Refused(f"the response is {kind}, not {JSON}: is this the HTTP listener of a node?") from None
 
 
 def _next_page(call: Call[Any], document: object) -> str | None:

@@ -59,7 +59,7 @@ class ProxyFailureError(NoAnswerError):
     """A proxy has answered with its own 5xx or 404, which does not say whether a node has carried the request out."""
 
     def __init__(self, server: object, answer: Answer) -> None:
-        super().__init__(server, f"a proxy answered {summary(answer)}", is_sent=True)
+        super().__init__(server, f"a proxy responded with {summary(answer)}", is_sent=True)
         self.status = answer.status
 
 
@@ -201,9 +201,9 @@ class Attempts:
         elif not silence.is_sent:
             message = f"can't connect to {tried} ({silence.reason})"
         elif self.is_in_doubt:
-            message = f"no answer from {silence.server} to a request that it may have carried out: {silence.reason}"
+            message = f"no response from {silence.server} to a request that it may have carried out: {silence.reason}"
         else:
-            message = f"no answer from {silence.server}: {silence.reason}"
+            message = f"no response from {silence.server}: {silence.reason}"
         if strays := [one for one in self._silences if isinstance(one, NotANodeError) and one.reason != silence.reason]:
             message += f"; {strays[0].server} was skipped, because {strays[0].reason}"
         error = (OutcomeUnknown if self.is_in_doubt else Refused if silence.is_final else Unavailable)(message)

@@ -66,13 +66,13 @@ class BaseClient:
 
         - `servers` are HTTP listeners, such as `"a:8082,b:8082"` or `"https://a:8082"`. Without them, the client looks
           in `config_file`, KRAFT_BOOTSTRAP_SERVER and the folder `kraft-data`, and finally uses 127.0.0.1:8082.
-        - `user` and `password`, or `token`, are the login. If `token` is a function, it is called for each request.
+        - `user` and `password`, or `token`, are the credentials. A `token` function is called for each request.
           With `AsyncClient`, that function may be async.
         - `ca_file` is a PEM file with the certificate authority to trust.
-        - `certificate` is the client's own certificate with its key, as one file or as `(chain, key)`.
-        - `tls` is a context to use in place of `ca_file` and `certificate`.
-        - `config_file` is a file from `kraft client-config`, with the servers, the login and the authority.
-        - `timeout_s` is how long a call keeps trying. With `math.inf`, it waits for the cluster for ever.
+        - `certificate` is the client's certificate and key for mTLS, as one file or as `(chain, key)`.
+        - `tls` is an SSL context to use in place of `ca_file` and `certificate`.
+        - `config_file` is a file from `kraft client-config`, with the servers, credentials and CA certificate.
+        - `timeout_s` is how long a call keeps retrying. With `math.inf`, it waits for the cluster forever.
         """
         self._settings = Settings(
             servers,
@@ -259,7 +259,7 @@ def _find_login(
         if file.user is not None:
             raise
         # The login may be only for the Kafka listener, as with Kerberos.
-        logging.getLogger("kraft_log").warning("%s; going on without this file's login", problem)
+        logging.getLogger("kraft_log").warning("%s; ignoring this file's credentials", problem)
         login = None
     if local and local[0].password_file and (login is None or login.user == ADMIN):
         own = login or given
@@ -313,7 +313,7 @@ def tls_context(
         else:
             context.load_default_certs()
     except OSError as error:  # its message does not name the file
-        raise ValueError(f"the authority to trust ({file or 'in config_file'}): {error.strerror}") from None
+        raise ValueError(f"the CA certificate ({file or 'in config_file'}): {error.strerror}") from None
     try:
         if certificate is not None:
             context.load_cert_chain(*(certificate if isinstance(certificate, tuple) else (certificate,)))

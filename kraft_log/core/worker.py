@@ -367,7 +367,7 @@ class Worker:
             raise Unavailable(str(error), error.status, error.details) from error
         if now_s > self._failing_since_s + QUIET_S and not self._has_reported_absence:
             self._has_reported_absence = True
-            log.warning("no jobs of group %s: %s; still trying", self._order.group, error)
+            log.warning("can't fetch jobs of group %s: %s; retrying", self._order.group, error)
         self._session.change_node(error)
         await self._session.runtime.sleep(PAUSE_S)
 
@@ -400,7 +400,7 @@ class Worker:
             )
         elif not letters_topic:
             log.warning(
-                "the group has no dead letters, so a job that it gives up is dropped. To keep such jobs, name a topic "
+                "the group has no dead-letter queue, so jobs that finally fail are dropped. To keep them, name a topic "
                 "in errors.deadletterqueue.topic.name with kraft group config."
             )
         if self._order.concurrency > 1 and settings["share.delivery.count.limit"] == "1":

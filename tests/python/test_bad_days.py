@@ -58,7 +58,7 @@ async def test_sends_that_wait_for_the_topics_size_count_against_the_memory(monk
     with socket.create_server(("127.0.0.1", 0)) as silent:
         async with AsyncClient(f"127.0.0.1:{silent.getsockname()[1]}", timeout_s=0.2) as kraft:
             errors = await asyncio.gather(*(kraft.send("t", bytes(600_000)) for _ in range(3)), return_exceptions=True)
-    assert [False, False, True] == ["wait for the cluster already" in str(error) for error in errors]
+    assert [False, False, True] == ["already waiting for the cluster" in str(error) for error in errors]
 
 
 async def test_no_task_factory_gets_the_clients_tasks(kraft_cluster, topic):

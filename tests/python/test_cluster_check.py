@@ -83,7 +83,7 @@ def test_n1_an_address_that_changes_between_two_requests_gets_no_write():
     del addresses.clusters[1]
     write(session)
     addresses.clusters[2] = TWIN
-    with pytest.raises(Unavailable, match=r"127\.0\.0\.1:2 was skipped, because it does not answer as a node of"):
+    with pytest.raises(Unavailable, match=r"127\.0\.0\.1:2 was skipped, because it does not respond as a node of"):
         write(session)
     assert [(1, OURS), (2, OURS)] == addresses.written_to
 

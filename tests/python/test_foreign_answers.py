@@ -67,7 +67,7 @@ def balancer(monkeypatch):
 def test_a_proxys_failure_is_a_lost_answer(balancer, failure):
     for call in (READ, IDEMPOTENT):
         assert balancer.request(call, *[failure] * 7, DONE) is DONE
-    with pytest.raises(OutcomeUnknown, match=f"may have carried out: a proxy answered {failure.status}"):
+    with pytest.raises(OutcomeUnknown, match=f"may have carried out: a proxy responded with {failure.status}"):
         balancer.request(WRITE, failure, DONE)
     with pytest.raises(OutcomeUnknown):
         balancer.request(IDEMPOTENT, failure, Answer(503, {}, b'{"error_code": 50003, "message": "starting"}'))
@@ -144,7 +144,7 @@ def test_no_page_confirms_a_lock(balancer, status):
 def test_the_json_of_another_program_is_refused_at_every_call(balancer):
     balancer.session._settings.finds_nodes = True
     for _ in range(2):
-        with pytest.raises(Refused, match="not the answer of a Kraft node"):
+        with pytest.raises(Refused, match="not a Kraft response"):
             balancer.request(WRITE, DONE)
 
 
@@ -155,10 +155,10 @@ def test_the_log_shows_each_attempt_and_no_content(balancer, caplog):
     balancer.request(call, page(502, b"<title>sesame"), FROZEN, refusal, DONE)
     assert [
         "DEBUG POST 127.0.0.1:1/t -> 502 after 0 ms",
-        "INFO 127.0.0.1:1 does not answer: a proxy answered 502",
+        "INFO 127.0.0.1:1 does not respond: a proxy responded with 502",
         "DEBUG POST 127.0.0.1:1/t -> timed out after 15000 ms",
         "DEBUG POST 127.0.0.1:1/t -> 503 with error_code 50003 after 0 ms",
-        "INFO 127.0.0.1:1 answers again after 15.1 s",
+        "INFO 127.0.0.1:1 responds again after 15.1 s",
         "DEBUG POST 127.0.0.1:1/t -> 200 after 0 ms",
     ] == [f"{record.levelname} {record.message}" for record in caplog.records]
 
@@ -190,5 +190,5 @@ def test_other_data_is_no_receipt_of_a_schedule(monkeypatch, body):
 
     monkeypatch.setattr(BlockingRuntime, "exchange", exchange)
     monkeypatch.setattr(Client, "_finds_nodes", False)
-    with Client("127.0.0.1:1") as kraft, pytest.raises(OutcomeUnknown, match="lacks the receipts"):
+    with Client("127.0.0.1:1") as kraft, pytest.raises(OutcomeUnknown, match="lacks the schedules' receipts"):
         kraft.schedule_many("t", [ScheduledMessage("a", delay_s=1)])

@@ -186,7 +186,7 @@ async def test_memory_and_time_are_bounded_while_the_cluster_is_away(monkeypatch
         await cluster.pause(1)
         waiting = [asyncio.create_task(kraft.send(topic, bytes(400_000))) for _ in range(5)]
         await asyncio.wait(waiting, timeout=1.5)
-        with pytest.raises(Unavailable, match="wait for the cluster already"):
+        with pytest.raises(Unavailable, match="already waiting for the cluster"):
             await kraft.send(topic, "b")
         errors = await asyncio.wait_for(asyncio.gather(*waiting, return_exceptions=True), 10)
         assert ["OutcomeUnknown", *["Unavailable"] * 4] == [type(error).__name__ for error in errors]

@@ -77,7 +77,7 @@ def test_a_client_finds_the_public_port_once_and_without_its_login(public, conne
 
 
 def test_another_service_at_the_public_port_gets_no_login(public, connect):
-    with pytest.raises(Unavailable, match=r"connection refused; port \d+ answered 401"):
+    with pytest.raises(Unavailable, match=r"connection refused; port \d+ responded with 401"):
         connect("https://127.0.0.1", token="sesame", ca_file=public.ca_file).send("t", "a")
     assert {None} == set(public.logins)
 

@@ -59,7 +59,7 @@ def test_requests_shrink_to_a_proxys_limit_and_the_error_names_it(kraft, topic, 
     texts = [*(letter * 300 for letter in "abcde"), "f" * 1000, "g"]
     later = [ScheduledMessage(text, id=text[0], delay_s=3600) for text in texts]
     for write, messages in ((kraft.send_many, texts), (kraft.schedule_many, later)):
-        with pytest.raises(Refused, match=r"a proxy answered 413.* its limit") as failure:
+        with pytest.raises(Refused, match=r"a proxy responded with 413.* its limit") as failure:
             write(topic, messages)
         assert (5, (), ()) == failure.value.progress
     assert texts[:5] == values(kraft.read(topic))

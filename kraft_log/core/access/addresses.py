@@ -49,7 +49,7 @@ def parse_server(text: str, default_scheme: str = "http") -> Server:
         scheme, rest = default_scheme, text
     # These two messages do not repeat the text, because it may have a password or a token.
     if "@" in rest:
-        raise ValueError("an address takes no login: give user and password by themselves")
+        raise ValueError("an address can't contain credentials: pass the user and password separately")
     if "?" in rest or "#" in rest:
         raise ValueError("an address ends with its path: leave out the ? or # and what follows")
     endpoint, slash, path = rest.rstrip("/").partition("/")

@@ -61,7 +61,7 @@ class LastToken:
             if self._retry_s == -math.inf:
                 import logging  # noqa: PLC0415 - slow to import, and every command imports this module
 
-                text = "the token function has raised %s: going on with the last token until it expires"
+                text = "the token function has raised %s: using the last token until it expires"
                 logging.getLogger("kraft_log").warning(text, type(error).__name__)
             now_s = monotonic()
             self._retry_s = now_s + max(RETRY_S, SLOW_FAILURE_FACTOR * (now_s - began_s))

@@ -214,7 +214,7 @@ async def test_a_late_return_can_be_accepted(nodes, worker, log, go):
 async def test_a_worker_warns_at_its_start_of_dropped_jobs_and_of_unused_slots(nodes, worker):
     queue = await HttpQueue(nodes).create(errors_deadletterqueue_topic_name="", share_delivery_count_limit=1)
     async with worker(queue, concurrency=4) as process:
-        await said(process, "has no dead letters")
+        await said(process, "has no dead-letter queue")
         await said(process, "one job at a time, not 4")
 
 
