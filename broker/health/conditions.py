@@ -162,7 +162,7 @@ class Condition(Enum):
     DEAD_LETTERS_BLOCKED = (
         "warning",
         "A queue can't write its dead letters.",
-        "guides/dead-letters.md#when-a-letter-cant-be-written",
+        "guides/dead-letters.md#when-a-dead-letter-cant-be-written",
     )
     JOBS_EXPIRED = ("notice", "Unfinished jobs have left the log.", "guides/queues.md#dropped-and-expired-jobs")
     JOBS_DROPPED = ("notice", "Jobs were given up without a dead letter.", "guides/queues.md#dropped-and-expired-jobs")
