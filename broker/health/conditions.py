@@ -60,7 +60,11 @@ class Condition(Enum):
     )
 
     # The network, load and clocks.
-    LINK_CUT = ("warning", "Two nodes do not reach each other.", "operate/network-failures.md#network-partition-between-two-nodes")
+    LINK_CUT = (
+        "warning",
+        "Two nodes do not reach each other.",
+        "operate/network-failures.md#network-partition-between-two-nodes",
+    )
     PORT_BLOCKED = ("warning", "A replication port can't be reached.", "operate/network-failures.md#a-port-is-blocked")
     LARGE_PACKETS_LOST = (
         "warning",
@@ -120,7 +124,11 @@ class Condition(Enum):
     RECORDS_SET_ASIDE = ("notice", "A node has set records aside.", "operate/set-aside-records.md")
 
     # Partitions.
-    NO_LEADER = ("critical", "A partition has no leader.", "operate/troubleshooting.md#under-replicated-and-offline-partitions")
+    NO_LEADER = (
+        "critical",
+        "A partition has no leader.",
+        "operate/troubleshooting.md#under-replicated-and-offline-partitions",
+    )
     LAST_REPLICA_OFFLINE = (
         "critical",
         "The disk of a partition's last complete replica has failed.",
@@ -141,7 +149,11 @@ class Condition(Enum):
         "A recovered partition may hide its last records.",
         "operate/lost-majority.md#recover-the-quorum",
     )
-    UNDER_REPLICATED = ("warning", "A replica is down or behind.", "operate/troubleshooting.md#under-replicated-and-offline-partitions")
+    UNDER_REPLICATED = (
+        "warning",
+        "A replica is down or behind.",
+        "operate/troubleshooting.md#under-replicated-and-offline-partitions",
+    )
 
     # Transactions, groups, queues, schedules and webhooks.
     TRANSACTION_HANGS = (

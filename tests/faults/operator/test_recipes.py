@@ -218,9 +218,8 @@ def test_a_damaged_only_replica_is_restored_from_an_older_backup_and_takes_write
     assert "DAMAGED" in shell("kraft log verify access", may_fail=True)
     shell(recipe("Data corruption"))
     shell.await_status()
-    shell(
-        f"({quoted('Data corruption', 'kraft log export')} || [ $? = 1 ]) | {quoted('Data corruption', 'kraft produce')}"
-    )
+    export, produce = quoted("Data corruption", "kraft log export"), quoted("Data corruption", "kraft produce")
+    shell(f"({export} || [ $? = 1 ]) | {produce}")
     assert sorted([*map(str, range(1, 101)), *day("tuesday")]) == shell.read("access")
 
 
