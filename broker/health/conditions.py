@@ -24,7 +24,7 @@ class Condition(Enum):
     # Nodes and the quorum.
     CLUSTER_DOWN = ("critical", "No node runs.", "operate/node-failures.md")
     NODE_DOWN = ("warning", "A node has stopped, or does not answer.", "operate/node-failures.md")
-    NODE_NOT_READY = ("warning", "A node runs, but serves no clients.", "operate/monitoring.md#probes-for-programs")
+    NODE_NOT_READY = ("warning", "A node runs, but serves no clients.", "operate/monitoring.md#health-checks-liveness-and-readiness-probes")
     NODE_HANGS = (
         "warning",
         "A node is connected, but sends no heartbeats.",
@@ -90,7 +90,7 @@ class Condition(Enum):
     ADDRESS_CHANGED = (
         "warning",
         "The machine has another address than its nodes use.",
-        "operate/security.md#the-address",
+        "operate/security.md#choose-or-change-the-address",
     )
     CERTIFICATE_EXPIRES = ("warning", "A node's certificate expires soon.", "operate/security.md#renew-certificates")
     REQUESTS_WAIT = (
@@ -120,7 +120,7 @@ class Condition(Enum):
         "Idempotent producers were forgotten early, so a late retry may be written twice.",
         "reference/durability.md#how-long-producers-are-remembered",
     )
-    RECORDS_LOST = ("notice", "Acknowledged records may be lost.", "operate/monitoring.md#the-notice-of-lost-records")
+    RECORDS_LOST = ("notice", "Acknowledged records may be lost.", "operate/monitoring.md#possible-data-loss")
     RECORDS_SET_ASIDE = ("notice", "A node has set records aside.", "operate/set-aside-records.md")
 
     # Partitions.

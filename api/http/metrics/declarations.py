@@ -412,7 +412,7 @@ BY_SUBJECT: Final = {
             Kind.GAUGE,
             "The part of the redo log that waits for the syncs of partition files.",
             ["path"],
-            page="docs/operate/sizing.md#disk-speed",
+            page="docs/operate/sizing.md#disk-speed-fsync-latency-and-iops",
         ),
     ],
     "Tiered storage": [
