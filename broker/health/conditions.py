@@ -24,7 +24,11 @@ class Condition(Enum):
     # Nodes and the quorum.
     CLUSTER_DOWN = ("critical", "No node runs.", "operate/node-failures.md")
     NODE_DOWN = ("warning", "A node has stopped, or does not answer.", "operate/node-failures.md")
-    NODE_NOT_READY = ("warning", "A node runs, but serves no clients.", "operate/monitoring.md#health-checks-liveness-and-readiness-probes")
+    NODE_NOT_READY = (
+        "warning",
+        "A node runs, but serves no clients.",
+        "operate/monitoring.md#health-checks-liveness-and-readiness-probes",
+    )
     NODE_HANGS = (
         "warning",
         "A node is connected, but sends no heartbeats.",
