@@ -1489,7 +1489,7 @@ class ConditionData(TypedDict):
     message: str
     """The sentence that `reasons` or `notices` has too."""
     recipe: str
-    """The page of the manual that says what to do, as a path in Kraft's source."""
+    """The path of the condition's runbook. To open it at a node, replace `docs/` by `/console/manual/`."""
 
 
 class StoreData(TypedDict):

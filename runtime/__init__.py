@@ -6,4 +6,5 @@ It knows nothing of topics, records or Raft, and imports no other package of Kra
 - `sockets/` has what asyncio lacks for ports and connections.
 - `tls/` builds the TLS contexts.
 - `system/` has what differs between Linux and macOS.
+- `manual.py` says where the installed manual is.
 """

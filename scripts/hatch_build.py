@@ -1,4 +1,4 @@
-"""Build hook of the wheel: puts the packages into `kraft_bundle/`, and with them the compiled modules.
+"""Build hook of the wheel: puts the packages into `kraft_bundle/`, and with them the manual and the compiled modules.
 
 An editable install must not use this hook: hatchling would copy the packages into it, and the copies would hide later
 edits of the checkout. See docs/internals/decisions/0002-one-application-in-a-wheel.md and 0012-a-compiled-hot-path.md.
@@ -34,6 +34,8 @@ class PackagesInBundle(BuildHookInterface[WheelBuilderConfig]):
                 message = f"{folder} is not a package"
                 raise FileNotFoundError(message)
             build_data["force_include"][str(folder)] = f"kraft_bundle/{package}"
+        # `kraft status` and the console lead to its runbooks, which `runtime/manual.py` looks for beside the packages.
+        build_data["force_include"][str(Path(self.root, "docs"))] = "kraft_bundle/docs"
         self._workshop = tempfile.TemporaryDirectory(prefix="kraft-wheel-")
         compiled = Path(self._workshop.name, "compiled")
         if not compilation.compile_modules(compiled):

@@ -59,7 +59,7 @@ def routes() -> list[Route]:
     """Return all routes. Those that clients call most often come first, so that the router finds them soonest."""
     from api.http import v2_topics
     from api.http.cluster import access_control, acls, broker_versions, log_directories, quotas, remote_storage
-    from api.http.console import console_files
+    from api.http.console import console_files, manual_pages
     from api.http.consumers import consumer_instances, instance_records
     from api.http.copying import batches, mirrored_groups, named_groups, state
     from api.http.groups import consumer_groups, group_configs, group_lags, group_listing, group_offsets, topic_lags
@@ -76,7 +76,7 @@ def routes() -> list[Route]:
         log_directories, quotas, remote_storage, console_files, consumer_instances, instance_records, batches,
         mirrored_groups, named_groups, state, consumer_groups, group_configs, group_lags, group_listing, group_offsets,
         topic_lags, broker_rates, topic_rates, served_documents, changes, owners, views, registry_copies,
-        registry_settings, subjects, topic_summaries, hanging_transactions, transactional_ids, v2_topics,
+        registry_settings, subjects, topic_summaries, hanging_transactions, transactional_ids, v2_topics, manual_pages,
     )  # fmt: skip
     return [*_state_and_record_routes(), *other_routes]
 

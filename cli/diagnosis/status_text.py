@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from broker.health.conditions import CONDITIONS
 from cli.client.cluster_partitions import TROUBLES, behind_of, name_of, state_of
 from cli.cluster import state_text
 from cli.diagnosis.status_document import NodeStatus, Status
@@ -19,6 +20,7 @@ from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import styled
 from cli.terminal.rendering import Column, Columns, Document, count, fitting_columns, table_lines, terminal_columns
 from kraft_log.api_types import ConditionData, PartitionData
+from runtime.manual import MANUAL
 
 OUT_OF_SERVICE: Final = "out of service"
 """The state shown for a fenced node. Only a node of this machine whose process is gone is known to be `down`."""
@@ -67,11 +69,6 @@ PARTITIONS: Final[Columns[PartitionData]] = (
     Column("BEHIND", lambda row: behind_of(row) or None),
     Column("STATE", state_of),
 )
-CONDITIONS: Final[Columns[ConditionData]] = (
-    Column("CONDITION", lambda row: row["name"]),
-    Column("SEVERITY", lambda row: row["severity"], spare=1),
-    Column("RECIPE", lambda row: row["recipe"]),
-)
 
 
 def lines(document: Status, *, wide: bool) -> Iterator[str]:
@@ -98,7 +95,7 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
         if rest := _total_text(document):
             yield rest
     yield ""
-    yield from _recipes(document)
+    yield from _runbooks(document)
     version = document["metadata_version"]
     if version is not None and version["version"] < version["latest_version"]:
         yield from _wrap(state_text(version), indent="")
@@ -115,11 +112,29 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
     yield from [summary + place] if len(summary + place) <= (terminal_columns() or 10_000) else [summary, place]
 
 
-def _recipes(document: Status) -> Iterator[str]:
+def _runbooks(document: Status) -> Iterator[str]:
     """Yield a table with one row for each condition."""
+    columns: Columns[ConditionData] = (
+        Column("CONDITION", lambda row: row["name"]),
+        Column("SEVERITY", lambda row: row["severity"]),
+        Column("RUNBOOK", lambda row: _runbook_of(row, document["nodes"])),
+    )
     if conditions := [*{condition["name"]: condition for condition in document["conditions"]}.values()]:
-        yield from _table(CONDITIONS, conditions, wide=False)
+        yield from _table(columns, conditions, wide=False)
         yield ""
+
+
+def _runbook_of(condition: ConditionData, nodes: Sequence[NodeStatus]) -> str:
+    """Return the path of a condition's runbook on this machine, and after a space the anchor of its heading.
+
+    The node's own `recipe` may name a page of another release. It is used only for a condition that this release does
+    not know, and then as an address at a node, which is newer and so has that page.
+    """
+    if (known := CONDITIONS.get(condition["name"])) is None:
+        node = min(nodes, key=lambda row: row["state"] != "ready")
+        return f"{node['http']}/console/manual/{condition['recipe'].removeprefix('docs/')}"
+    page, _, anchor = known.recipe.removeprefix("docs/").partition("#")
+    return display_path(MANUAL / page) + (f" #{anchor}" if anchor else "")
 
 
 def _verdict(document: Status) -> tuple[str, str]:

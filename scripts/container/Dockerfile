@@ -21,6 +21,7 @@ COPY api api
 COPY archive archive
 COPY broker broker
 COPY cli cli
+COPY docs docs
 COPY kraft kraft
 COPY kraft_bundle kraft_bundle
 COPY kraft_log kraft_log

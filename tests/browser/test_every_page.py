@@ -7,6 +7,7 @@ from urllib.parse import quote
 import pytest
 from playwright.async_api import expect
 
+from broker.health.conditions import Condition
 from tests.browser.messages_page import create, rows, text, write
 from tests.browser.proxy import proxy_of
 
@@ -98,6 +99,29 @@ async def test_all_pages_work_below_the_path_of_a_proxy_on_a_narrow_screen(tab, 
         await tab.get_by_label("Name").fill("by-proxy")
         await tab.keyboard.press("Enter")
         await expect(tab).to_have_url(f"{proxy}/console/topics?topic=by-proxy")
+        await tab.goto("about:blank")
+    assert [] == outside
+
+
+async def test_a_condition_leads_to_its_heading_in_the_runbook_behind_a_proxy(tab, cluster):
+    async def with_a_notice(route):
+        condition = {"name": "disk_slow", "severity": "notice", "message": "slow", "recipe": Condition.DISK_SLOW.recipe}
+        await route.fulfill(json=await (await route.fetch()).json() | {"notices": ["slow"], "conditions": [condition]})
+
+    await tab.set_viewport_size({"width": 390, "height": 800})
+    await tab.route("**/-/health*", with_a_notice)
+    async with proxy_of(cluster[1].port) as (proxy, outside):
+        await tab.goto(f"{proxy}/console")
+        await tab.get_by_role("link", name="Open the runbook").click()
+        await expect(tab.locator("article :target")).to_be_in_viewport()
+        await expect(tab.get_by_role("heading", level=1)).not_to_be_in_viewport()
+        await tab.unroute_all(behavior="ignoreErrors")
+        assert await tab.evaluate("document.documentElement.scrollWidth <= innerWidth")
+        await tab.get_by_role("link", name="Manual", exact=True).click()
+        await tab.locator("article a[href='start/concepts.md']").first.click()
+        await expect(tab.locator("article img").first).not_to_have_js_property("naturalWidth", 0)
+        await tab.get_by_role("link", name="Console", exact=True).first.click()
+        await expect(tab.get_by_role("heading", name="Overview")).to_be_visible()
         await tab.goto("about:blank")
     assert [] == outside
 

@@ -68,14 +68,14 @@ async def test_notices_are_shown_as_text_beside_the_state_of_the_cluster(tab, cl
     text = "node 2 has <b>records</b> set aside"
 
     async def with_a_notice(route):
-        condition = {"name": "records_set_aside", "severity": "notice", "message": text, "recipe": "a page"}
+        condition = {"name": "records_set_aside", "severity": "notice", "message": text, "recipe": "docs/../../x.md"}
         more = {"notices": [text], "conditions": [condition], "keeping": ["<i>moves"]}
         await route.fulfill(json=await (await route.fetch()).json() | more)
 
     await tab.route("**/-/health*", with_a_notice)
     await tab.goto(f"http://127.0.0.1:{cluster[1].port}/console")
     await expect(tab.locator(".verdict .warning")).to_contain_text(text)
-    await expect(tab.locator(".verdict .condition")).to_have_text("records_set_aside (notice), see a page")
+    await expect(tab.locator(".verdict .condition")).to_have_text("records_set_aside (notice)")
     await expect(tab.locator(".verdict li")).to_have_text("<i>moves")
     await expect(tab.get_by_role("link", name="1 notice")).to_be_visible()
     await tab.unroute_all(behavior="wait")

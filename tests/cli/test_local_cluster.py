@@ -353,7 +353,8 @@ def test_status_lists_the_nodes_and_ends_with_5_if_one_is_down(kraft):
     lines = kraft("status", *FOLDER).out.splitlines()
     assert ["NOT WELL: 1 of 2 nodes ready, node 1 is the controller", "  - node 2 is down: kraft up", ""] == lines[:3]
     assert ["NODE", "STATE", "ROLE", "LEADS", "IN", "SYNC", "BEHIND", "PID", "HTTP"] == lines[3].split()
-    assert ["node_down", "warning", "docs/operate/node-failures.md"] in [line.split() for line in lines]
+    (runbook,) = (line.split()[2] for line in lines if line.split()[:2] == ["node_down", "warning"])
+    assert runbook.endswith("/docs/operate/node-failures.md")
     assert ["node_down"] == [condition["name"] for condition in json.loads(ended.out)["conditions"]]
 
 

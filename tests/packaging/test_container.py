@@ -105,6 +105,7 @@ def test_the_image_gets_all_files_that_the_wheel_is_made_of():
     copied = {name for names in re.findall(r"^COPY (.*) \S+$", build_stage, re.MULTILINE) for name in names.split()}
     assert {
         *WHEEL_PACKAGES,
+        "docs",
         "kraft_bundle",
         "kraft_log",
         "scripts/compilation.py",

@@ -5,6 +5,7 @@ dependencies are those that run this test, lent by one `.pth` line.
 """
 
 import json
+import re
 import shutil
 import sys
 import urllib.request
@@ -64,7 +65,7 @@ def test_the_wheel_brings_two_top_level_names_and_all_files_also_from_the_source
         top_level = {name.split("/")[0] for name in archive.namelist()}
     assert {"kraft_bundle", "kraft_log", wheel.name.removesuffix("-py3-none-any.whl") + ".dist-info"} == top_level
     carried = set(contents(wheel))
-    for package in PACKAGES:
+    for package in (*PACKAGES, "docs"):
         for file in (checkout / package).rglob("*.*"):  # the console's files too
             assert f"kraft_bundle/{file.relative_to(checkout)}" in carried
     run(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", tmp_path / "sdist", cwd=checkout)
@@ -93,12 +94,18 @@ def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(built, tm
     try:
         status = json.loads(run(kraft, "status", "--format", "json", *data, cwd=application, **around))
         assert "Where a reader can go on." in fetch(f"{status['nodes'][0]['http']}/openapi.json"), "from the source"
+        runbook = fetch(f"{status['nodes'][0]['http']}/console/manual/operate/node-failures.md")
+        assert "<h1 id=" in runbook
         shims = Path(run(kraft, "shims", cwd=application, **around).strip())
         assert environment in shims.parents
         listing = [shims / "kafka-topics.sh", "--list", "--exclude-internal"]
         assert "" == run(*listing, cwd=application, KRAFT_DATA_DIR=data[1], **around)
     finally:
         run(kraft, "down", *data, cwd=application, **around)
+    of_a_stopped_cluster = run(kraft, "status", *data, cwd=application, exit_code=5, **around)
+    page = Path(re.search(r"(?m)^cluster_down +critical +(\S+)", of_a_stopped_cluster)[1])
+    assert environment in page.parents
+    assert (PROJECT / "docs/operate/node-failures.md").read_text() == page.read_text()
 
     (application / "test_it.py").write_text(
         "import api\ndef test(kraft_topic):\n    assert 'the other project: api' == api.OWNER\n"

@@ -12,7 +12,7 @@ PACKAGES = {"api", "archive", "broker", "cli", "kraft", "logstore", "metadata", 
 DEPENDENCIES = sysconfig.get_path("purelib")
 
 
-def run(*command: str | Path, cwd: Path, **extra_environment: str) -> str:
+def run(*command: str | Path, cwd: Path, exit_code: int = 0, **extra_environment: str) -> str:
     """Run it in a clean environment; the output, or a failure that shows it."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "PIP_", "KAFKA_"))}
     environment = kept | {"PIP_DISABLE_PIP_VERSION_CHECK": "1", "NO_COLOR": "1", "KRAFT_COMPILED": "no"}
@@ -20,7 +20,7 @@ def run(*command: str | Path, cwd: Path, **extra_environment: str) -> str:
     ended = subprocess.run(
         command, cwd=cwd, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
     )
-    assert 0 == ended.returncode, f"{' '.join(map(str, command))}\n{ended.stdout}"
+    assert exit_code == ended.returncode, f"{' '.join(map(str, command))}\n{ended.stdout}"
     return ended.stdout
 
 
@@ -51,7 +51,7 @@ def install(environment: Path, *what: str | Path) -> None:
 
 def copy_checkout(copy: Path) -> Path:
     copy.mkdir()
-    for name in sorted(PACKAGES | {"kraft_bundle", "kraft_log", "scripts"}):
+    for name in sorted(PACKAGES | {"docs", "kraft_bundle", "kraft_log", "scripts"}):
         shutil.copytree(PROJECT / name, copy / name, ignore=shutil.ignore_patterns("__pycache__"))
     for name in ("pyproject.toml", "README.md", "LICENSE", ".gitignore"):
         shutil.copy(PROJECT / name, copy / name)

@@ -7,9 +7,7 @@ then cached.
 
 from __future__ import annotations
 
-import asyncio
 import re
-import threading
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -18,7 +16,7 @@ from aiohttp import web
 from api.http.access.needs import NOTHING
 from api.http.console.console_files import ASSETS
 from api.http.openapi.document import Logins, make_document
-from api.http.protocol.kept_reply import KEPT, KeptReply, keep, reply_from
+from api.http.protocol.kept_reply import keep, kept_document, reply_from
 from api.http.protocol.media import JSON
 from api.http.protocol.replies import json_reply
 from api.http.routing.context import Context
@@ -28,13 +26,10 @@ from api.http.routing.route import Route, routes_of
 from metadata.access.access_state import AccessControl
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable, Iterable
+    from collections.abc import Iterable
 
 
 JAVASCRIPT: Final = "text/javascript; charset=utf-8"
-
-_BUILDING = threading.Lock()
-"""A build parses sources, and `ast.parse` of Python 3.11 can fail if two threads are in it at once."""
 
 
 @route("GET", "/openapi.json", None, needs=NOTHING, answers={200: {JSON: bytes}, 304: None})
@@ -42,7 +37,7 @@ async def get_document(request: web.Request, context: Context) -> web.Response:
     """Get the OpenAPI document of this API."""
     logins = _logins(context)
     routes = routes_of(request.app)
-    kept = await _kept(request, logins, lambda: keep(msgspec.json.encode(make_document(routes, logins)), JSON))
+    kept = await kept_document(request, logins, lambda: keep(msgspec.json.encode(make_document(routes, logins)), JSON))
     if prefix := public_prefix(request):
         # This form is not cached, because any client can choose a prefix.
         parts = msgspec.json.decode(kept.body, type=dict[str, msgspec.Raw])
@@ -54,22 +49,8 @@ async def get_document(request: web.Request, context: Context) -> web.Response:
 async def get_operations(request: web.Request) -> web.Response:
     """Get the console's table of operations."""
     routes = routes_of(request.app)
-    kept = await _kept(request, get_operations, lambda: keep(operations(routes).encode(), JAVASCRIPT))
+    kept = await kept_document(request, get_operations, lambda: keep(operations(routes).encode(), JAVASCRIPT))
     return reply_from(kept, request)
-
-
-async def _kept(request: web.Request, key: Hashable, make: Callable[[], KeptReply]) -> KeptReply:
-    """Return the document that is cached under `key`, and build it first with `make` if it is missing."""
-    documents = request.app[KEPT]
-
-    def build_once() -> None:
-        with _BUILDING:
-            if key not in documents:
-                documents[key] = make()
-
-    if key not in documents:
-        await asyncio.get_running_loop().run_in_executor(None, build_once)
-    return documents[key]
 
 
 def _logins(context: Context) -> Logins:

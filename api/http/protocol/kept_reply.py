@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
+import threading
 from hashlib import sha256
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -12,7 +14,7 @@ from aiohttp import web
 from api.http.protocol.replies import accepts_gzip
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Hashable, Mapping
 
 HEADERS: Final = {
     # With `no-cache` a client checks the ETag each time, so it never keeps a file of an older release.
@@ -45,4 +47,20 @@ def reply_from(kept: KeptReply, request: web.Request) -> web.Response:
 
 
 KEPT: Final = web.AppKey("kept_documents", dict[object, KeptReply])
-"""The application's cache of the documents that describe the API. A key is what its document depends on."""
+"""The application's cache of the documents that describe the product. A key is what its document depends on."""
+_BUILDING = threading.Lock()
+"""A build may parse sources, and `ast.parse` of Python 3.11 can fail if two threads are in it at once."""
+
+
+async def kept_document(request: web.Request, key: Hashable, make: Callable[[], KeptReply]) -> KeptReply:
+    """Return the document that is cached under `key`. If it is missing, first build it with `make`, in a thread."""
+    documents = request.app[KEPT]
+
+    def build_once() -> None:
+        with _BUILDING:
+            if key not in documents:
+                documents[key] = make()
+
+    if key not in documents:
+        await asyncio.get_running_loop().run_in_executor(None, build_once)
+    return documents[key]

@@ -1,6 +1,7 @@
 // The health of the cluster: in a few words for the header of every page, and with its reasons for the overview.
 
-import { pageAddress, topicAddress } from "./addresses.js";
+import { HOME, pageAddress, topicAddress } from "./addresses.js";
+import { connection } from "./connection.js";
 import { badge, element, pane, show } from "./elements.js";
 import { count, counted } from "./format.js";
 import { notice } from "./notices.js";
@@ -61,9 +62,11 @@ export function showHealthIn(place) {
   });
 }
 
-/** The name and severity of a message's condition, and the place of its recipe in the manual. */
+/** The name and severity of a message's condition, and a link to its runbook at a node that responds. */
 function conditionLine({ name, severity, recipe }) {
-  return element("small", { class: "condition" }, element("b", {}, name), ` (${severity}), see ${recipe}`);
+  const [, page] = /^docs\/([\w/-]+\.md(#[\w-]+)?)$/.exec(recipe) ?? [];
+  const runbook = page && element("a", { href: `${connection.get().node ?? HOME}/console/manual/${page}` }, "Open the runbook");
+  return element("small", { class: "condition" }, element("b", {}, name), ` (${severity}) `, runbook);
 }
 
 /** The reasons, with what helps; nothing if all is well. Nodes of older releases send only `reasons`. */

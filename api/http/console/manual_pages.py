@@ -1,0 +1,112 @@
+"""Serves the installed manual below `/console/manual/`, so that the console can link to the runbooks.
+
+A page is plain HTML at the path of its Markdown file. So the browser itself follows the links between pages and finds
+their headings, also behind a proxy, and a runbook opens without a login and while the cluster has no quorum.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from functools import cache, partial
+from html import escape
+from typing import TYPE_CHECKING, Final
+
+from aiohttp import web
+
+from api.http.access.needs import NOTHING
+from api.http.console.console_files import MEDIA_TYPES, PAGE_HEADERS
+from api.http.protocol.errors import NOT_FOUND, ApiError
+from api.http.protocol.kept_reply import KeptReply, keep, kept_document, reply_from
+from api.http.routing.declaration import route
+from runtime.manual import MANUAL
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from markdown_it.token import Token
+
+TEXT: Final = "text/plain; charset=utf-8"
+SERVED_AS: Final = {
+    ".md": MEDIA_TYPES[".html"],
+    ".svg": MEDIA_TYPES[".svg"],
+    ".webp": "image/webp",
+    ".json": TEXT,
+    ".yml": TEXT,
+}
+FRAME: Final = """<!doctype html>
+<html lang="en" class="manual">
+<head>
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>{title} · Kraft</title>
+<link rel="icon" href="{root}console/icon.svg">
+<link rel="stylesheet" href="{root}console/console.css">
+<script src="{root}console/theme.js"></script>
+</head>
+<body>
+<header class="bar">
+  <a class="brand" href="{root}console"><img src="{root}console/icon.svg" alt="" width="20" height="20">Kraft</a>
+  <nav><a href="{root}console">Console</a><a href="{root}console/manual/README.md">Manual</a></nav>
+</header>
+<article>
+{content}</article>
+</body>
+</html>
+"""
+_FILES: Final = {media_type.partition(";")[0]: bytes for media_type in SERVED_AS.values()}
+
+
+@route("GET", "/console/manual/{path:.+}", None, needs=NOTHING, answers={200: _FILES, 304: None})
+async def get_manual_file(request: web.Request) -> web.Response:
+    """Get a page or an image of the manual."""
+    name = request.match_info["path"]
+    if name not in _files():
+        raise ApiError(404, NOT_FOUND, f"the manual has no page {name[:64]!r}: open /console/manual/README.md")
+    return reply_from(await kept_document(request, _files()[name], partial(_reply, name)), request)
+
+
+@cache
+def _files() -> dict[str, Path]:
+    """Return the manual's files by their paths below `docs`. A request can only choose among these."""
+    return {path.relative_to(MANUAL).as_posix(): path for path in MANUAL.rglob("*") if path.suffix in SERVED_AS}
+
+
+def _reply(name: str) -> KeptReply:
+    path = _files()[name]
+    if path.suffix != ".md":
+        return keep(path.read_bytes(), SERVED_AS[path.suffix])
+    return keep(render(name, path.read_text(encoding="utf-8")).encode(), SERVED_AS[".md"], PAGE_HEADERS)
+
+
+def render(name: str, markdown: str) -> str:
+    """Return the HTML of the page at the path `name`. HTML in the Markdown becomes text, and comments are left out."""
+    from markdown_it import MarkdownIt  # noqa: PLC0415 - most nodes never show a page
+
+    def as_text(_renderer: object, tokens: list[Token], index: int, *_: object) -> str:
+        return escape(re.sub(r"(?s)<!--.*?-->", "", tokens[index].content))
+
+    parser = MarkdownIt("commonmark").enable("table")
+    parser.add_render_rule("html_block", as_text)
+    parser.add_render_rule("html_inline", as_text)
+    tokens = parser.parse(markdown)
+    for index, token in enumerate(tokens):
+        token.attrs.pop("style", None)  # the alignment of a column, which the content security policy forbids
+        if token.type == "heading_open":
+            # GitHub makes the same anchors, and the manual's links are written for those.
+            token.attrs["id"] = re.sub(r"[^\w\- ]", "", tokens[index + 1].content.lower()).replace(" ", "-")
+        for part in token.children or ():
+            if part.type == "link_open" and not _leads_somewhere(name, str(part.attrs["href"])):
+                del part.attrs["href"]
+    return FRAME.format(
+        title=escape(markdown.partition("\n")[0].removeprefix("# ")),
+        root="../" * (name.count("/") + 2),
+        content=parser.renderer.render(tokens, parser.options, {}),
+    )
+
+
+def _leads_somewhere(page: str, link: str) -> bool:
+    """Return whether a link on this page works. Links to examples and sources do not, because a wheel lacks those."""
+    if link.startswith(("#", "https://")):
+        return True
+    return posixpath.normpath(posixpath.join(posixpath.dirname(page), link.partition("#")[0])) in _files()

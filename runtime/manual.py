@@ -1,0 +1,7 @@
+"""Where the manual's pages are on this machine."""
+
+from pathlib import Path
+from typing import Final
+
+MANUAL: Final = Path(__file__).resolve().parents[1] / "docs"
+"""The folder `docs`, which is beside the packages in a checkout and in a wheel (`scripts/hatch_build.py`)."""

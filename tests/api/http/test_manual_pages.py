@@ -1,0 +1,66 @@
+"""A node serves the manual, so that every condition leads to its runbook."""
+
+import re
+from urllib.parse import urljoin
+
+import pytest
+
+from api.http.console.manual_pages import render
+from broker.health.conditions import Condition
+
+
+def article(markdown):
+    return render("operate/page.md", markdown).partition("<article>\n")[2].partition("</article>")[0].strip()
+
+
+async def test_each_runbook_opens_without_a_login_and_has_its_heading(api):
+    api.cluster.apply_acls("alice")
+    for condition in Condition:
+        path, _, anchor = condition.recipe.replace("docs/", "/console/manual/").partition("#")
+        page = await api("GET", path)
+        assert (200, "text/html; charset=utf-8") == (page.status, page.headers["Content-Type"]), path
+        assert "default-src 'self'" in page.headers["Content-Security-Policy"]
+        assert not anchor or f' id="{anchor}">' in page.body.decode(), condition
+
+
+@pytest.mark.parametrize("page", ["README.md", "start/concepts.md", "operate/monitoring.md"])
+async def test_the_links_and_images_of_a_page_work_below_the_path_of_a_proxy(api, page):
+    html = (await api("GET", f"/console/manual/{page}")).body.decode()
+    links = {urljoin(f"/proxy/console/manual/{page}", one) for one in re.findall(r'(?:href|src)="([^"#:]+)["#]', html)}
+    assert len(links) > 5
+    assert [] == [link for link in links if not link.startswith("/proxy/console")]
+    for link in links:
+        if not link.endswith(".md"):  # rendering all pages takes seconds
+            assert 200 == (await api("GET", link.removeprefix("/proxy"))).status, link
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["none.md", "operate", "..%2FREADME.md", "%2Fetc%2Fhostname", "a%00.md", "x" * 999],
+    ids=lambda name: name[:20],
+)
+async def test_there_are_no_other_files(api, name):
+    assert 404 == (await api("GET", f"/console/manual/{name}")).status
+
+
+@pytest.mark.parametrize(
+    ("markdown", "html"),
+    [
+        ("<script>x()</script>", "&lt;script&gt;x()&lt;/script&gt;"),
+        ("a <b onclick=x>{b}", "<p>a &lt;b onclick=x&gt;{b}</p>"),
+        ("<!-- for\ntests -->\ntext", "<p>text</p>"),
+        ("```\n<!-- code -->\n```", "<pre><code>&lt;!-- code --&gt;\n</code></pre>"),
+        ("## A `kill -9`, and after", '<h2 id="a-kill--9-and-after">A <code>kill -9</code>, and after</h2>'),
+        ("[a](../guides/queues.md#b)", '<p><a href="../guides/queues.md#b">a</a></p>'),
+        ("[a](../../examples/celery_tasks.py)", "<p><a>a</a></p>"),
+        ("[a](../../README.md)", "<p><a>a</a></p>"),
+        ("[a](javascript:x)", "<p>[a](javascript:x)</p>"),
+    ],
+)
+def test_markup_stays_text_and_a_link_that_leaves_the_manual_is_plain(markdown, html):
+    assert html == article(markdown)
+
+
+def test_a_table_has_no_inline_styles():
+    table = article("| a |\n|--:|\n| 1 |")
+    assert ("<td>1</td>" in table, "style" in table) == (True, False)
