@@ -26,6 +26,11 @@ WAIT_MS: Final = 5_000
 WAIT_AMONG_TOPICS_MS: Final = 100
 UNREADABLE_PAUSE_S: Final = 0.2
 UNREADABLE_PATIENCE_S: Final = 30.0
+WAITING: Final = "Waiting for new records (Ctrl-C stops). For existing ones, add --from-beginning."
+GROUP_WAITING: Final = (
+    "Waiting for records (Ctrl-C stops). The group resumes at its committed offsets.\n"
+    "A new group skips existing records, unless it starts with --from-beginning."
+)
 
 
 @command(only_prints=True, formats=(*FORMATS, "csv"))
@@ -141,6 +146,7 @@ def consume(
     will_end = group_id is None and not follow and (limit is not None or from_beginning or span_text is not None)
     table = TableOptions(exact_cells=exact_cells, bom=bom, is_whole=will_end and (json_values or decode))
     printer = Printer(invocation, template_text, table, json_values=json_values)
+    is_default_start = span_text is None and not from_beginning
     if group_id is not None:
         from cli.records.command_member import CommandMember  # noqa: PLC0415 - a read without a group starts sooner
 
@@ -155,7 +161,7 @@ def consume(
             decoded=decoded,
         )
         with printer:
-            _print_group(invocation, member, printer, limit)
+            _print_group(invocation, member, printer, limit, hint=GROUP_WAITING if is_default_start else None)
         return
     if rebalance_timeout_s is not None:
         raise click.UsageError("--rebalance-timeout is for a member of a group: add -g GROUP.")
@@ -173,10 +179,17 @@ def consume(
     ]
     if all(consumer.is_outside for consumer in consumers):
         raise Failure(f"-o {span_text}: no record is in this range: {next(iter(consumers[0].outside.values()))}")
+    _say_waiting(invocation, WAITING if is_default_start else None)
     with printer:
         _print_all(invocation, consumers, printer, limit, ends=ends)
     if skipped := [clause for consumer in consumers for clause in consumer.skipped.summaries(consumer.topic)]:
         raise Failure(f"{', '.join(skipped)}; the rest was printed")
+
+
+def _say_waiting(invocation: Invocation, hint: str | None) -> None:
+    """Tell a user at a terminal why the topic's existing records do not appear. Scripts and their logs get nothing."""
+    if hint is not None and sys.stderr.isatty():
+        invocation.notice(hint)
 
 
 def _decoded_records(invocation: Invocation) -> "DecodedRecords":
@@ -228,11 +241,14 @@ def _reset(span_text: str | None, partitions_text: str | None, *, from_beginning
     return "earliest" if span == Span(START) else "latest"
 
 
-def _print_group(invocation: Invocation, member: "CommandMember", printer: "Printer", limit: int | None) -> None:
+def _print_group(
+    invocation: Invocation, member: "CommandMember", printer: "Printer", limit: int | None, *, hint: str | None
+) -> None:
     printed = 0
     # Treat SIGTERM like Ctrl-C, so that the consumer leaves its group in both cases.
     signal.signal(signal.SIGTERM, _interrupt)
     with member:
+        _say_waiting(invocation, hint)
         while limit is None or printed < limit:
             taken = member.take(None if limit is None else limit - printed, invocation.timeout_s)
             if not taken:

@@ -5,9 +5,18 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
 from cli.local import node_process
-from cli.local.data_directory import LocalCluster, LocalNode, exclusive, nodes_of, require_cluster
+from cli.local.data_directory import (
+    LocalCluster,
+    LocalNode,
+    display_path,
+    exclusive,
+    nodes_of,
+    read_cluster,
+    require_cluster,
+)
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.rendering import count, nodes_text, print_document
@@ -37,7 +46,7 @@ def down(data_directory: str, node_ids: tuple[int, ...], throttle: str | None, *
     """
     invocation = current()
     began_s = time.monotonic()
-    cluster = require_cluster(Path(data_directory))
+    cluster = _cluster_to_stop(invocation, Path(data_directory))
     if remove and not node_ids:
         raise click.UsageError("--remove needs a node: --node 4 --remove.")
     if remove:
@@ -63,6 +72,23 @@ def down(data_directory: str, node_ids: tuple[int, ...], throttle: str | None, *
     document = {"stopped": [node.node_id for node in stopped], "killed": [node.node_id for node in killed]}
     stopped_text = f"Stopped {count(len(stopped) + len(killed), 'node')} in {seconds:.1f} s."
     print_document(invocation, document, [stopped_text if stopped or killed else "No node was running."])
+
+
+def _cluster_to_stop(invocation: Invocation, directory: Path) -> LocalCluster:
+    """Return the cluster in this folder. Without one, raise a Failure that says where a running cluster has its folder.
+
+    That cluster is never stopped unasked, because it may belong to another project.
+    """
+    if click.get_current_context().get_parameter_source("data_directory") is not ParameterSource.DEFAULT:
+        return require_cluster(directory)
+    if (cluster := read_cluster(directory)) is not None:
+        return cluster
+    from cli.local.running_cluster import advice_to_stop  # noqa: PLC0415 - slow to import
+
+    if advice := advice_to_stop(invocation):
+        problem = f"no cluster in {display_path(directory)}, so nothing was stopped"
+        raise Failure(problem, ExitCode.NOT_FOUND, advice=advice)
+    return require_cluster(directory)
 
 
 def _remove(

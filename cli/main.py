@@ -14,38 +14,62 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import open_missing, outlet
 from kraft_log.core.release import VERSION
 
-COMMANDS = {
-    "up": ("cli.up:up", "Start a cluster on this machine, or restart stopped nodes."),
-    "status": ("cli.diagnosis.status:status", "Show cluster health, nodes and leaders."),
-    "top": ("cli.monitor.top:top", "Watch traffic, lag and health of the cluster."),
-    "open": ("cli.open:open_console", "Open the console in a browser."),
-    "down": ("cli.down:down", "Stop the nodes; their data stays on disk."),
-    "purge": ("cli.purge:purge", "Delete a stopped cluster with all its data."),
-    "init": ("cli.machines.init:init", "Write the files that install a cluster on several machines."),
-    "doctor": ("cli.diagnosis.doctor:doctor", "Find what is wrong with nodes, machines and network."),
-    "node": ("cli.membership.node:node", "Run one node in the foreground."),
-    "topic": ("cli.topic:topic", "Create, list, describe, configure and delete topics."),
-    "produce": ("cli.produce:produce", "Write lines from stdin to a topic."),
-    "consume": ("cli.consume:consume", "Print the records of topics."),
-    "work": ("cli.jobs.work:work", "Run a command or a function for each job of a queue."),
-    "schedule": ("cli.schedule:schedule", "Create, list, show and cancel records for later."),
-    "schema": ("cli.schemas.commands:schema", "Register, check and list schemas."),
-    "group": ("cli.group:group", "List, describe, configure, seek and delete groups."),
-    "transaction": ("cli.transaction:transaction", "List, describe and abort transactions."),
-    "backup": ("cli.copying.backup:backup", "Copy a running cluster to a folder or to S3."),
-    "restore": ("cli.copying.restore:restore", "Restore a backup, or some of its topics."),
-    "mirror": ("cli.mirroring.commands:mirror", "Copy a running Kafka cluster, and keep every offset."),
-    "partition": ("cli.partitions.commands:partition", "List and move partitions, and transfer their leaders."),
-    "broker": ("cli.broker:broker", "List, drain and remove brokers."),
-    "quorum": ("cli.quorum:quorum", "Show, change and recover the metadata quorum."),
-    "user": ("cli.access.user:user", "Create, list and delete the users who may log in."),
-    "acl": ("cli.access.acl:acl_group", "Grant, revoke and check the rights of users."),
-    "quota": ("cli.access.quota:quota", "Limit the traffic of users, applications and addresses."),
-    "client-config": ("cli.client_config:client_config", "Print the settings that an application needs to connect."),
-    "cluster": ("cli.cluster:cluster", "Complete an upgrade, or confirm that data directories moved."),
-    "log": ("cli.log:log", "Inspect partition files on disk."),
-    "shims": ("cli.kafka_tools.shims:shims", "Provide stand-ins for Kafka's tools, such as kafka-topics."),
+SECTIONS = {
+    "Run a cluster on this machine": {
+        "up": ("cli.up:up", "Start a cluster, or its stopped nodes."),
+        "down": ("cli.down:down", "Stop the nodes, and keep their data."),
+        "purge": ("cli.purge:purge", "Delete a stopped cluster with all its data."),
+    },
+    "Write and read records": {
+        "topic": ("cli.topic:topic", "Create, list, describe, configure and delete topics."),
+        "produce": ("cli.produce:produce", "Write records to a topic."),
+        "consume": ("cli.consume:consume", "Print the records of topics."),
+        "work": ("cli.jobs.work:work", "Run a command or a function for each job of a queue."),
+        "group": ("cli.group:group", "Manage consumer groups and queues: lag, offsets and jobs."),
+        "schedule": ("cli.schedule:schedule", "Manage scheduled records: delayed messages and cron."),
+        "schema": ("cli.schemas.commands:schema", "Register, check and list schemas."),
+        "transaction": ("cli.transaction:transaction", "List, describe and abort transactions."),
+    },
+    "Monitor and troubleshoot": {
+        "status": ("cli.diagnosis.status:status", "Show cluster health, nodes and leaders."),
+        "top": ("cli.monitor.top:top", "Watch traffic, consumer lag and health."),
+        "open": ("cli.open:open_console", "Open the web console in a browser."),
+        "doctor": ("cli.diagnosis.doctor:doctor", "Find what is wrong with nodes, machines and network."),
+        "log": ("cli.log:log", "Inspect partition files on disk."),
+    },
+    "Deploy and operate": {
+        "init": ("cli.machines.init:init", "Write the files that install a cluster on several machines."),
+        "node": ("cli.membership.node:node", "Run one node in the foreground."),
+        "broker": ("cli.broker:broker", "List, drain and remove brokers."),
+        "partition": ("cli.partitions.commands:partition", "List and reassign partitions, and transfer their leaders."),
+        "quorum": ("cli.quorum:quorum", "Show, change and recover the metadata quorum."),
+        "cluster": ("cli.cluster:cluster", "Complete an upgrade, or confirm that data directories moved."),
+    },
+    "Back up and migrate": {
+        "backup": ("cli.copying.backup:backup", "Copy a running cluster to a folder or to S3."),
+        "restore": ("cli.copying.restore:restore", "Restore a backup, or some of its topics."),
+        "mirror": ("cli.mirroring.commands:mirror", "Copy a running Kafka cluster, and keep every offset."),
+    },
+    "Connect clients and control access": {
+        "client-config": (
+            "cli.client_config:client_config",
+            "Print the settings that an application needs to connect.",
+        ),
+        "user": ("cli.access.user:user", "Create, list and delete the users who may log in."),
+        "acl": ("cli.access.acl:acl_group", "Grant, revoke and check permissions (ACLs)."),
+        "quota": ("cli.access.quota:quota", "Limit the traffic of users, applications and addresses."),
+        "shims": ("cli.kafka_tools.shims:shims", "Provide Kafka's tools, such as kafka-topics."),
+    },
 }
+COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
+ADVICE = {
+    "start": "To start a cluster, run: kraft up",
+    "stop": "To stop the cluster, run: kraft down",
+    "restart": "To restart the cluster, run: kraft down && kraft up",
+    "console": "To open the web console, run: kraft open",
+    "queue": "A queue is a group: kraft work runs its jobs, and kraft group manages it.",
+}
+"""What to say about words that newcomers try, and for which the most similar command would be the wrong one."""
 EPILOG = """\b
 A first cluster:
   kraft up -n 3
@@ -53,7 +77,11 @@ A first cluster:
   echo hello | kraft produce events
   kraft consume events --from-beginning -n 1
 
-Exit codes: 1 failure, 2 usage, 3 not found, 4 exists already, 5 unavailable, 6 denied, 130 interrupted."""
+For the options of a command, run: kraft COMMAND --help
+
+\b
+Exit codes: 1 failure, 2 usage error, 3 not found, 4 already exists,
+5 unavailable, 6 permission denied, 130 interrupted."""
 
 
 def _print_version(context: click.Context, _: click.Parameter, is_wanted: bool) -> None:  # noqa: FBT001 - click's
@@ -64,12 +92,18 @@ def _print_version(context: click.Context, _: click.Parameter, is_wanted: bool) 
     context.exit()
 
 
-@click.group(
-    name="kraft",
-    cls=LazyGroup,
-    lazy=COMMANDS,
-    epilog=EPILOG,
-)
+class _Root(LazyGroup):
+    """The group `kraft`, which also takes `kraft version` for `kraft --version`."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[:1] == ["version"] and not ctx.resilient_parsing:
+            self.parse_args(ctx, ["--version"])
+        return super().resolve_command(ctx, args)
+
+
+@click.group(name="kraft", cls=_Root, lazy=COMMANDS, sections=SECTIONS, advice=ADVICE, epilog=EPILOG)
 @click.option(
     "--version",
     is_flag=True,
@@ -79,7 +113,7 @@ def _print_version(context: click.Context, _: click.Parameter, is_wanted: bool) 
     help="Show the version and exit.",
 )
 def root() -> None:
-    """A message log that needs no other service: topics, partitions and a Raft quorum for their metadata."""
+    """A message log and job queue for HTTP and Kafka clients, which needs no other service."""
 
 
 def main(installed: Installation) -> None:
@@ -95,7 +129,7 @@ def run(arguments: list[str], installed: Installation | None = None) -> int:
     with outlet("stderr", is_needed=False), outlet("stdout", is_needed=True):
         try:
             # Run the group by hand, because click's `root.main` would treat a closed pipe as a failure.
-            with click.Context(root, info_name="kraft", **root.context_settings) as context:
+            with root.context_class(root, info_name="kraft", **root.context_settings) as context:
                 context.meta[KEY] = installed
                 root.parse_args(context, list(arguments))
                 root.invoke(context)

@@ -18,6 +18,7 @@ from cli.client.http_client import HttpClient, trusting_context
 from cli.client.login import chosen_access
 from cli.local.data_directory import HOST, read_cluster
 from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.installation import KEY, Installation
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.rendering import count, print_document, table_lines
 from kraft_log.core.access.search import usual_http_port
@@ -56,14 +57,25 @@ def doctor(*, config_files: tuple[str, ...], data_directory: str) -> None:
     invocation = current()
     files = _files(invocation, config_files, Path(data_directory))
     findings, unchecked = _examine(invocation, files)
+    notices = _notices()
     document: dict[str, Any] = {
         "healthy": not findings,
         "findings": [finding.document() for finding in findings],
         "unchecked": unchecked,
+        "notices": notices,
     }
-    print_document(invocation, document, _lines(findings, unchecked))
+    print_document(invocation, document, [*_lines(findings, unchecked), *(f"Notice: {one}" for one in notices)])
     if findings:
         raise Failure(findings[0].text if invocation.is_machine_readable else "", ExitCode.UNAVAILABLE)
+
+
+def _notices() -> list[str]:
+    """Return what is worth knowing about this installation but is no problem, and so leaves the exit code at 0."""
+    installed: Installation | None = click.get_current_context().meta[KEY]  # None if a program has called `run`
+    if installed is None or (state := installed.compiled_state()) == "compiled":
+        return []
+    advice = "Nodes need more CPU time without compiled modules, which pip builds if it finds a C compiler."
+    return [f"this installation is {state}. {advice}"]
 
 
 def _files(invocation: Invocation, given: Sequence[str], directory: Path) -> list[Path]:

@@ -12,6 +12,7 @@ from typing import Any, Final
 import click
 
 from cli.terminal.failure import Failure
+from cli.terminal.help_text import Context
 from cli.terminal.output import finish_despite_failure
 
 FORMATS: Final = ("text", "wide", "json", "ndjson")
@@ -186,6 +187,8 @@ def _login_options() -> list[click.Option]:
 
 class KraftCommand(click.Command):
     """A click command that takes the shared options besides its own. Its help lists the shared options last."""
+
+    context_class = Context
 
     def __init__(
         self, *arguments: Any, only_prints: bool = False, formats: tuple[str, ...] = FORMATS, **keywords: Any

@@ -1,11 +1,12 @@
 """Command groups that import a command's module only when it runs, so that `kraft --help` is fast."""
 
 import importlib
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
+from cli.terminal.help_text import Context
 from cli.terminal.invocation import CONTEXT_SETTINGS, shared_options
 
 if TYPE_CHECKING:
@@ -16,14 +17,26 @@ class LazyGroup(click.Group):
     """A click group that imports a subcommand's module only when that subcommand is used.
 
     `lazy` maps each subcommand's name to a pair: its location as `module:attribute`, and its line in the group's help.
+    `sections` maps each heading of the help to the names below it. `advice` maps a word that is no command to the text
+    that a user who types it gets.
     """
 
+    context_class = Context
+
     def __init__(
-        self, *arguments: Any, lazy: Mapping[str, tuple[str, str]], has_shared_options: bool = True, **keywords: Any
+        self,
+        *arguments: Any,
+        lazy: Mapping[str, tuple[str, str]],
+        sections: Mapping[str, Iterable[str]] | None = None,
+        advice: Mapping[str, str] | None = None,
+        has_shared_options: bool = True,
+        **keywords: Any,
     ) -> None:
         keywords["context_settings"] = CONTEXT_SETTINGS | keywords.get("context_settings", {})
         super().__init__(*arguments, **keywords)
         self.lazy = lazy
+        self._sections = sections or {"Commands": lazy}
+        self._advice = advice or {}
         if has_shared_options:
             self.params.extend(shared_options())
 
@@ -43,14 +56,18 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve as click does, but suggest a similar command for an unknown one."""
+        """Resolve as click does, but take `help` for `--help`, and suggest a command for an unknown one."""
         if args and args[0] not in self.lazy and not args[0].startswith("-") and not ctx.resilient_parsing:
-            import difflib  # noqa: PLC0415 - only a typo needs it
-
-            close = difflib.get_close_matches(args[0], self.lazy, n=1, cutoff=0.5)
-            meant = f" Did you mean {close[0]}?" if close else f" There are {', '.join(self.lazy)}."
-            ctx.fail(f"No such command: {args[0]}.{meant}")
+            if args[0] == "help":
+                _show_help(ctx, args[1:])
+            ctx.fail(f"No such command: {args[0]}. {self._advice.get(args[0]) or self._suggestion(args[0])}")
         return super().resolve_command(ctx, args)
+
+    def _suggestion(self, word: str) -> str:
+        import difflib  # noqa: PLC0415 - only a typo needs it
+
+        close = difflib.get_close_matches(word, self.lazy, n=1, cutoff=0.5)
+        return f"Did you mean {close[0]}?" if close else f"The commands are {', '.join(self.lazy)}."
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list["CompletionItem"]:
         """Complete a command's name without importing any command. Leave the completion of options to click."""
@@ -60,7 +77,22 @@ class LazyGroup(click.Group):
             return super().shell_complete(ctx, incomplete)
         return [CompletionItem(name, help=text) for name, (_, text) in self.lazy.items() if name.startswith(incomplete)]
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
-        """List the commands without importing them."""
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, text) in self.lazy.items()])
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands under their headings without importing them, and then the options."""
+        width = max(map(len, self.lazy))
+        for heading, names in self._sections.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), self.lazy[name][1]) for name in names])
+        click.Command.format_options(self, ctx, formatter)
+
+
+def _show_help(context: click.Context, words: Sequence[str]) -> NoReturn:
+    """Print the help of the command that `words` name, and exit. Words after the command's name are ignored."""
+    for word in words:
+        if word.startswith("-") or not isinstance(context.command, LazyGroup):
+            break
+        _, command, _ = context.command.resolve_command(context, [word])
+        assert command is not None, "an unknown name has failed"
+        context = command.context_class(command, context, word, **command.context_settings)
+    click.echo(context.get_help())
+    context.exit()

@@ -31,7 +31,7 @@ def offered(away, cluster, monkeypatch):
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("to", ["top", "topic"]),
+        ("to", ["topic", "top"]),
         ("topic de", ["describe", "delete"]),
         ("topic list --for", ["--format"]),
         ("topic list --format nd", ["ndjson"]),

@@ -59,6 +59,14 @@ def test_records_do_not_command_the_terminal(terminal, cluster, kraft):
     assert f"{record}\n" == kraft(*arguments).out
 
 
+def test_a_consumer_says_that_it_waits_for_new_records(terminal, cluster, kraft):
+    cluster.add_topic("a", 1)
+    arguments = ("consume", "a", "--timeout", "0.05")
+    waiting = terminal(*arguments)[1].splitlines()[0]
+    assert (True, True) == (waiting.startswith("Waiting for new records"), "--from-beginning" in waiting)
+    assert "Waiting" not in kraft(*arguments).err
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "ascii"])
 def test_a_command_that_forgets_to_escape_a_name_cannot_command_the_terminal(encoding):
     program = r"""if True:

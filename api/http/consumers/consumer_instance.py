@@ -356,6 +356,9 @@ class ConsumerInstance:
 
     def _refusal_error(self, code: ErrorCode) -> ApiError:
         if code is ErrorCode.INCONSISTENT_GROUP_PROTOCOL:
+            if self.group_id in self._shard.core.shares.groups:
+                message = f"group {self.group_id!r} is a queue (a share group), not a consumer group"
+                return ApiError(409, OTHER_PROTOCOL, f"{message}: run a worker for its jobs, or use another name")
             message = "the members of this group share no protocol with HTTP consumers: let one of these speak range,"
             return ApiError(409, OTHER_PROTOCOL, message + " roundrobin or cooperative-sticky, or use another group")
         if code is ErrorCode.GROUP_MAX_SIZE_REACHED:

@@ -1,0 +1,99 @@
+"""What a newcomer types first works, or names the command that does the job."""
+
+import json
+import shlex
+import subprocess
+import sys
+
+import pytest
+
+from cli.main import COMMANDS, SECTIONS, run
+from cli.terminal.installation import Installation
+from kraft_log.core.release import VERSION
+from tests.cli.closed_port import closed_port
+
+
+def installed(state):
+    return Installation(compiled_state=lambda: state, prepare_forks=None)
+
+
+@pytest.mark.parametrize(
+    ("word", "meant"),
+    [("start", "kraft up"), ("stop", "kraft down"), ("restart", "kraft down && kraft up"), ("topics", "topic?")],
+)
+def test_a_word_that_is_no_command_names_the_right_one(kraft, word, meant):
+    ended = kraft(word)
+    assert (2, True) == (ended.code, ended.err.endswith(f" {meant}\n"))
+
+
+@pytest.mark.parametrize("path", [(), ("topic",), ("topic", "create"), ("shims",)])
+def test_help_is_also_a_command(kraft, path):
+    assert kraft(*path, "--help") == kraft("help", *path)
+
+
+def test_help_never_runs_the_command(kraft, cluster):
+    assert kraft("work", "--help") == kraft("help", "work", "jobs", "-g", "g", "--", "cat")
+    assert kraft("topic", "delete", "--help") == kraft("topic", "help", "delete", "a")
+    assert [] == cluster.requests
+    assert "Did you mean topic?" in kraft("help", "topics").err
+
+
+def test_version_is_also_a_command(capfd):
+    assert 0 == run(["version"], installed("compiled"))
+    assert f"kraft {VERSION} (compiled)\n" == capfd.readouterr().out
+
+
+def test_the_help_has_one_line_for_each_command_before_the_options(kraft, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    text = kraft("--help").out
+    listed = text[text.index(next(iter(SECTIONS))) : text.index("Options:")].splitlines()
+    assert [*COMMANDS] == [line.split()[0] for line in listed if line.startswith(" ")]
+    assert [f"{heading}:" for heading in SECTIONS] == [line for line in listed if line[:1].isalpha()]
+    assert (True, True) == (text.isascii(), "./kraft-data" in text), "no line ends inside a name"
+
+
+def test_the_help_imports_no_command():
+    program = "import sys; from cli.main import run; run(['help']); print(*sys.modules, file=sys.stderr)"
+    imported = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stderr
+    assert set() == {place.partition(":")[0] for place, _ in COMMANDS.values()} & {*imported.split()}
+
+
+def test_the_doctor_mentions_an_uncompiled_installation_as_no_problem(away, cluster, capfd):
+    cluster.rules.append(lambda _, path: (401, {"message": "log in"}) if path.startswith("/v3") else None)
+    doctor = ["doctor", "-b", cluster.address]
+    assert 0 == run(doctor, installed("not compiled: there was no C compiler"))
+    assert "\nNotice: this installation is not compiled: there was no C compiler. " in capfd.readouterr().out
+    assert 0 == run([*doctor, "--format", "json"], installed("compiled"))
+    assert [] == json.loads(capfd.readouterr().out)["notices"]
+
+
+def test_down_in_another_folder_names_the_folder_and_stops_nothing(kraft, cluster, away, fake_nodes):
+    folder = away / "my project"
+    started = json.loads(kraft("up", "--any-port", "--data-dir", str(folder), "--format", "json").out)
+    responses = {
+        "quorum": {"node_id": 1, "cluster_id": started["cluster_id"]},
+        "node.directory": {"value": str(folder / "node-1")},
+    }
+    cluster.rules.append(lambda _, path: (200, responses[path.rpartition("/")[2]]))
+    ended = kraft("down")
+    advised = shlex.split(ended.err.splitlines()[-1])
+    assert (3, ["kraft", "down", "--data-dir", str(folder)]) == (ended.code, advised)
+    responses["quorum"]["cluster_id"] = "one on another machine, in a folder of the same name"
+    assert "--data-dir" not in kraft("down").err
+    assert "Stopped 1 node" in kraft(*advised[1:]).out
+
+
+def test_down_without_a_folder_says_whether_a_cluster_runs(away, kraft_cluster, monkeypatch, capfd):
+    monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", f"127.0.0.1:{closed_port()}")
+    assert (3, True) == (run(["down"]), "start one with" in capfd.readouterr().err)
+    monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", kraft_cluster.http_url)
+    assert (3, True) == (run(["down"]), "nothing was stopped" in capfd.readouterr().err)
+    assert (3, True) == (run(["down", "--data-dir", "other"]), "start one with" in capfd.readouterr().err)
+
+
+def test_a_consumer_with_the_name_of_a_queue_is_told_so(away, kraft_cluster, capfd):
+    server = ["-b", kraft_cluster.http_url]
+    assert 0 == run([*server, "topic", "create", "first-contact"])
+    assert 0 == run([*server, "group", "seek", "first-workers", "--queue", "-t", "first-contact", "--to", "start"])
+    assert 4 == run([*server, "consume", "first-contact", "-g", "first-workers", "-n", "1"])
+    assert "group 'first-workers' is a queue (a share group)" in capfd.readouterr().err
