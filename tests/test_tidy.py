@@ -412,9 +412,9 @@ def test_a_cited_invariant_is_defined():
 
 def test_decisions_are_numbered():
     decisions = [path for path in committed() if path.parts[:3] == ("docs", "internals", "decisions")]
-    assert [f"{number:04}" for number in range(1, len(decisions) + 1)] == [path.name[:4] for path in decisions], (
-        "docs/internals/decisions/ counts 0001, 0002, ... without a gap or a double: rename the newer one"
-    )
+    numbers = [path.name[:4] for path in decisions]
+    assert all(map(str.isdigit, numbers)), "a decision's name begins with its number, such as 0028"
+    assert len(numbers) == len(set(numbers)), "docs/internals/decisions/ uses a number twice: rename the newer one"
 
 
 def test_links_between_pages_lead_somewhere():

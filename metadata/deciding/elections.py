@@ -179,7 +179,7 @@ def next_state(
     target = final_placement(state, [r for r in in_sync if _in_service(brokers, r)], rules.min_in_sync_replicas)
     leaving = -1
     # If the reassignment can complete but would remove the leader, this change only hands the leadership over, and the
-    # next change completes the reassignment (decision 0010).
+    # next change completes the reassignment. So no entry elects a replica that the previous image did not count.
     if target is not None and state.leader in target.replicas:
         state, in_sync = with_placement(state, target), tuple(r for r in in_sync if r in target.replicas)
     elif target is not None:
