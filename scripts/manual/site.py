@@ -18,7 +18,7 @@ from typing import Final, TypeAlias
 
 import yaml
 
-from scripts.manual import dialect
+from scripts.manual import dialect, search_index
 
 HERE: Final = Path(__file__).resolve().parent
 PROJECT: Final = HERE.parent.parent
@@ -47,9 +47,13 @@ def place_of(source: Path) -> Path:
     return place.with_suffix(".md") if source.suffix in LISTED_SUFFIXES else place
 
 
+def _address_of(source: Path) -> str:
+    return re.sub(r"(\bindex)?\.md$", "", str(place_of(source)))
+
+
 def navigation() -> Navigation:
     """Return the headings of the index, each with the pages that its list items begin with."""
-    levels: list[Navigation] = [[{"Contents": "index.md"}]]
+    levels: list[Navigation] = [[{"Home": "index.md"}]]
     for line in INDEX.read_text(encoding="utf-8").replace("`", "").splitlines():
         if heading := re.fullmatch(r"#(#+) (.+)", line):
             levels[len(heading[1]) :] = [[]]
@@ -107,10 +111,12 @@ def build(folder: Path) -> Path:
         raise SiteError("the generator has found the problems above")
     site, problems = folder / "html", []
     for source, text in pages.items():
-        built = site / re.sub(r"(\bindex)?\.md$", "", str(place_of(source))) / "index.html"
+        built = site / _address_of(source) / "index.html"
         problems += [f"{source} has {one}" for one in dialect.differences(text, built.read_text(encoding="utf-8"))]
     if problems:
         raise SiteError("\n".join(["check the blank lines and the indentation of these pages:", *problems]))
+    listings = {f"{_address_of(source)}/" for source in pages if source.is_file() and source.suffix in LISTED_SUFFIXES}
+    search_index.rank(site / "search.json", left_out=listings)
     return site
 
 
