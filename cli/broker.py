@@ -40,11 +40,11 @@ POLL_S: Final = 0.2
 def state_of(broker: BrokerData) -> str:
     """Return the broker's state in words: `in service`, `out of service`, `stopping` or `drained`.
 
-    A broker is out of service while it is fenced. It may have stopped, be cut off, or still be starting.
+    A broker is offline while it is fenced. It may have stopped, be cut off, or still be starting.
     """
     if broker["is_fenced"] or broker["is_draining"]:
-        return "out of service" if broker["is_fenced"] else "stopping"
-    return "drained" if broker.get("is_drained") else "in service"
+        return "offline" if broker["is_fenced"] else "stopping"
+    return "drained" if broker.get("is_drained") else "online"
 
 
 def _lag_text(row: BrokerData) -> str | None:
@@ -109,11 +109,11 @@ def drain(
 ) -> None:
     """Move all replicas of a broker to other brokers, so that you can stop and remove it.
 
-    Clients can go on using the partitions meanwhile. This works like kraft partition move --all --from ID, and also
-    moves partitions that are created while it runs.
+    Clients keep working meanwhile. This works like kraft partition move --all --from ID, and also moves partitions that
+    are created while it runs.
 
-    The cluster does not give a drained broker new replicas by itself. If the broker is a voter and kraft quorum keep is
-    on, the cluster replaces it as a voter. To use the broker again, move a partition to it.
+    A drained broker gets no new replicas automatically. If the broker is a voter and kraft quorum keep is on, the
+    cluster replaces it as a voter. To use the broker again, move a partition to it.
     """
     invocation = current()
     to = () if to_text is None else parse_broker_ids(to_text, "--to")
@@ -205,7 +205,7 @@ def unregister(client: HttpClient, broker_id: int, *, timeout_s: float) -> None:
         if brokers[broker_id]["is_fenced"]:
             break
         if time.monotonic() > deadline:
-            raise Failure(f"broker {broker_id} is in service: stop its node first", ExitCode.CONFLICT)
+            raise Failure(f"broker {broker_id} is online: stop its node first", ExitCode.CONFLICT)
         time.sleep(POLL_S)
     if can_change_voters(client):
         release_votes(client, [broker_id])

@@ -44,7 +44,7 @@ SERVERS_MAX: Final = 3
 @click.option(
     "--ca-file",
     metavar="FILE",
-    help="The path at which the application will find the certificate of the cluster's certificate authority.",
+    help="The path at which the application finds the cluster's CA certificate.",
 )
 @click.option(
     "--with-password", is_flag=True, help="Include the real password, which is read from --password-file or asked for."
@@ -59,7 +59,7 @@ def client_config(
     with_password: bool,
     output: str | None,
 ) -> None:
-    """Print the settings with which an application reaches the cluster.
+    """Print the settings that an application needs to connect to the cluster.
 
     \b
     --for java        client.properties, also for Kafka's tools (--command-config)
@@ -80,7 +80,9 @@ def client_config(
     chosen = _listener(cluster["listeners"], listener)
     mechanism = next((name for name in MECHANISMS if name in chosen["sasl_mechanisms"]), None)
     if mechanism is not None and login is None:
-        raise Failure(f"clients of {chosen['name']} log in: name the application's user with --user", ExitCode.USAGE)
+        raise Failure(
+            f"clients of {chosen['name']} must log in: name the application's user with --user", ExitCode.USAGE
+        )
     is_encrypted = server.scheme == "https" if language == "curl" else chosen["security_protocol"].endswith("SSL")
     authority_file, authority = _authority(server.access) if is_encrypted else (None, None)
     is_missing = authority is not None and authority_file is None and ca_file is None and language != "java"
@@ -95,9 +97,13 @@ def client_config(
     )
     _write(LANGUAGES[language](connection), output)
     if chosen["needs_certificate"] and language != "curl":
-        invocation.notice(f"Clients of {chosen['name']} show a certificate: add the application's own and its key.")
+        invocation.notice(
+            f"Clients of {chosen['name']} authenticate with mTLS: add the application's certificate and key."
+        )
     if with_password and mechanism is None and language != "curl":
-        invocation.notice(f"The settings have no password: {chosen['name']} has no logins. Is this the right cluster?")
+        invocation.notice(
+            f"The settings have no password: {chosen['name']} has no authentication. Is this the right cluster?"
+        )
     if login is not None and not with_password:
         invocation.notice(f"Write the password of {login.user} in place of {PLACEHOLDER}.")
     if is_missing:

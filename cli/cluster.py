@@ -12,19 +12,19 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.rendering import print_document
 
 COMMANDS: Final = {
-    "version": ("cli.cluster:version", "Show the metadata version, and which nodes run an older release."),
+    "version": ("cli.cluster:version", "Show the metadata version, and nodes with an older release."),
     "upgrade": ("cli.cluster:upgrade", "Complete an upgrade when all nodes run the new release."),
     "confirm": ("cli.cluster:confirm", "Confirm that a moved or restored cluster is not a copy."),
 }
-VOTERS_ADVICE: Final = "The cluster does not replace a lost voter by itself. To change that: kraft quorum keep 3"
+VOTERS_ADVICE: Final = "The cluster does not replace a lost voter automatically. To change that: kraft quorum keep 3"
 REPLICAS_ADVICE: Final = (
-    "The cluster does not restore the replicas of a lost broker by itself. To change that: kraft partition keep repair"
+    "The cluster does not restore a lost broker's replicas automatically. To change that: kraft partition keep repair"
 )
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def cluster() -> None:
-    """Complete an upgrade of all nodes, or a move of their directories."""
+    """Complete an upgrade, or confirm that data directories were moved."""
 
 
 @command(only_prints=True)
@@ -39,7 +39,7 @@ def version() -> None:
 def upgrade() -> None:
     """Raise the cluster's metadata version, which turns on the features of the new release, such as transactions.
 
-    Do this when all nodes run the new release and you are content with it. You can't go back afterwards, because the
+    Do this when all nodes run the new release and it works for you. You can't roll back afterwards, because the
     previous release can't read the new metadata. Clients notice nothing, unless this command warns that nodes will
     refuse their tokens.
     """
@@ -52,7 +52,7 @@ def upgrade() -> None:
         _warn_of_tokens(client, found["version"])
         invocation.confirm(
             f"Raise the metadata version from {found['version']} to {found['latest_version']}? "
-            "There is no way back to the release before."
+            "You can't roll back to the previous release afterwards."
         )
         client.api.update_metadata_version({"version": found["latest_version"]})
         found = _read(client)
@@ -65,16 +65,20 @@ def upgrade() -> None:
 def confirm() -> None:
     """Confirm that this cluster is not a copy, after the directories of all its voters were moved or restored.
 
-    Until you confirm, the cluster serves reads and writes, but it changes nothing in its store of tiered storage and
-    frees no disk space. Never confirm a copy whose original may run again, because the copy would then delete the
-    original's records in the store.
+    Until you confirm, the cluster serves reads and writes, but it changes nothing in remote storage and frees no disk
+    space. Never confirm a copy whose original may run again, because the copy would then delete the original's records
+    in remote storage.
     """
     invocation = current()
     client = HttpClient.of(invocation)
     if invocation.may_ask:
-        invocation.confirm(f"Is the cluster at {client.server} the only copy that will ever use its store again?")
+        invocation.confirm(
+            f"Is the cluster at {client.server} the only copy that will ever use its remote storage again?"
+        )
     had_moved = client.api.confirm_places()["had_moved"]
-    text = "Confirmed: the cluster uses its store again." if had_moved else "The cluster needed no confirmation."
+    text = (
+        "Confirmed: the cluster uses its remote storage again." if had_moved else "The cluster needed no confirmation."
+    )
     print_document(invocation, {"had_moved": had_moved}, [text])
 
 

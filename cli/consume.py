@@ -47,7 +47,7 @@ GROUP_WAITING: Final = (
     metavar="TEMPLATE",
     help='Print each record with this template. See "Templates" above.',
 )
-@click.option("-F", "--follow", is_flag=True, help="Do not stop after the existing records, but wait for new records.")
+@click.option("-F", "--follow", is_flag=True, help="After the existing records, wait for new ones.")
 @click.option("-p", "--partition", "partitions_text", metavar="N[,N...]", help="Read only these partitions.")
 @click.option(
     *("-g", "--group", "group_id"),
@@ -77,8 +77,7 @@ GROUP_WAITING: Final = (
 @click.option(
     "--json-values",
     is_flag=True,
-    help="Print a value that is JSON as JSON, and not as an escaped string. With --format csv, each field of the "
-    "value gets its own column.",
+    help="Print JSON values as JSON instead of escaped strings. With --format csv, each field gets a column.",
 )
 @click.option(
     "--exact-cells",
@@ -112,13 +111,13 @@ def consume(
 
     \b
     Start and end
-      no option              new records as they come, like Kafka's own consumer
-      --from-beginning       all existing records, then ends (--follow: continues)
-      -o start | end | 47    from there; +2 from the start, -3 before the end
+      no option              only new records, like Kafka's consumer
+      --from-beginning       all existing records, then exit (see --follow)
+      -o start | end | 47    from there; +2 after the start, -3 before the end
       -o 10:20 | :end        a range of offsets; its end is not included
-      -o @2025-01-31T08:00   from a time: also @1735689600000, @-1h, @-1h:end
-      -n 10                  ends after 10 records, and waits for them
-      --timeout 5            ends with exit code 5 after 5 s without a record
+      -o @2025-01-31T08:00   from a time, also @1735689600000, @-1h, @-1h:end
+      -n 10                  wait for 10 records, then exit
+      --timeout 5            exit with code 5 after 5 s without a record
 
     \b
     Templates: -f '%t %p %o %k %v\\n'
@@ -129,8 +128,8 @@ def consume(
     Groups: -g GROUP
       Starts at the group's committed offsets (if it has none: at new records, or
       with --from-beginning at the start). Shares the partitions with the other
-      members, commits printed records, and leaves the group on Ctrl-C. A partition
-      goes to another member only after its printed records are committed.
+      members, commits printed records, and leaves on Ctrl-C. A partition goes
+      to another member only after its printed records are committed.
 
     \b
     Files for pandas, DuckDB and spreadsheets
@@ -227,14 +226,14 @@ def _print_all(
                     return
         silent_s = time.monotonic() - last_record_s
         if invocation.timeout_s is not None and silent_s >= invocation.timeout_s:
-            raise NoRecordFailure(f"no record came for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)
+            raise NoRecordFailure(f"no record arrived for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)
         _check_unreadable(waiting, silent_s, ends=ends)
 
 
 def _reset(span_text: str | None, partitions_text: str | None, *, from_beginning: bool) -> str:
     """Return the group's `auto.offset.reset`, `earliest` or `latest`. Refuse the options that do not go with -g."""
     if partitions_text is not None:
-        raise click.UsageError("-g and -p exclude each other: the group assigns partitions to its members.")
+        raise click.UsageError("-g and -p can't be combined: the group assigns partitions to its members.")
     span = _span(span_text, from_beginning=from_beginning) or Span(END)
     if span not in (Span(START), Span(END)):
         raise click.UsageError("-g starts at committed offsets: -o can only be start or end. See kraft group seek.")
@@ -252,7 +251,7 @@ def _print_group(
         while limit is None or printed < limit:
             taken = member.take(None if limit is None else limit - printed, invocation.timeout_s)
             if not taken:
-                raise NoRecordFailure(f"no record came for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)
+                raise NoRecordFailure(f"no record arrived for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)
             for records in taken:
                 printer.write(records)
                 printed += len(records)
@@ -300,7 +299,7 @@ class Printer:
     ) -> None:
         is_csv, table = invocation.format == "csv", table or TableOptions()
         if template_text is not None and (is_csv or json_values):
-            raise click.UsageError("-f prints text of your own: it goes with neither --format csv nor --json-values.")
+            raise click.UsageError("-f can't be combined with --format csv or --json-values.")
         if json_values and not (is_csv or invocation.is_machine_readable):
             raise click.UsageError("--json-values needs --format json, ndjson or csv.")
         if (table.exact_cells or table.bom) and not is_csv:
@@ -368,7 +367,7 @@ def _span(text: str | None, *, from_beginning: bool) -> Span | None:
     if text is None:
         return Span(START) if from_beginning else None
     if from_beginning:
-        raise click.UsageError("--from-beginning and -o exclude each other.")
+        raise click.UsageError("--from-beginning and -o can't be combined.")
     try:
         return parse_span(text, now_ms=time.time_ns() // 1_000_000)
     except ValueError as error:

@@ -30,19 +30,19 @@ TIMEOUT_S = 30.0
 @click.option(
     "--remove",
     is_flag=True,
-    help="With --node, move the node's partitions to other nodes, and then remove it from the cluster for good.",
+    help="With --node, remove the node from the cluster permanently.",
 )
 @click.option(
     "--throttle", metavar="RATE", help="With --remove, limit how fast each broker copies replicas, such as 50MB/s."
 )
 def down(data_directory: str, node_ids: tuple[int, ...], throttle: str | None, *, remove: bool) -> None:
-    """Stop the nodes of the cluster on this machine; their data stays on disk.
+    """Stop the nodes of the cluster on this machine, and keep their data.
 
     Nodes get SIGTERM and finish their work. A node that still runs after --timeout (30 s) is killed, which loses no
     acknowledged record.
 
-    --node 4 --remove removes a node for good. The command moves the node's partitions and its vote to the other nodes,
-    while clients go on working. Then it stops the node, unregisters it and deletes its folder.
+    --node 4 --remove decommissions a node. The command reassigns the node's partitions and its vote while clients keep
+    working. Then it stops the node, unregisters it and deletes its folder.
     """
     invocation = current()
     began_s = time.monotonic()

@@ -39,11 +39,11 @@ COMMANDS: Final = {
     "list": (f"{_HERE}:list_groups", "List groups with their states."),
     "describe": (f"{_HERE}:describe", "Show a group's offsets, lag and members."),
     "config": (f"{_HERE}:config", "Show or change a group's settings."),
-    "seek": (f"{_HERE}:seek", "Change the committed offsets of a group without members."),
-    "jobs": ("cli.jobs.job_list:jobs", "List a queue's running and delayed jobs, or show the state of one."),
-    "pause": ("cli.jobs.pause:pause", "Stop a queue from handing out jobs."),
-    "resume": ("cli.jobs.pause:resume", "Let a paused queue hand out jobs again."),
-    "retry": ("cli.jobs.retry:retry", "Try the dead letters of a queue again."),
+    "seek": (f"{_HERE}:seek", "Reset the committed offsets of a group without members."),
+    "jobs": ("cli.jobs.job_list:jobs", "List a queue's running and delayed jobs, or show one job."),
+    "pause": ("cli.jobs.pause:pause", "Pause a queue, so that it delivers no jobs."),
+    "resume": ("cli.jobs.pause:resume", "Resume a paused queue."),
+    "retry": ("cli.jobs.retry:retry", "Retry a queue's dead letters."),
     "delete": (f"{_HERE}:delete", "Delete groups that have no members, with their offsets."),
 }
 SHARE: Final = "SHARE"
@@ -64,7 +64,7 @@ class _Member(ConsumerData):
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def group() -> None:
-    """List, describe, configure, seek and delete groups, pause queues, and retry dead letters."""
+    """Manage consumer groups and queues: show lag, reset offsets, pause queues and retry dead letters."""
 
 
 def _start() -> tuple[Invocation, HttpClient]:
@@ -107,7 +107,7 @@ _LIST_COLUMNS: Final[Columns[ConsumerGroupData]] = (
     "--type", "kind", type=click.Choice(_TYPES, case_sensitive=False), help="List only the groups of this type."
 )
 def list_groups(*, state: str | None, kind: str | None) -> None:
-    """List groups; with -q their names only.
+    """List consumer groups and queues, or with -q only their names.
 
     The members of a queue include its HTTP workers, such as kraft work. DEAD counts its waiting dead letters.
     """
@@ -215,23 +215,24 @@ _STATE_COLUMNS: Final[Columns[ConsumerGroupData]] = (
 @click.option(
     "--members",
     is_flag=True,
-    help="Show the members or workers, and which a rebalance waits for. --format wide also names their partitions.",
+    help="Show the members or workers, and which of them a rebalance waits for. --format wide also names their "
+    "partitions.",
 )
 @click.option("--state", is_flag=True, help="Show the group's state, type, coordinator and assignment strategy.")
 @watch_option
 def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: float | None) -> None:
-    """Show committed offsets, lag and members of groups; without a name, of all groups.
+    """Show the committed offsets, consumer lag and members of groups, by default of all groups.
 
     CURRENT-OFFSET is the next offset to read. LAG counts the readable records from there on, and is "-" if the group
     has no committed offset.
 
     For a share group (a queue), the table counts jobs. LAG counts the unfinished jobs, and OLDEST is the age of the
-    first of them. LONGEST-RUN is how long the oldest running job has run, which shows a job that hangs. DEAD counts the
-    dead letters that wait for kraft group retry. DROPPED counts the jobs that the group gave up without a dead letter.
-    EXPIRED counts the jobs that retention, a trim or compaction removed before they were finished.
+    first of them. LONGEST-RUN is how long the oldest running job has run, which reveals a stuck job. DEAD counts the
+    dead letters that wait for kraft group retry. DROPPED counts the jobs that the group abandoned without a dead
+    letter. EXPIRED counts the jobs that retention, a trim or compaction removed before they were finished.
     """
     if members and state:
-        raise click.UsageError("--members and --state exclude each other.")
+        raise click.UsageError("--members and --state can't be combined.")
     invocation, client = _start()
     if watch_s is not None:
         add_nodes(invocation, client)
@@ -240,7 +241,7 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
     def report() -> None:
         _describe(invocation, client, names, members=members, state=state)
         if client.server != first:
-            invocation.notice(f"{first} does not answer: this is from {client.server}.")
+            invocation.notice(f"{first} does not respond, so this output is from {client.server}.")
 
     watch(watch_s, report)
 
@@ -280,7 +281,7 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
         _print_table(invocation, _WORKER_COLUMNS, workers, is_one_group=len(groups) == 1)
         _print_table(invocation, _QUEUE_COLUMNS, queues, is_one_group=len(groups) == 1)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
-        invocation.notice(f"Dead letters wait: {failure}")
+        invocation.notice(f"Dead letters are waiting: {failure}")
 
 
 def _describe_queue(invocation: Invocation, client: HttpClient, name: str) -> list[_Queue]:
@@ -349,7 +350,7 @@ def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | No
     *("-d", "--delete", "deleted"),
     metavar="KEY",
     multiple=True,
-    help="Remove the group's own value of this setting, so that its preset or default applies again.",
+    help="Reset this setting to its preset or default.",
 )
 def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) -> None:
     """Show or change a group's settings, also before the group exists.
@@ -359,7 +360,7 @@ def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) ->
       kraft group config billing -c consumer.session.timeout.ms=10s
       kraft group config senders -c share.retry.delays.ms=1s,10s,5m
 
-    Without -c or -d, it shows the values in force. The SOURCE "dynamic group" means that the value was set for this
+    Without -c or -d, it shows the effective values. The SOURCE "dynamic group" means that the value was set for this
     group. "preset" means that the queue got the value automatically when its first worker started.
     """  # noqa: D301 - click's mark for "keep these lines"
     change_or_show("group", name, settings=settings, deleted=deleted)
@@ -401,7 +402,7 @@ _SEEK_COLUMNS: Final[Columns[ResetOffsetData]] = (
 def seek(
     *, name: str, to_text: str | None, shift: int | None, topics_text: tuple[str, ...], is_queue: bool, dry_run: bool
 ) -> None:
-    """Change a group's committed offsets. Its consumers must be stopped.
+    """Reset a group's committed offsets, to replay or skip records. Stop its consumers first.
 
     \b
       kraft group seek billing --to start
@@ -410,8 +411,8 @@ def seek(
       kraft group seek billing --by -100
       kraft group seek senders --to end -t mails --queue
 
-    Times are as for kraft consume: @-1h, @2025-01-31T08:00, @1735689600000. An offset outside a partition's range is
-    replaced by the partition's start or end, whichever is nearer.
+    Times are as for kraft consume: @-1h, @2025-01-31T08:00, @1735689600000. An offset that is out of range becomes the
+    partition's start or end.
 
     If the group does not exist, a seek with -t creates it as a consumer group, which the workers of a queue can't use.
     Add --queue to create a share group instead, whose workers then start at these offsets.
@@ -428,7 +429,7 @@ def seek(
     if not rows:
         invocation.notice(f"Group {printable(name)} has no committed offsets there.")
     elif dry_run:
-        invocation.notice("A dry run: nothing was changed.")
+        invocation.notice("Dry run: nothing was changed.")
     elif not is_queue and all(row["old_offset"] is None for row in rows):  # the group may be new
         _advise_queue(invocation, client, name)
 
@@ -479,7 +480,7 @@ def _parse_topics(client: HttpClient, texts: Sequence[str]) -> GroupOffsetReset:
 @click.argument("names", metavar="GROUP...", nargs=-1, required=True, shell_complete=complete_groups)
 @click.option("--if-exists", is_flag=True, help="Ignore groups that do not exist.")
 def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
-    """Delete groups with their committed offsets. Their consumers must be stopped. This can't be undone."""
+    """Delete groups with their committed offsets. Stop their consumers first. This can't be undone."""
     delete_each(
         "group",
         names,

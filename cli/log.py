@@ -48,9 +48,9 @@ from wire.identifiers import uuid_to_text
 
 COMMANDS: Final = {
     "dirs": ("cli.log:dirs", "List partitions on disk with sizes and offsets."),
-    "verify": ("cli.log:verify", "Check every byte of partitions on disk, and compare replicas."),
+    "verify": ("cli.log:verify", "Verify partitions on disk, and compare replicas."),
     "dump": ("cli.log:dump", "Print the batches and records of a partition."),
-    "export": ("cli.log:export", "Print records on disk as JSON lines that kraft produce can read."),
+    "export": ("cli.log:export", "Print records on disk as JSON lines for kraft produce."),
 }
 COMPARISON_TIMEOUT_S: Final = 10.0
 """How long `verify` tries a request. It is short, because the command is often used while the cluster is unwell."""
@@ -61,7 +61,7 @@ log_directory_option = click.option(
     multiple=True,
     metavar="FOLDER",
     type=click.Path(exists=True, file_okay=False),
-    help="Read this log directory instead of the log directories of the nodes in --data-dir. May be repeated.",
+    help="Read this log directory instead of those in --data-dir. May be repeated.",
 )
 partition_option = click.option(
     "-p", "--partition", type=click.IntRange(min=0), metavar="N", help="Read only this partition of the topic."
@@ -76,14 +76,12 @@ offset_option = click.option(
 set_aside_option = click.option(
     "--set-aside",
     is_flag=True,
-    help="Instead of the replicas, read the records that nodes have taken out of them and set aside. kraft log dirs "
-    "lists these as set-aside.",
+    help="Read the records that kraft log dirs lists as set-aside, instead of the replicas.",
 )
 cut_tails_option = click.option(
     "--cut-tails",
     is_flag=True,
-    help="Instead of the replicas, read the ends that nodes have truncated from them, and keep for 7 days. kraft log "
-    "dirs lists these as cut-tail.",
+    help="Read the truncated records that kraft log dirs lists as cut-tail, instead of the replicas.",
 )
 
 
@@ -343,7 +341,9 @@ def _log_at(folder: Path) -> list[InspectedLog]:
     path = folder.resolve()
     logs = list_logs(_storage(), str(path.parent)) if path.is_dir() else []
     if not (logs := [found for found in logs if found.folder == str(path)]):
-        raise Failure(f"{folder} is no partition's folder: kraft log dirs --format wide lists them", ExitCode.NOT_FOUND)
+        raise Failure(
+            f"{folder} is not a partition's folder: kraft log dirs --format wide lists them", ExitCode.NOT_FOUND
+        )
     return logs
 
 

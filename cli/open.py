@@ -15,11 +15,9 @@ from runtime.system import IS_MACOS
 
 
 @command("open", only_prints=True)
-@click.option(
-    "--print", "only_prints", is_flag=True, help="Only print the console's address, and do not open a browser."
-)
+@click.option("--print", "only_prints", is_flag=True, help="Only print the console's URL.")
 def open_console(*, only_prints: bool) -> None:
-    """Open the cluster's console in a browser. If there is no browser, as over SSH, print the console's address."""
+    """Open the web console in a browser. Without a browser, as over SSH, print its URL."""
     invocation = current()
     client = HttpClient.of(invocation)
     try:

@@ -124,9 +124,9 @@ def _parse_resume_point(_: click.Context, __: click.Parameter, text: str | None)
     type=click.Choice(["lines", "csv", "json", "ndjson"]),
     default="lines",
     show_default=True,
-    help="The format of the input. With lines, each line becomes a record. With csv, each row becomes a JSON record. "
-    "With json, each element of an array or each line of JSON becomes a record. With ndjson, each line describes a "
-    "whole record, as printed by kraft consume --format ndjson, kcat -J or an HTTP stream.",
+    help="What becomes a record: each line (lines), each row as JSON (csv), or each array element or line of JSON "
+    "(json). With ndjson, each line describes a whole record, as printed by kraft consume --format ndjson, kcat -J or "
+    "an HTTP stream.",
 )
 @click.option(
     "--key-field", metavar="NAME", help="With --input csv or json, take each record's key from this column or field."
@@ -158,7 +158,7 @@ def _parse_resume_point(_: click.Context, __: click.Parameter, text: str | None)
     type=click.IntRange(min=1),
     metavar="N",
     multiple=True,
-    help="With --input csv, line N is the header of the rows below it, as in files that were joined. May be repeated.",
+    help="With --input csv, line N is a further header, as in concatenated files. May be repeated.",
 )
 @click.option(
     "--one-header",
@@ -217,7 +217,7 @@ def _parse_resume_point(_: click.Context, __: click.Parameter, text: str | None)
     type=click.Choice(["all", "-1", "1", "0"]),
     default="all",
     show_default=True,
-    help="Wait until all in-sync replicas have a record (all or -1), or only until the leader has it (1 or 0).",
+    help="Wait for all in-sync replicas (all or -1), or only for the leader (1 or 0).",
 )
 @click.option(
     *("-z", "--compression"),
@@ -248,7 +248,7 @@ def produce(
 
     \b
       kraft produce orders hello              one record
-      kraft produce orders hi --delay 10m     a record that comes in ten minutes
+      kraft produce orders hi --delay 10m     a delayed message
       kraft produce orders < lines.txt        one record per line, byte for byte
       kraft produce orders -K : < pairs.txt   one key:value per line
       kraft produce orders --schema < a.json  JSON lines, as Avro or Protobuf
@@ -263,14 +263,16 @@ def produce(
     partitioner=murmur2_random. Batches of records without a key rotate over the partitions. With --acks all, the
     default, a record is acknowledged once all in-sync replicas have it on disk.
 
-    After a failure or a signal it prints how many records were acknowledged, and the --resume-at with which the same
-    input goes on without writing a record twice.
+    After a failure or a signal, it prints how many records were acknowledged, and a --resume-at option that resumes the
+    same input without duplicates.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     reading = InputOptions(**of_input)
     _check_options(reading)
     if (timing := timing_of(delay, at)) and (acks not in ("all", "-1") or compression != "none"):
-        raise click.UsageError("--acks and -z do not go with --delay or --at, because the cluster writes the records.")
+        raise click.UsageError(
+            "--acks and -z can't be combined with --delay or --at, because the cluster writes the records."
+        )
     noun = "element" if reading.input_format == "json" else "line" if reading.delimiter is None else "record"
     options = ProduceOptions(
         topic=topic,
@@ -343,7 +345,9 @@ def _check_options(reading: InputOptions) -> None:
     for name, inputs in INPUTS_OF_OPTIONS.items():
         if getattr(reading, name) not in (None, ()) and reading.input_format not in inputs:
             option = f"--{name.replace('_', '-')}"
-            raise click.UsageError(f"{option} does not go with --input {reading.input_format}: it is for {inputs[0]}.")
+            raise click.UsageError(
+                f"{option} can't be combined with --input {reading.input_format}: it is for {inputs[0]}."
+            )
 
 
 def _check_reads_stdin(topic: str, reading: InputOptions, argument: str | None) -> None:
@@ -353,7 +357,7 @@ def _check_reads_stdin(topic: str, reading: InputOptions, argument: str | None) 
         option = f"--input {reading.input_format}"
         raise click.UsageError(f"{option} reads stdin: kraft produce {topic} {option} < {name}")
     if reading.key is not None:
-        raise click.UsageError(f"-k does not go with --input {reading.input_format}: use --key-field NAME.")
+        raise click.UsageError(f"-k can't be combined with --input {reading.input_format}: use --key-field NAME.")
 
 
 class Source(NamedTuple):
@@ -374,7 +378,7 @@ def _source(
     topic: str,
 ) -> Source:
     if sum((value is not None, bool(files), delimiter is not None)) > 1:
-        raise click.UsageError("VALUE, -f and -D exclude each other: -D is for stdin, which is read without them.")
+        raise click.UsageError("VALUE, -f and -D can't be combined: -D is for stdin, which is read without them.")
     if value is not None and encoding is not None:
         raise click.UsageError("--encoding is for stdin and files: VALUE is written as it was typed.")
     if files and not isinstance(parser, LineFormat):
@@ -504,7 +508,7 @@ def _state_lines(producer: Producer, resumption: Resumption, noun: str) -> Itera
         named = numbers_text(doubt.lines.numbers, noun)
         yield (
             f"{named} may or may not have been written to partition {doubt.partition}, as one batch, which the next "
-            f"attempt sends again. If you find {noun} {doubt.lines.numbers[0]} in that partition, go on with "
+            f"attempt sends again. If you find {noun} {doubt.lines.numbers[0]} in that partition, continue with "
             f"--resume-at {resumption.text_of(producer.resume_point(with_doubtful=True))} instead"
         )
 

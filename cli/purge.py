@@ -12,7 +12,7 @@ from cli.terminal.rendering import count, nodes_text, print_document, size
 @command()
 @data_directory_option
 def purge(data_directory: str) -> None:
-    """Delete the cluster on this machine with all its topics. Asks first; -y means yes."""
+    """Delete the stopped cluster on this machine with all its data. Asks for confirmation."""
     invocation = current()
     cluster = require_cluster(Path(data_directory))
     folder = display_path(cluster.directory)

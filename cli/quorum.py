@@ -29,9 +29,9 @@ from kraft_log.core.session import CALLS
 
 COMMANDS: Final = {
     "status": ("cli.quorum:status", "Show the quorum's leader, and each node's position in its log."),
-    "keep": ("cli.quorum:keep", "Show or set how many voters the cluster maintains by itself."),
+    "keep": ("cli.quorum:keep", "Show or set how many voters the cluster maintains."),
     "add": ("cli.quorum:add", "Make a node a voter."),
-    "remove": ("cli.quorum:remove", "Take a node's vote away."),
+    "remove": ("cli.quorum:remove", "Remove a node from the voters."),
     "recover": ("cli.quorum:recover", "Recover after most voters are lost, or metadata was restored."),
 }
 RECOVERY_TIMEOUT_S: Final = 130.0
@@ -63,7 +63,7 @@ def quorum() -> None:
 def status() -> None:
     """Show the leader of the metadata quorum and the log position of each node.
 
-    Only the leader knows the positions of the other nodes. They are shown as "-" if the leader did not answer.
+    Only the leader knows the positions of the other nodes. They are shown as "-" if the leader does not respond.
     """
     invocation = current()
     document = without_links(HttpClient.of(invocation).api.get_quorum())
@@ -75,8 +75,8 @@ def status() -> None:
 def add(node_id: int) -> None:
     """Make a running node a voter.
 
-    The node needs process.roles=broker,controller. This command switches off the automatic choice of voters, which
-    would undo your change. Switch it on again with kraft quorum keep.
+    The node needs process.roles=broker,controller. This command turns off kraft quorum keep, which would undo your
+    change.
 
     Exit code 3 means that there is no such node. Exit code 4 means that the change is not possible at present.
     """
@@ -86,10 +86,9 @@ def add(node_id: int) -> None:
 @command()
 @click.argument("node_id", metavar="NODE", type=click.IntRange(0))
 def remove(node_id: int) -> None:
-    """Take a node's vote away. The node stays a broker.
+    """Remove a node from the voters. It stays a broker.
 
-    This command switches off the automatic choice of voters, which would undo your change. Switch it on again with
-    kraft quorum keep.
+    This command turns off kraft quorum keep, which would undo your change.
 
     Exit code 3 means that there is no such node. Exit code 4 means that the node is the last voter, or that the other
     voters would have no majority.
@@ -105,13 +104,16 @@ def _change_voter(call: Call[VoterChangeData]) -> None:
     print_document(invocation, {"voter_ids": ids, "wanted_voters": 0}, [_voters_text(ids)])
     warn_if_even(ids)
     if was_kept:
-        invocation.notice(f"The cluster no longer keeps its voters by itself; to let it: kraft quorum keep {was_kept}")
+        invocation.notice(
+            f"The cluster no longer maintains its voters automatically. To turn that on again: kraft quorum keep "
+            f"{was_kept}"
+        )
 
 
 @command()
 @click.argument("wanted", type=click.Choice(["1", "3", "5", "off"]), required=False)
 def keep(wanted: str | None) -> None:
-    """Have the cluster maintain this many voters, and wait until it has them. Without an argument, show the number.
+    """Maintain this many voters automatically, and wait for them. Without an argument, show the number.
 
     The cluster chooses voters on different racks and machines. If it has too few nodes, it uses the largest odd number
     that is possible. It replaces a voter that is drained, or that has been down for broker.lost.after.ms. With "off",
@@ -135,19 +137,19 @@ def _voters_text(ids: Sequence[int]) -> str:
 
 
 @command()
-@click.option("--lost", "lost_text", metavar="IDS", help="The nodes that are lost for good, such as 2,3.")
+@click.option("--lost", "lost_text", metavar="IDS", help="The permanently lost nodes, such as 2,3.")
 @click.option("--dry-run", is_flag=True, help="Show what would happen, and change nothing.")
 def recover(*, lost_text: str | None, dry_run: bool) -> None:
-    """Bring the cluster back after the loss of a majority of its voters, or after restoring its metadata from a backup.
+    """Recover the cluster after losing a majority of its voters, or after restoring its metadata from a backup.
 
     First start all nodes that you still have, and name all other nodes with --lost. The command shows its plan and asks
     before it changes anything.
 
     In each partition, the replica with the longest log becomes the leader, unless it is damaged or another log has a
-    later leader epoch. Topics, settings, users and rights come from the newest metadata that is left. The folders of
+    later leader epoch. Topics, settings, users and ACLs come from the newest metadata that is left. The folders of
     topics that this metadata does not know are set aside, and no record is deleted.
 
-    Exit code 4 means that the cluster needs no recovery, or that --lost is not exactly the nodes that do not answer.
+    Exit code 4 means that the cluster needs no recovery, or that --lost is not exactly the nodes that do not respond.
     """
     invocation = current()
     lost = None if lost_text is None else list(parse_broker_ids(lost_text, "--lost"))
@@ -159,7 +161,7 @@ def recover(*, lost_text: str | None, dry_run: bool) -> None:
     elif not dry_run:
         for line in lines:
             invocation.notice(line)
-        invocation.confirm("Go on with the older metadata?" if document["generation"] is None else "Recover?")
+        invocation.confirm("Continue with the older metadata?" if document["generation"] is None else "Recover?")
         patient = HttpClient(
             [client.server], timeout_s=max(invocation.timeout_s or 0, RECOVERY_TIMEOUT_S), cluster=client.cluster
         )
@@ -190,7 +192,10 @@ def _wait_for_generation(client: HttpClient, generation: int) -> None:
 
 
 def _next_steps(report: RecoveryData) -> Iterator[str]:
-    yield "Restart idempotent Kafka producers: librdkafka stops for good if a log lacks records that it has written."
+    yield (
+        "Restart idempotent Kafka producers: librdkafka stops with a fatal error if a log lacks records that it has "
+        "written."
+    )
     if report["generation"] is not None and (lost := report["silent_node_ids"]):
         drain = f"kraft broker drain {' '.join(map(str, lost))} -r {len(report['node_ids'])}"
         yield "Writes that need more replicas than are left wait until you add nodes, or the lost ones return."
@@ -201,9 +206,9 @@ def _next_steps(report: RecoveryData) -> Iterator[str]:
 
 def _recovery_lines(plan: RecoveryData) -> Iterator[str]:
     if plan["generation"] is None:
-        yield "Changes of topics, settings, users and rights since the metadata's backup are lost."
+        yield "Changes of topics, settings, users and ACLs since the metadata's backup are lost."
     else:
-        yield "Records, and changes of topics, settings, users and rights, that only the lost nodes have are lost."
+        yield "Records, and changes of topics, settings, users and ACLs, that only the lost nodes have are lost."
     nodes = nodes_text(plan["node_ids"], verb=False)
     yield f"{count(plan['partitions_count'], 'partition')}: the longest log on {nodes} leads."
     if plan["generation"] is not None and (number := plan["partitions_behind_count"]):

@@ -27,18 +27,18 @@ from kraft_log.core.session import CALLS
 
 _HERE: Final = "cli.schedule"
 COMMANDS: Final = {
-    "create": (f"{_HERE}:create", "Schedule a record for later, once or again and again."),
+    "create": (f"{_HERE}:create", "Schedule a delayed or recurring record."),
     "list": (f"{_HERE}:list_schedules", "List a topic's pending schedules, or count those of all topics."),
     "describe": (f"{_HERE}:describe", "Show a pending schedule with its record."),
-    "cancel": (f"{_HERE}:cancel", "Cancel schedules, and say whether that came in time."),
-    "transfer": (f"{_HERE}:transfer", "Give the schedules of one user to another user."),
+    "cancel": (f"{_HERE}:cancel", "Cancel pending schedules."),
+    "transfer": (f"{_HERE}:transfer", "Transfer a user's schedules to another user."),
 }
 PAGE_MAX: Final = 1_000
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def schedule() -> None:
-    """Create, list, show and cancel records for later."""
+    """Create, list, show and cancel scheduled records: delayed messages and cron jobs."""
 
 
 def _checked_id(schedule_id: str) -> str:
@@ -53,15 +53,11 @@ def _checked_id(schedule_id: str) -> str:
 @click.option(
     *("--id", "schedule_id"),
     metavar="ID",
-    help="The schedule's id. It replaces the topic's pending schedule with that id. A repeating schedule needs one.",
+    help="The schedule's id. It replaces the topic's pending schedule with that id. A recurring schedule needs one.",
 )
 @time_options
-@click.option(
-    "--every", type=parse_seconds, metavar="DURATION", help="Write the record again and again, such as 1h30m."
-)
-@click.option(
-    "--cron", metavar="LINE", help="Write the record at the times of a cron line, such as '0 3 * * *' or @daily."
-)
+@click.option("--every", type=parse_seconds, metavar="DURATION", help="Repeat at this interval, such as 1h30m.")
+@click.option("--cron", metavar="LINE", help="Repeat by this cron expression, such as '0 3 * * *' or @daily.")
 @click.option("--timezone", metavar="ZONE", help="The time zone of --cron, such as Europe/Berlin or UTC.")
 @click.option("-k", "--key", metavar="KEY", help="The record's key.")
 @click.option(
@@ -84,21 +80,21 @@ def create(
     partition: int | None,
     schema: bool,
 ) -> None:
-    """Have the cluster write VALUE to TOPIC later, exactly once and never early. With -q, print only the id.
+    """Schedule VALUE to be written to TOPIC later, exactly once and never early. With -q, print only the id.
 
     \b
       kraft schedule create carts remind --id cart-17 --delay 2h
       kraft schedule create mails hello --at 2030-01-04T09:00+01:00
       kraft schedule create pings ping --id ping --every 10s
-      kraft schedule create reports daily --id daily --cron '0 3 * * *' --timezone Europe/Berlin
+      kraft schedule create reports run --id run --cron '0 3 * * *' --timezone UTC
 
-    A repeating schedule keeps its next time if you create it again with the same times. To schedule many records, use
-    kraft produce --delay or --at.
+    A recurring schedule keeps its next time if you recreate it with the same times. To schedule many records, use kraft
+    produce --delay or --at.
     """  # noqa: D301 - click's mark for "keep these lines"
     if (delay, at, every, cron) == (None, None, None, None):
         raise click.UsageError("Say when to write the record: --delay, --at, --every or --cron.")
     if schedule_id is None and (every, cron) != (None, None):
-        raise click.UsageError("A repeating schedule needs --id, so that creating it again makes no second schedule.")
+        raise click.UsageError("A recurring schedule needs --id, so that a retry does not create a second schedule.")
     invocation, key_bytes = current(), None if key is None else os.fsencode(key)
     entry = entry_of(key_bytes, os.fsencode(value), [*map(parse_header, headers)], partition, schema=schema)
     given = {"id": schedule_id, "every_s": every, "cron": cron, "timezone": timezone}
@@ -157,7 +153,7 @@ _COUNT_COLUMNS: Final[Columns[TopicScheduleCounts]] = (
 def list_schedules(*, topic: str | None, limit: int) -> None:
     """List the pending schedules of TOPIC, the next one first. Without TOPIC, count the schedules of each topic.
 
-    With -q, print nothing but the ids or the topics.
+    With -q, print only the ids or topics.
     """
     invocation = current()
     client = HttpClient.of(invocation)
@@ -182,7 +178,7 @@ def list_schedules(*, topic: str | None, limit: int) -> None:
             else client.empty_text("schedules", ": kraft schedule create TOPIC VALUE --delay 10m")
         )
     if has_more:
-        click.echo(f"These are the first {len(rows):,}: --limit shows more.", err=True)
+        click.echo(f"Showing the first {len(rows):,}: --limit shows more.", err=True)
 
 
 def _read_pages(client: HttpClient, topic: str, limit: int) -> tuple[list[Any], bool]:
@@ -261,12 +257,12 @@ def cancel(*, topic: str, schedule_ids: tuple[str, ...]) -> None:
 @click.option("--to", "new_owner", metavar="USER", required=True, help="The new owner.")
 @click.option("--topic", metavar="TOPIC", shell_complete=complete_topics, help="Transfer only this topic's schedules.")
 def transfer(*, owner: str, new_owner: str, topic: str | None) -> None:
-    """Give the pending schedules of the user OWNER to another user. This needs alter on the cluster.
+    """Transfer the pending schedules of OWNER to another user. This needs the alter permission on the cluster.
 
     \b
       kraft schedule transfer ANONYMOUS --to shop
 
-    A schedule writes its record with the rights of its owner. Its times and its record do not change.
+    A schedule writes its record with its owner's permissions. Its times and its record do not change.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     client, total = HttpClient.of(invocation), 0
@@ -278,6 +274,6 @@ def transfer(*, owner: str, new_owner: str, topic: str | None) -> None:
             {"owner": principal_of(owner), "new_owner": principal_of(new_owner), "topic_name": topic, "after": after}
         )
         total, after = total + answer["transferred_count"], answer["after"]
-    text = f"Gave {count(total, 'schedule')} of {owner} to {new_owner}."
+    text = f"Transferred {count(total, 'schedule')} of {owner} to {new_owner}."
     print_document(invocation, {"transferred_count": total}, [printable(text)])
     warn_of_stranded_schedules(client)

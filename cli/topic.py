@@ -74,7 +74,7 @@ def topic() -> None:
     help="A setting, such as retention.ms=7d or retention.bytes=1GB.",
 )
 @click.option("--if-not-exists", is_flag=True, help="Succeed if a topic already exists, and leave it unchanged.")
-@click.option("--validate-only", is_flag=True, help="Only check that the topics could be created.")
+@click.option("--validate-only", is_flag=True, help="Only check that the topics can be created.")
 def create(
     *,
     names: tuple[str, ...],
@@ -137,7 +137,7 @@ def _existing(client: HttpClient, name: str) -> TopicData | None:
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, shell_complete=complete_topics)
 @click.option("--if-exists", is_flag=True, help="Ignore topics that do not exist.")
 def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
-    """Delete topics with their records. This can't be undone: at a terminal it asks first; -y means yes."""
+    """Delete topics with their records. This can't be undone, so a terminal asks for confirmation."""
     invocation, client = _start()
     if invocation.may_ask:
         _confirm_deletion(invocation, client, names, if_exists=if_exists)
@@ -173,7 +173,7 @@ _LIST_COLUMNS: Final[Columns[TopicData]] = (
 @command("list", only_prints=True)
 @internal_option
 def list_topics(*, internal: bool) -> None:
-    """List topics; with -q their names only."""
+    """List topics, or with -q only their names."""
     invocation, client = _start()
     topics = topics_of(client, internal=internal)
     if invocation.quiet and not invocation.is_machine_readable:
@@ -191,8 +191,8 @@ def list_topics(*, internal: bool) -> None:
 def describe(*, names: tuple[str, ...], internal: bool) -> None:
     """Show the partitions of topics with their leaders and replicas, and the settings that differ from the defaults.
 
-    Without a NAME, it shows all topics. For a topic with tiered storage, it also shows the sizes on the leader's disk
-    and in the store. --format wide adds offsets and epochs.
+    Without a NAME, it shows all topics. For a tiered topic, it also shows the sizes on the leader's disk and in remote
+    storage. --format wide adds offsets and epochs.
     """
     invocation, client = _start()
     wanted = names or [str(found["topic_name"]) for found in topics_of(client, internal=internal)]
@@ -232,9 +232,9 @@ def _describe(client: HttpClient, name: str) -> _Description:
 def _read_only_text(mirror_source: str) -> str:
     cluster_id = mirrored_cluster_id(mirror_source)
     if mirror_source == DAMAGED_SOURCE:
-        return "a damaged copy that a take-over has left in the store, read-only"
+        return "a damaged copy that a take-over has left in remote storage, read-only"
     if cluster_id is None:
-        return "read-only until `kraft restore` has run to its end"
+        return "read-only until `kraft restore` has finished"
     return f"a mirror of cluster {printable(cluster_id)}, read-only until `kraft mirror promote`"
 
 
@@ -319,7 +319,7 @@ def _fact_text(fact: int | None) -> str:
     *("-d", "--delete", "deleted"),
     metavar="KEY",
     multiple=True,
-    help="Remove the topic's own value of this setting, so that the cluster's default applies again.",
+    help="Reset this setting to the cluster's default.",
 )
 def config(*, name: str, settings: tuple[str, ...], deleted: tuple[str, ...]) -> None:
     """Show or change a topic's settings.

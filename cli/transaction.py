@@ -20,7 +20,7 @@ from kraft_log.api_types import HangingTransactionData, TransactionData, Transac
 
 _HERE: Final = "cli.transaction"
 COMMANDS: Final = {
-    "list": (f"{_HERE}:list_transactions", "List transactional ids, or the transactions that hang."),
+    "list": (f"{_HERE}:list_transactions", "List transactional ids, or hanging transactions."),
     "describe": (f"{_HERE}:describe", "Show a transaction with its partitions."),
     "abort": (f"{_HERE}:abort", "Abort a transaction, so that it no longer blocks consumers."),
 }
@@ -66,16 +66,14 @@ _HANGING_COLUMNS: Final[Columns[HangingTransactionData]] = (
     is_flag=True,
     help="List only the ids whose transaction is ongoing, or is being committed or aborted.",
 )
-@click.option(
-    "--hanging", is_flag=True, help="List the transactions that do not end by themselves, with what to do about each."
-)
+@click.option("--hanging", is_flag=True, help="List hanging transactions, and how to end each.")
 @click.option(
     "--limit", type=click.IntRange(min=1), default=PAGE_MAX, show_default=True, help="List at most this many."
 )
 def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit: int) -> None:
-    """List all transactional ids, or only the ids that contain TEXT. With -q, print nothing but the ids.
+    """List all transactional ids, or only the ids that contain TEXT. With -q, print only the ids.
 
-    If a broker does not answer, the command shows the ids of the other brokers and ends with exit code 5.
+    If a broker does not respond, the command lists the other brokers' ids and exits with code 5.
     """
     if hanging and (only_open or text):
         raise click.UsageError("--hanging takes neither --open nor TEXT.")
@@ -98,11 +96,11 @@ def list_transactions(*, text: str | None, only_open: bool, hanging: bool, limit
             if only_open or text
             else client.empty_text("transactional ids", ".")
         )
-        invocation.notice("No transaction hangs." if hanging else nothing)
+        invocation.notice("No hanging transactions." if hanging else nothing)
     if total > len(rows):
-        click.echo(f"These are {len(rows):,} of {total:,}{'' if hanging else ': give TEXT, or --limit'}.", err=True)
+        click.echo(f"Showing {len(rows):,} of {total:,}{'' if hanging else ': give TEXT, or --limit'}.", err=True)
     if unanswered:
-        raise Failure(f"the list may lack some: {'; '.join(unanswered)}", ExitCode.UNAVAILABLE)
+        raise Failure(f"the list may be incomplete: {'; '.join(unanswered)}", ExitCode.UNAVAILABLE)
 
 
 def _read_pages(
@@ -174,13 +172,13 @@ def _description(found: TransactionData) -> Iterator[str]:
     "--partition",
     metavar="TOPIC-N",
     shell_complete=complete_partitions,
-    help="The partition in which the orphaned transaction is open. See above.",
+    help="The partition of the orphaned transaction.",
 )
 @click.option(
     "--producer-id", type=click.IntRange(min=0), metavar="N", help="The producer id of the orphaned transaction."
 )
 def abort(*, name: str | None, partition: str | None, producer_id: int | None) -> None:
-    """Abort a transaction: readers of committed records skip its records and go on. This can't be undone.
+    """Abort a transaction, so that read_committed consumers skip its records and continue. This can't be undone.
 
     \b
       kraft transaction abort billing-1
@@ -188,7 +186,7 @@ def abort(*, name: str | None, partition: str | None, producer_id: int | None) -
 
     The first form aborts an ongoing transaction in all its partitions, as its timeout would. The second form is for an
     orphan: a transaction that is open in a partition although no coordinator knows it. `kraft transaction list
-    --hanging` shows orphans. The second form is refused if a coordinator knows the transaction or does not answer.
+    --hanging` shows orphans. The second form is refused if a coordinator knows the transaction or does not respond.
     """  # noqa: D301 - click's mark for "keep these lines"
     if name is not None and partition is None and producer_id is None:
         _abort_by_id(current(), name)

@@ -39,7 +39,7 @@ from cli.terminal.setting_units import parse_setting
 AUTO = "auto"
 NODES_MAX = 50
 TIMEOUT_S = 60.0
-OTHER_PORTS = "stop it, or let kraft choose: --any-port"
+OTHER_PORTS = "stop it, or use free ports with --any-port"
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,13 +75,13 @@ class _NodesCount(click.IntRange):
     *("-n", "--nodes"),
     type=_NodesCount(1, NODES_MAX),
     metavar="N",
-    help="The number of nodes of a new cluster. With auto, start one node for each CPU core.  [default: 1]",
+    help="The number of nodes of a new cluster, or auto.  [default: 1]",
 )
 @data_directory_option
 @click.option(
     "--any-port",
     is_flag=True,
-    help="Give a new cluster free ports instead of the default ports. It keeps these ports when it restarts.",
+    help="Give a new cluster free ports instead of the defaults. It keeps them across restarts.",
 )
 @click.option(
     *("--set", "settings"),
@@ -93,18 +93,20 @@ class _NodesCount(click.IntRange):
 @click.option(
     "--fresh",
     is_flag=True,
-    help="Delete the existing cluster in --data-dir with all its data, and then start a new cluster.",
+    help="Delete the cluster in --data-dir with all its data, and start a new one.",
 )
-@click.option("--add", "added", type=click.IntRange(1, NODES_MAX), metavar="N", help="Add N nodes to the cluster.")
+@click.option(
+    "--add", "added", type=click.IntRange(1, NODES_MAX), metavar="N", help="Add N nodes to the running cluster."
+)
 @click.option(
     "--voters",
     type=click.Choice(["1", "3", "5"]),
-    help="Have the cluster maintain this many voters in its metadata quorum, as kraft quorum keep does.",
+    help="Maintain this many voters in the metadata quorum, as kraft quorum keep does.",
 )
 @click.option(
     "--node", "node_ids", type=int, multiple=True, metavar="ID", help="Start this node only; may be repeated."
 )
-@click.option("--secure", is_flag=True, help="Create the new cluster with encryption, logins and access control.")
+@click.option("--secure", is_flag=True, help="Create the cluster with TLS, authentication and ACLs.")
 @click.option(
     *("--host", "hosts"),
     metavar="NAME",
@@ -115,8 +117,7 @@ class _NodesCount(click.IntRange):
 @click.option(
     "--ephemeral",
     is_flag=True,
-    help="Start a temporary cluster for tests. When standard input is closed, the cluster stops and its data is "
-    "deleted.",
+    help="Start a temporary cluster for tests, which is deleted when stdin is closed.",
 )
 def up(
     *,
@@ -132,25 +133,23 @@ def up(
     hosts: tuple[str, ...],
     ephemeral: bool,
 ) -> None:
-    """Start a cluster on this machine, or its stopped nodes, and wait until all are ready.
+    """Start a cluster on this machine, or its stopped nodes, and wait until it is ready.
 
     Node 1 listens on 127.0.0.1:8082 (HTTP), 9092 (Kafka) and 9093 (other nodes), node 2 on 8092, 9102 and 9103, and so
-    on. The first 1, 3 or 5 nodes vote in the metadata quorum. The nodes run in the background and log to the folder. An
-    existing cluster keeps its nodes, ports and data.
+    on. The first 1, 3 or 5 nodes vote in the metadata quorum. The nodes run in the background, with their data and logs
+    in --data-dir. An existing cluster keeps its nodes, ports and data.
 
     With 3 nodes or more, a topic has 3 replicas and a write needs 2 of them. With 2 nodes, a topic has 2 replicas and a
     write needs 1. To change that, use --set default.replication.factor=... and min.insync.replicas=...
 
-    -n auto is for throughput. The cluster gets a node for each core, and each topic gets only 1 replica, because all
-    replicas would be lost together with the machine anyway.
+    -n auto is for throughput: it starts a node for each CPU core, and gives topics only 1 replica, because all replicas
+    would share one machine.
 
-    With --secure, other machines can reach the cluster, and every client must log in. The first user is admin, and the
-    commands on this machine log in as admin automatically. With --host localhost, only this machine can reach the
-    cluster.
+    With --secure, other machines can reach the cluster, and every client must log in. Commands on this machine log in
+    as admin, the first user. With --host localhost, only this machine can reach the cluster.
 
-    --add starts more nodes in a running cluster. With --add 2 --voters 3, a single node grows into a cluster that
-    survives the loss of any one node. All three nodes vote, and topics get 3 replicas unless they were created with an
-    explicit replication factor.
+    With --add 2 --voters 3, a single node grows into a cluster that survives the loss of any one node. All three nodes
+    vote, and topics get 3 replicas unless they were created with an explicit replication factor.
     """
     if added is not None and (nodes is not None or fresh or node_ids):
         raise click.UsageError("--add needs an existing cluster: leave out -n, --fresh and --node.")
@@ -194,7 +193,9 @@ def _run_ephemeral(invocation: Invocation, nodes: int, settings: Sequence[str]) 
     source, typed = context.get_parameter_source, click.core.ParameterSource.COMMANDLINE
     others = ("data_directory", "any_port", "fresh", "added", "voters", "node_ids", "secure", "hosts")
     if any(source(name) is typed for name in others):
-        raise click.UsageError("--ephemeral chooses ports and folder itself: it goes with -n and --set only.")
+        raise click.UsageError(
+            "--ephemeral chooses its own ports and folder, and can be combined only with -n and --set."
+        )
     fork_node = installation().prepare_forks()
     from cli.ephemeral import command as ephemeral  # noqa: PLC0415 - slow to import
 
@@ -326,8 +327,8 @@ def _with_security(invocation: Invocation, cluster: LocalCluster, options: _Opti
     if cluster.secure is None:
         if options.secure or options.hosts:
             raise Failure(
-                f"{display_path(cluster.directory)} holds an open cluster, which --secure does not change: take "
-                "another --data-dir, or delete it first with --fresh",
+                f"{display_path(cluster.directory)} holds a cluster without authentication, which --secure does not "
+                f"change: use another --data-dir, or delete it first with --fresh",
                 ExitCode.CONFLICT,
             )
         return cluster
@@ -346,7 +347,7 @@ def _check_nodes(cluster: LocalCluster, nodes: int | None, directory: Path) -> N
     way_out = f"add nodes with kraft up --add {nodes - have}, " if nodes > have else ""
     raise Failure(
         f"{display_path(directory)} holds a cluster of {have}, not {nodes}: leave out -n to start it, {way_out}"
-        "take another --data-dir, or delete it first with --fresh",
+        "use another --data-dir, or delete it first with --fresh",
         ExitCode.CONFLICT,
     )
 

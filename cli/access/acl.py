@@ -36,27 +36,27 @@ from kraft_log.api_types import AclData, AclDecision, NewAcl
 ANY: Final = "ANY"
 _HERE: Final = "cli.access.acl"
 COMMANDS: Final = {
-    "grant": (f"{_HERE}:grant", "Allow or forbid operations for a user."),
-    "revoke": (f"{_HERE}:revoke", "Take rights away from a user."),
-    "list": (f"{_HERE}:list_acls", "List who may do what."),
-    "check": (f"{_HERE}:check", "Say whether a user may do something, and why."),
-    "enforce": ("cli.access.acl_enforcement:enforce", "Show or set whether the cluster applies the ACLs."),
+    "grant": (f"{_HERE}:grant", "Allow or deny operations for a user."),
+    "revoke": (f"{_HERE}:revoke", "Revoke a user's permissions."),
+    "list": (f"{_HERE}:list_acls", "List the ACLs."),
+    "check": (f"{_HERE}:check", "Check whether a user has a permission, and why."),
+    "enforce": ("cli.access.acl_enforcement:enforce", "Show or set whether the cluster enforces the ACLs."),
 }
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def acl_group() -> None:
-    """Say who may read, write and change what.
+    """Manage permissions with access control lists (ACLs).
 
     \b
       kraft acl grant alice write orders           a producer
       kraft acl grant bob read orders -g billing   a consumer in group billing
       kraft acl grant carol admin                  everything
       kraft acl check alice write orders
-      kraft acl enforce report                     log what would be refused, then: on
+      kraft acl enforce report                     log what would be denied
 
-    A user may do something if an ACL allows it and no ACL denies it. The rights read and write include describe, so
-    that clients can find the topic.
+    A user may do something if an ACL allows it and no ACL denies it. The permissions read and write include describe,
+    so that clients can find the topic.
     """  # noqa: D301 - click's mark for "keep these lines"
 
 
@@ -67,14 +67,14 @@ def resource_options(function: Callable[..., Any]) -> Callable[..., Any]:
             "--cluster",
             "on_cluster",
             is_flag=True,
-            help="Apply to the cluster itself, which covers its brokers, users and ACLs.",
+            help="Apply to the cluster: its brokers, users and ACLs.",
         ),
         click.option(
             "--transactional-id",
             "transactional_ids",
             metavar="ID",
             multiple=True,
-            help="Apply to this transactional id, which a producer needs for its transactions.",
+            help="Apply to this transactional id.",
         ),
         click.option(
             *("-g", "--group", "groups"),
@@ -109,7 +109,7 @@ host_option = click.option(
 @click.argument("subject", metavar="USER")
 @click.argument("operations", metavar="OPERATION[,...]")
 @resource_options
-@click.option("--deny", is_flag=True, help="Forbid the operation instead, even if another ACL allows it.")
+@click.option("--deny", is_flag=True, help="Deny the operation instead, even if another ACL allows it.")
 @host_option
 def grant(
     *,
@@ -122,15 +122,15 @@ def grant(
     deny: bool,
     host: str,
 ) -> None:
-    """Let a user do something with topics, groups or the cluster.
+    """Grant a user permissions on topics, groups or the cluster.
 
     \b
       kraft acl grant alice write orders
       kraft acl grant bob read orders invoices -g billing
-      kraft acl grant carol read 'orders-*' -g 'orders-*'     all names with this prefix
+      kraft acl grant carol read 'orders-*' -g 'orders-*'   names with this prefix
       kraft acl grant dave write orders --deny
-      kraft acl grant '*' read news                           every user, anonymous ones too
-      kraft acl grant erin admin                              everything
+      kraft acl grant '*' read news                         anyone, even anonymous
+      kraft acl grant erin admin                            everything
 
     Operations: read, write, create, describe, delete, alter, describe-configs, alter-configs, all; the cluster also has
     cluster-action and idempotent-write. Several are joined by commas. A consumer needs read on the topic and on its
@@ -158,7 +158,7 @@ def grant(
 @click.argument("subject", metavar="USER")
 @click.argument("operations", metavar="[OPERATION[,...]]", required=False)
 @resource_options
-@click.option("--deny", is_flag=True, help="Remove ACLs that forbid the operation, which were made with grant --deny.")
+@click.option("--deny", is_flag=True, help="Remove ACLs that were made with grant --deny.")
 @click.option("--host", metavar="ADDRESS", help="Remove only the ACLs that were granted for this address.")
 @click.option("--unmatched", is_flag=True, help="Remove only the ACLs that match no client, which acl list marks.")
 def revoke(
@@ -173,7 +173,7 @@ def revoke(
     host: str | None,
     unmatched: bool,
 ) -> None:
-    """Take back rights, with the same arguments as for grant. Without an operation, remove all ACLs of the user.
+    """Revoke permissions, with the same arguments as for grant. Without an operation, remove all ACLs of the user.
 
     \b
       kraft acl revoke alice write orders
@@ -243,7 +243,7 @@ def notice_control(invocation: Invocation, client: HttpClient) -> None:
     if control == "off":
         invocation.notice("Access control is off, so every client may do everything: kraft acl enforce report")
     elif control == "report":
-        invocation.notice("Nothing is refused yet, only logged: kraft acl enforce")
+        invocation.notice("ACLs are not enforced yet, and denials are only logged: kraft acl enforce")
 
 
 def _print(invocation: Invocation, acls: Sequence[NewAcl], *, prefix: str = "") -> None:
@@ -283,7 +283,7 @@ _COLUMNS: Final[Columns[NewAcl]] = (
 def list_acls(*, subject: str | None, topic: str | None, group: str | None) -> None:
     """List all ACLs, or only those of USER. A resource name that ends with * is a prefix."""
     if topic is not None and group is not None:
-        raise click.UsageError("-t and -g exclude each other.")
+        raise click.UsageError("-t and -g can't be combined.")
     invocation = current()
     resource_type = "TOPIC" if topic is not None else "GROUP" if group is not None else None
     client = HttpClient.of(invocation)
@@ -320,13 +320,13 @@ def check(
     on_cluster: bool,
     host: str,
 ) -> None:
-    """Say whether a user may do something, and which ACL decides that. The exit code is 1 if the user may not.
+    """Check whether a user has a permission, and show the deciding ACL. Exit code 1 means denied.
 
     \b
       kraft acl check alice write orders
       kraft acl check bob read orders -g billing
 
-    Without --host, ACLs that apply to a single address are ignored. The answer assumes that access control is on, even
+    Without --host, ACLs that apply to a single address are ignored. The result assumes that access control is on, even
     if it is not.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
@@ -362,4 +362,4 @@ def _reason(answer: AclDecision) -> str:
         return "as a super user"
     if answer["acl"] is not None:
         return f"since {sentence(answer['acl'])}"
-    return "since no ACL is about it" if answer["is_allowed"] else "since no ACL allows it"
+    return "since no ACL applies to it" if answer["is_allowed"] else "since no ACL allows it"

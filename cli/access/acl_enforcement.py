@@ -35,9 +35,7 @@ _COLUMNS: Final[Columns[Refusal]] = (
 
 @command()
 @click.argument("control", metavar="[off|report|on]", type=click.Choice(list(MEANINGS)), required=False)
-@click.option(
-    "--force", is_flag=True, help="Enforce the ACLs even if you would then lack the right to switch them off again."
-)
+@click.option("--force", is_flag=True, help="Enforce the ACLs even if you would lose the permission to turn them off.")
 def enforce(*, control: Control | None, force: bool) -> None:
     """Set whether the cluster enforces the ACLs. Without an argument, show the current mode and recent refusals.
 
@@ -46,7 +44,7 @@ def enforce(*, control: Control | None, force: bool) -> None:
       report   the same, but nodes log what they would refuse
       on       clients may do what an ACL allows, and nothing else
 
-    Begin with report. Grant the missing rights until this command lists no more refusals, and then switch to on.
+    Begin with report. Grant the missing permissions until this command lists no more refusals, and then switch to on.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     client = HttpClient.of(invocation)
@@ -55,8 +53,8 @@ def enforce(*, control: Control | None, force: bool) -> None:
     strands_schedules = control == "on" and warn_of_stranded_schedules(client, even_if_open=True)
     if control == "on" and found["control"] != "on" and invocation.may_ask:
         if found["control"] == "report" and found["refusals"]:
-            missing = count(len(found["refusals"]), "right")
-            invocation.confirm(f"{missing} that clients used lately would be missing. Switch on?")
+            missing = count(len(found["refusals"]), "permission")
+            invocation.confirm(f"{missing} that clients used recently would be missing. Enforce the ACLs?")
         elif strands_schedules:
             invocation.confirm("Switch on?")
     if control is not None:
@@ -73,14 +71,14 @@ def _set(client: HttpClient, control: Control, *, force: bool) -> AccessControlD
     except RequestFailure as failure:
         if failure.status != HTTPStatus.CONFLICT:
             raise
-        raise Failure(f"{failure.message}; --force does it all the same", failure.exit_code) from None
+        raise Failure(f"{failure.message}; add --force to enforce them anyway", failure.exit_code) from None
 
 
 def _lines(found: AccessControlData) -> list[str]:
     refusals = found["refusals"]
     lines = [MEANINGS[found["control"]], f"{count(found['acls_count'], 'ACL')}: kraft acl list"]
     if refusals:
-        title = "Refused lately:" if found["control"] == "on" else "Would have been refused lately:"
+        title = "Recently refused:" if found["control"] == "on" else "Would have been refused recently:"
         rows = [[column.text(row) for column in _COLUMNS] for row in refusals]
         lines += ["", title, *table_lines([column.heading for column in _COLUMNS], rows)]
     return lines

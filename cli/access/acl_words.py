@@ -101,14 +101,14 @@ def rights(operations: str, resources: Sequence[Resource]) -> list[tuple[str, Re
     """
     if operations == ADMIN:
         if resources:
-            raise click.UsageError("admin is about everything: name no topic or group with it.")
+            raise click.UsageError("admin covers everything, so it takes no topic or group.")
         return [(ALL, resource) for resource in EVERYTHING]
     if not resources:
-        raise click.UsageError("On what? Name a topic, -g GROUP, --transactional-id ID or --cluster.")
+        raise click.UsageError("Name a resource: a topic, -g GROUP, --transactional-id ID or --cluster.")
     wanted = [one.strip().lower().replace("_", "-") for one in operations.split(",")]
     known = {name for names in OPERATIONS.values() for name in names} | {ALL}
     if unknown := [one for one in wanted if one not in known]:
-        raise click.UsageError(f"{unknown[0]} is no operation: there are {', '.join(sorted(known))}; or admin.")
+        raise click.UsageError(f"{unknown[0]} is not an operation: use {', '.join(sorted(known))}; or admin.")
     found = [(one, resource) for resource in resources for one in wanted if one in (*OPERATIONS[resource.type], ALL)]
     for resource in resources:
         if resource not in {one for _, one in found}:

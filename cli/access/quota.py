@@ -22,12 +22,12 @@ COMMANDS: Final = {
 EXAMPLES: Final = """\b
 Examples:
   kraft quota set alice --write 10MB/s --read 20MB/s
-  kraft quota set alice --client billing --write 1MB/s    her application "billing"
-  kraft quota set --client billing --read 5MB/s           the same for all users
-  kraft quota set --default --write 5MB/s                 each user without a quota
-  kraft quota set --default client --write 1MB/s          each client id without one
+  kraft quota set alice --client billing --write 1MB/s  one client of alice
+  kraft quota set --client billing --read 5MB/s         that client, any user
+  kraft quota set --default --write 5MB/s               users without a quota
+  kraft quota set --default client --write 1MB/s        clients without one
   kraft quota set --address 10.0.0.7 --connections 5
-  kraft quota set alice --read none                       no limit for reads any more"""
+  kraft quota set alice --read none                     remove the read limit"""
 DEFAULTS: Final = {"user": "user", "client": "client_id", "address": "ip"}
 NO_LIMIT: Final = "none"
 
@@ -37,10 +37,10 @@ Entity = dict[str, str | None]
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def quota() -> None:
-    """Limit what users, applications and addresses may use.
+    """Set quotas (rate limits) for users, applications and IP addresses.
 
-    A Kafka client above its limit is slowed down, and not refused. An HTTP client gets status 429 with the time to
-    wait. A limit applies to each node separately.
+    A Kafka client above its limit is throttled. An HTTP client gets status 429 with the time to wait. A limit applies
+    to each node separately.
     """
 
 
@@ -57,11 +57,11 @@ def _whom(function: Callable[..., None]) -> Callable[..., None]:
             is_flag=False,
             flag_value="user",
             multiple=True,
-            help="Choose the default quota, which applies to each user, client id or address that has no quota of its "
-            "own. Without a value, this means user.",
+            help="The default quota for users, client ids or addresses without their own. Without a value, this means "
+            "user.",
         ),
-        click.option("--address", metavar="IP", help="Choose the quota for connections from this IP address."),
-        click.option("--client", metavar="ID", help="Choose the quota for applications with this client.id."),
+        click.option("--address", metavar="IP", help="The quota for this IP address."),
+        click.option("--client", metavar="ID", help="The quota for this client.id."),
         click.argument("name", metavar="[USER]", required=False),
     ):
         function = decorate(function)
@@ -76,7 +76,7 @@ def _entity(user: str | None, client: str | None, address: str | None, defaults:
             raise click.UsageError(f"--default {kind} and a name are both given: leave one out.")
         entity[DEFAULTS[kind]] = None
     if not entity:
-        raise click.UsageError("Say whom: a user, --client ID, --address IP, or --default.")
+        raise click.UsageError("Name whom to limit: a user, --client ID, --address IP, or --default.")
     return entity
 
 
@@ -137,7 +137,7 @@ def set_quota(
     source = click.get_current_context().get_parameter_source
     limits = {key: value for key, value in given.items() if source(key) is not click.core.ParameterSource.DEFAULT}
     if not limits:
-        raise click.UsageError("Say how much: --write, --read, --request-time, --partitions or --connections.")
+        raise click.UsageError("Give a limit: --write, --read, --request-time, --partitions or --connections.")
     invocation = current()
     _alter(HttpClient.of(invocation), entity, limits)
     if not invocation.is_machine_readable:
@@ -203,7 +203,7 @@ def list_quotas() -> None:
     invocation = current()
     rows = _read(HttpClient.of(invocation))
     if not rows and not invocation.is_machine_readable:
-        invocation.notice("There are no quotas: every client may use what the nodes can give.")
+        invocation.notice("There are no quotas, so no client is throttled.")
         return
     print_rows(invocation, COLUMNS, rows)
 

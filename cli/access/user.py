@@ -49,7 +49,7 @@ new_password_options = (
     click.option(
         *("--random", "is_random"),
         is_flag=True,
-        help="Generate a random password and print it. It can't be shown again later.",
+        help="Generate a random password and print it. It is shown only once.",
     ),
 )
 
@@ -64,9 +64,9 @@ def user() -> None:
 @new_password_options[0]
 @new_password_options[1]
 def create(*, name: str, file: str | None, is_random: bool) -> None:
-    """Create a user, who can at once log in on every listener that requires a login.
+    """Create a user, who can log in at once on every listener with authentication.
 
-    The user may do nothing until you grant rights, unless access control is off.
+    The user may do nothing until you grant permissions with kraft acl grant, unless access control is off.
     """
     invocation = current()
     client = HttpClient.of(invocation)
@@ -113,7 +113,7 @@ def _mention_stale_files(invocation: Invocation, name: str, password: str) -> No
 
 @command("list", only_prints=True)
 def list_all() -> None:
-    """List the users and the mechanisms that they can log in with."""
+    """List the users and their SASL mechanisms."""
     invocation = current()
     rows = HttpClient.of(invocation).api.list_users()["data"]
     if invocation.quiet and not invocation.is_machine_readable:
@@ -141,7 +141,7 @@ def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
 def _new_password(invocation: Invocation, name: str, *, file: str | None, is_random: bool) -> str:
     if is_random:
         if file is not None:
-            raise click.UsageError("--random and --new-password-file exclude each other.")
+            raise click.UsageError("--random and --new-password-file can't be combined.")
         if invocation.is_machine_readable:
             raise click.UsageError("--random prints the password as text: leave out --format.")
         return secrets.token_urlsafe(RANDOM_BYTES)

@@ -186,9 +186,9 @@ def check_brokers(brokers: Sequence[BrokerData], ids: Collection[int], *, must_s
     for broker_id in ids:
         if (broker := known.get(broker_id)) is None:
             there = ", ".join(map(str, known))
-            raise Failure(f"there is no broker {broker_id}: registered are {there}", ExitCode.NOT_FOUND)
+            raise Failure(f"there is no broker {broker_id}: the brokers are {there}", ExitCode.NOT_FOUND)
         if must_serve and not in_service(broker):
-            what = "out of service" if broker["is_fenced"] else "stopping"
+            what = "offline" if broker["is_fenced"] else "stopping"
             raise Failure(f"node {broker_id} is {what}: it can't take replicas now", ExitCode.CONFLICT)
 
 

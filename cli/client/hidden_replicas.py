@@ -29,4 +29,4 @@ def count_hidden_replicas(client: HttpClient, broker_ids: Collection[int] = ()) 
 def note_hidden_replicas(client: HttpClient, broker_ids: Collection[int] = ()) -> None:
     """Print a notice if the command leaves out partitions because the user may not see them."""
     if hidden_count := count_hidden_replicas(client, broker_ids):
-        current().notice(f"kraft: this leaves out {count(hidden_count, 'replica')} of topics that you may not describe")
+        current().notice(f"kraft: this omits {count(hidden_count, 'replica')} of topics that you may not describe")

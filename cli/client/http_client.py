@@ -78,7 +78,7 @@ class RequestFailure(Failure):
     @property
     def replicas_hint(self) -> str:
         """A hint at the option -r to append to the message if the replication factor was refused, and otherwise ""."""
-        return "; -r sets it" if self.document.get("field") == "replication_factor" else ""
+        return "; set it with -r" if self.document.get("field") == "replication_factor" else ""
 
 
 class OutcomeUnknown(Failure):
@@ -266,16 +266,16 @@ class HttpClient:
         if isinstance(cause, http.client.BadStatusLine) and not isinstance(cause, http.client.RemoteDisconnected):
             return Failure(f"{server} does not speak HTTP: name an HTTP listener with -b", ExitCode.UNAVAILABLE)
         if is_repeatable:
-            return NoAnswer(f"no answer from {server}: {silence.reason}{_scheme_hint(cause, server)}")
+            return NoAnswer(f"no response from {server}: {silence.reason}{_scheme_hint(cause, server)}")
         return OutcomeUnknown(f"{error}{_scheme_hint(cause, server)}")
 
     def _unreachable(self, problem: str) -> Failure:
         if hint := self._port_hint():
             return Failure(problem + hint, ExitCode.UNAVAILABLE)
         if default_cluster_of(self.servers) is not None or is_default_address(self.servers):
-            advice = "Is the cluster up? kraft status; kraft up"
+            advice = "Is the cluster running? Check with kraft status, or start it with kraft up."
         else:
-            advice = "Do the nodes run, and does this machine reach them? kraft doctor"
+            advice = "Are the nodes running and reachable? Check with kraft doctor."
         return Failure(problem, ExitCode.UNAVAILABLE, advice=advice)
 
     def _port_hint(self) -> str:
@@ -301,8 +301,8 @@ def trusting_context(authority_file: Path | None, authority: str | None) -> ssl.
     try:
         context.load_verify_locations(cafile=authority_file, cadata=authority)
     except (OSError, ValueError) as error:  # an SSLError is an OSError
-        reason = "holds no certificate in PEM" if isinstance(error, ssl.SSLError | ValueError) else error.strerror
-        raise Failure(f"the authority to trust ({authority_file or 'in --command-config'}): {reason}") from None
+        reason = "contains no PEM certificate" if isinstance(error, ssl.SSLError | ValueError) else error.strerror
+        raise Failure(f"the CA certificate ({authority_file or 'in --command-config'}): {reason}") from None
     return context
 
 
@@ -317,7 +317,7 @@ def _trust_hint(error: ssl.SSLCertVerificationError, *, is_local: bool) -> str:
         return f"; renew it{' (kraft up does)' if is_local else ''}, or correct this machine's clock"
     given = os.environ.get("SSL_CERT_FILE")
     if not given:
-        return "; for a private authority set SSL_CERT_FILE=ca.pem"
+        return "; for a private CA, set SSL_CERT_FILE=ca.pem"
     return f"; SSL_CERT_FILE={given} {'does not help' if Path(given).is_file() else 'is not a file'}"
 
 

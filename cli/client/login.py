@@ -141,7 +141,7 @@ def chosen_access(invocation: Invocation) -> ServerAccess:
 def _given_login(invocation: Invocation) -> LoginSource:
     """Return the login that the options and their variables name. A typed `--token-file` goes before KRAFT_USER."""
     if {"user", "token_file"} <= invocation.typed:
-        raise Failure("--user and --token-file exclude each other", ExitCode.USAGE)
+        raise Failure("--user and --token-file can't be combined", ExitCode.USAGE)
     # An unset variable in a script must not make the command fall back on the administrator.
     for option, value in (("--user", invocation.user), ("--token-file", invocation.token_file)):
         if value == "":

@@ -30,7 +30,7 @@ def warn_of_stranded_schedules(client: HttpClient, *, even_if_open: bool = False
         client,
         lambda row: not row["may_write"],
         "These schedules write nothing while ACLs are enforced, because their owners may not write to their topics:",
-        "Grant that right, or give them a new owner",
+        "Grant that permission, or give them a new owner",
         even_if_open=even_if_open,
     )
 
@@ -39,7 +39,7 @@ def warn_of_orphaned_schedules(client: HttpClient, deleted_users: Collection[str
     _warn(
         client,
         lambda row: row["owner"].removeprefix("User:") in deleted_users,
-        "These schedules of deleted users go on only for as long as the ACLs of those users stay:",
+        "These schedules of deleted users keep running only while those users' ACLs exist:",
         "Cancel them, or give them a new owner",
         even_if_open=True,
     )

@@ -88,7 +88,7 @@ def release_votes(client: HttpClient, node_ids: Collection[int]) -> list[int]:
 
 def warn_if_even(ids: Collection[int]) -> None:
     if len(ids) % 2 == 0:
-        current().notice(f"{len(ids)} voters outlast no more failures than {len(ids) - 1}: kraft quorum add or remove")
+        current().notice(f"{len(ids)} voters tolerate no more failures than {len(ids) - 1}: kraft quorum add or remove")
 
 
 def _wait(client: HttpClient, is_reached: Callable[[QuorumData], bool], timeout_s: float) -> list[int]:
@@ -101,6 +101,6 @@ def _wait(client: HttpClient, is_reached: Callable[[QuorumData], bool], timeout_
             return voter_ids(quorum)
         if time.monotonic() > deadline_s:
             notes = "; ".join(client.api.get_health(limit=0)["keeping"]) or "see kraft status"
-            message = f"the voters are still {voter_ids(quorum)} after {timeout_s:g} s, and the cluster goes on trying"
+            message = f"the voters are still {voter_ids(quorum)} after {timeout_s:g} s, and the cluster keeps trying"
             raise Failure(f"{message}: {notes}", ExitCode.UNAVAILABLE)
         time.sleep(POLL_S)

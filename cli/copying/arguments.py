@@ -40,7 +40,7 @@ def topic_pattern(text: str) -> re.Pattern[str]:
     try:
         return re.compile(text)
     except (re.error, OverflowError, RecursionError) as error:
-        raise click.BadParameter(f"{text} is no regular expression ({error}); write 'orders|logs-.*'.") from None
+        raise click.BadParameter(f"{text} is not a regular expression ({error}); write 'orders|logs-.*'.") from None
 
 
 def open_store(url: FolderUrl | S3Url) -> Store:
@@ -48,7 +48,7 @@ def open_store(url: FolderUrl | S3Url) -> Store:
     notice = current().notice
 
     def on_delay(error: StoreError) -> None:
-        notice(f"Trying again for up to {PATIENCE_MINUTES} minutes: {error}")
+        notice(f"Retrying for up to {PATIENCE_MINUTES} minutes: {error}")
 
     return opening.open_store(url, patience=Patience(PATIENCE_MINUTES * 60, on_delay))
 
@@ -60,7 +60,7 @@ def duration_ms(text: str) -> int:
             return int(without_unit(".ms", text))
     except ValueError:
         pass
-    raise click.BadParameter(f"{text} is no time with a unit, such as 90s, 26h or 30d.")
+    raise click.BadParameter(f"{text} is not a duration with a unit, such as 90s, 26h or 30d.")
 
 
 class CheckpointChoice(NamedTuple):

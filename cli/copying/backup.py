@@ -50,7 +50,7 @@ def _keep(text: str) -> Keep:
     help="After a complete backup, delete old checkpoints. Keep those that are younger than AGE, such as 30d, or the "
     "newest N complete checkpoints.",
 )
-@click.option("--dry-run", is_flag=True, help="Only show what --keep would delete. Nothing is written or deleted.")
+@click.option("--dry-run", is_flag=True, help="Only show what --keep would delete.")
 @click.option(
     *("--wait", "wait_ms"),
     type=duration_ms,
@@ -67,20 +67,20 @@ def _keep(text: str) -> Keep:
 @click.option(
     *("--check-cluster", "checks_cluster"),
     is_flag=True,
-    help="With --check-age, also ask the running cluster, and check that the checkpoint is a backup of that cluster, "
-    "made by a release of Kraft that can back up everything the cluster stores.",
+    help="With --check-age, also check that the checkpoint is of the running cluster, and that the release which wrote "
+    "it can back up everything the cluster stores.",
 )
 @click.option(
     *("--take-over", "takes_over"),
     is_flag=True,
-    help="Back up although URL has the backup of another cluster, which this cluster replaces. Give this once, after "
+    help="Back up although URL has the backup of another cluster, which this cluster replaces. Use this once, after "
     "the restore. The other cluster's last checkpoint is never deleted.",
 )
 @click.option(
     *("--leave-out-hidden", "leaves_out_hidden"),
     is_flag=True,
-    help="With --topics, go on without the topics and groups of the previous checkpoint that the user may not see any "
-    "more. Give this once.",
+    help="With --topics, skip the previous checkpoint's topics and groups that the user may no longer see. Use this "
+    "once.",
 )
 def backup(
     *,
@@ -94,18 +94,18 @@ def backup(
     takes_over: bool,
     leaves_out_hidden: bool,
 ) -> None:
-    """Copy a running cluster to URL: topics, records, the groups' offsets, settings, users, ACLs and quotas.
+    """Back up a running cluster to URL: topics, records, group offsets, settings, users, ACLs and quotas.
 
     URL is a folder on this machine, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME with the keys in AWS_ACCESS_KEY_ID
-    and AWS_SECRET_ACCESS_KEY. Each backup adds a checkpoint, which is a state that you can restore. A later backup to
-    the same URL copies only what is new, and deletes nothing unless you give --keep. If another cluster has
-    made the backup at URL, even one with the same id, the command ends with exit code 4.
+    and AWS_SECRET_ACCESS_KEY. Each backup adds a checkpoint, which is a state that you can restore. Later backups to
+    the same URL are incremental, and delete nothing without --keep. If another cluster has made the backup at URL, even
+    one with the same id, the exit code is 4.
 
-    If the checkpoint lacks records, the command lists them and ends with exit code 1. You can still restore that
+    If the checkpoint lacks records, the command lists them and exits with code 1. You can still restore that
     checkpoint.
 
-    Without URL, the cluster writes a checkpoint to its own store of tiered storage. That checkpoint has the records of
-    the topics that use tiered storage, together with the offsets, settings, users, ACLs and quotas.
+    Without URL, the cluster writes a checkpoint to its own remote storage. That checkpoint has the records of tiered
+    topics, and the offsets, settings, users, ACLs and quotas.
 
     \b
       kraft backup /mnt/backups/kraft --keep 30d
@@ -115,23 +115,25 @@ def backup(
     if dry_run and keep is None:
         raise click.UsageError("--dry-run shows what --keep would delete; `kraft restore URL --dry-run` checks files.")
     if checks_cluster and age_ms_max is None:
-        raise click.UsageError("--check-cluster goes with --check-age; a backup always checks whose URL it writes to.")
+        raise click.UsageError("--check-cluster needs --check-age; a backup always checks whose URL it writes to.")
     if leaves_out_hidden and pattern is None:
-        raise click.UsageError(
-            "--leave-out-hidden goes with --topics; a backup of the whole cluster leaves nothing out."
-        )
+        raise click.UsageError("--leave-out-hidden needs --topics; a backup of the whole cluster leaves nothing out.")
     choices = BackupChoices(pattern, takes_over=takes_over, leaves_out_hidden=leaves_out_hidden)
     if url is None:
         given = {"--topics": pattern, "--keep": keep, "--wait": wait_ms, "--check-age": age_ms_max}
         given["--take-over"] = takes_over or None
         if options := [name for name, value in given.items() if value is not None]:
-            raise click.UsageError(f"{options[0]} needs a URL: the cluster itself decides what its own store has.")
+            raise click.UsageError(
+                f"{options[0]} needs a URL: the cluster manages the checkpoints in its own remote storage."
+            )
         back_up_to_store(HttpClient.of(current()))
     elif age_ms_max is not None:
         if keep is not None or wait_ms is not None:
-            raise click.UsageError("--check-age makes no backup, so it goes with neither --keep nor --wait.")
+            raise click.UsageError("--check-age makes no backup, so it can't be combined with --keep or --wait.")
         if takes_over or leaves_out_hidden:
-            raise click.UsageError("--check-age makes no backup, so it neither takes over nor leaves anything out.")
+            raise click.UsageError(
+                "--check-age makes no backup, so it can't be combined with --take-over or --leave-out-hidden."
+            )
         run_with_store(_check_age(url, pattern, age_ms_max, checks_cluster=checks_cluster))
     elif dry_run and keep is not None:
         run_with_store(_show_deletion(url, choices, keep))
@@ -157,7 +159,7 @@ async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | 
     print_document(invocation, facts | _deletion_facts(deletion), lines)
     # This is printed even with --quiet, because the operator must learn that the backup keeps growing.
     if deletion.failure is not None:
-        click.echo(f"kraft: the backup counts, but --keep could not delete everything: {deletion.failure}", err=True)
+        click.echo(f"kraft: the backup succeeded, but --keep could not delete everything: {deletion.failure}", err=True)
     if lacks := lack_lines(checkpoint):
         heading = f"checkpoint {checkpoint.number} is incomplete" + ("" if keep is None else ", so nothing was deleted")
         hints = result.failures[:1]
@@ -199,7 +201,7 @@ def _deletion_lines(deletion: Deletion, choices: BackupChoices, *, is_done: bool
         lines.append(f"{'Deleted' if is_done else 'A complete backup would now delete'} {' and '.join(parts)}.")
     if names := sorted(topic.name for topic in deletion.lost_topics):
         topics = "deleted topics" if choices.pattern is None else "topics, which were deleted or left out,"
-        lines.append(f"These {topics} {'are' if is_done else 'would be'} gone for good: {', '.join(names)}.")
+        lines.append(f"These {topics} {'are' if is_done else 'would be'} deleted permanently: {', '.join(names)}.")
     lines += [
         f"Checkpoint {number} stays, because it is the last of a history that this cluster does not continue. "
         f"Delete the file {checkpoint_key(number)} when you no longer need it."
@@ -224,7 +226,9 @@ async def _check_age(
         )
     if (archived := await find_archived_file(store, checkpoint.topics)) is not None:
         # A cluster does not upload the files of its own store again, because its disks may no longer have the records.
-        mend = "back up again" if checkpoint.token is None else "move the files back to a class that can be read"
+        mend = (
+            "back up again" if checkpoint.token is None else "move the files back to a storage class that can be read"
+        )
         raise Failure(
             f"checkpoint {checkpoint.number} can't be restored: {archived}. Exempt this URL from the bucket's "
             f"lifecycle rule, and {mend}"

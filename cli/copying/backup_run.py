@@ -164,7 +164,7 @@ async def publish(store: Store, result: BackupResult) -> None:
             return
         await store.delete([checkpoint_key(number)])
     raise Failure(
-        f"another backup has just written or deleted a checkpoint in {store.url}, so this one does not count: "
+        f"another backup has just written or deleted a checkpoint in {store.url}, so this backup was not recorded: "
         "run it again",
         ExitCode.CONFLICT,
     )

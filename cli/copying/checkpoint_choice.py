@@ -40,7 +40,7 @@ async def existing_numbers(store: Store) -> list[int]:
     except MissingFileError:
         raise Failure(f"there is no backup in {store.url}: it has no checkpoint", ExitCode.NOT_FOUND) from None
     raise Failure(
-        f"the first backup there is running, or was cut short: `kraft backup {shlex.quote(store.url)}` completes it",
+        f"the first backup there is running, or was interrupted: `kraft backup {shlex.quote(store.url)}` completes it",
         ExitCode.NOT_FOUND,
     )
 
@@ -90,7 +90,7 @@ async def _numbers_until(store: Store, newest_first: list[int], time_ms: int) ->
             if (await read_checkpoint_head(store, number)).created_ms // 1000 <= time_ms // 1000:
                 return newest_first[position:]
         except (DamagedFileError, MissingFileError) as error:
-            current().notice(f"Passed over checkpoint {number}: {error}.")
+            current().notice(f"Skipped checkpoint {number}: {error}.")
     raise Failure(f"no checkpoint in {store.url} is as old as that; --list shows their times", ExitCode.NOT_FOUND)
 
 
@@ -111,7 +111,7 @@ async def unfinished_choice(
     }
     for number, created_ms in sorted(begun, reverse=True):
         if number in numbers and (await read_checkpoint_head(store, number)).created_ms == created_ms:
-            current().notice(f"Going on with the restore from checkpoint {number}.")
+            current().notice(f"Resuming the restore from checkpoint {number}.")
             return CheckpointChoice(number=number)
     return CheckpointChoice()
 

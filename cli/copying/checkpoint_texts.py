@@ -78,4 +78,7 @@ def lines_text(heading: str, lines: Sequence[str]) -> str:
 def note_empty_topics(checkpoint: Checkpoint) -> None:
     """Print a notice about the topics whose records are not in the store, and which a restore creates empty."""
     if empty := [topic.name for topic in checkpoint.topics if not topic.has_records]:
-        current().notice(f"The records of these topics were not stored, so they return empty: {names_text(empty)}.")
+        current().notice(
+            f"The records of these topics are not in remote storage, so the topics are restored empty: "
+            f"{names_text(empty)}."
+        )

@@ -24,9 +24,9 @@ def read_cluster_state(client: HttpClient, *, is_whole: bool) -> Checkpoint:
         if failure.status == 404:
             raise Failure(f"{client.server} has no backups: upgrade all nodes, then kraft cluster upgrade") from None
         if failure.status == 403 and is_whole:
-            failure.message += "; --topics needs only rights on topics and groups"
+            failure.message += "; --topics needs only permissions on topics and groups"
         raise
-    return decode_checkpoint(content, place=f"the answer of {client.server}")
+    return decode_checkpoint(content, place=f"the response of {client.server}")
 
 
 def keep_topics(checkpoint: Checkpoint, is_wanted: Callable[[TopicCopy], object]) -> Checkpoint:

@@ -67,12 +67,12 @@ class DamagedTopics(NamedTuple):
             if self.earlier is not None and new_name != name:
                 state = f"It has its records of {time_text(self.earlier.created_ms)}, and the later copy is {new_name}."
             else:
-                state = "It is read-only, and its records stay in the store."
+                state = "It is read-only, and its records stay in remote storage."
             pattern = shlex.quote(new_name.replace(".", "[.]"))
             lines.append(
-                f"topic {name}: {self.reasons[name]}. {state} Once the file is mended, "
-                f"`kraft restore {shlex.quote(url)} --topics {pattern} --prefix mended- -c cleanup.policy=compact` "
-                f"copies it; `kraft topic delete {new_name}` gives it up"
+                f"topic {name}: {self.reasons[name]}. {state} Once the file is repaired, "
+                f"`kraft restore {shlex.quote(url)} --topics {pattern} --prefix repaired- -c cleanup.policy=compact` "
+                f"copies it; `kraft topic delete {new_name}` discards it"
             )
         return lines
 

@@ -115,7 +115,7 @@ def _check_is_backup(store: Store, checkpoint: Checkpoint, state: Checkpoint) ->
     if checkpoint.token is not None:
         owner = "this cluster" if is_of_same_formation(state, checkpoint) else f"cluster {checkpoint.cluster_id}"
         raise Failure(
-            f"{store.url} is the store of {owner}, which deletes old files there: back up to another URL",
+            f"{store.url} is the remote storage of {owner}, which deletes old files there: back up to another URL",
             ExitCode.CONFLICT,
         )
 
@@ -130,7 +130,7 @@ def check_formation(store: Store, checkpoint: Checkpoint, state: Checkpoint) -> 
     raise Failure(
         f"{store.url} has a backup of {other}\n"
         f"kraft: If this cluster replaces that one, restore first: `{shlex.join(['kraft', 'restore', store.url])}`. "
-        f"Once it is restored, `{_take_over_command(store, state.pattern)}` lets the backups go on.\n"
+        f"Once it is restored, `{_take_over_command(store, state.pattern)}` lets the backups continue.\n"
         "kraft: Otherwise start a new backup at another URL.",
         ExitCode.CONFLICT,
     )

@@ -39,7 +39,8 @@ async def check_nothing_is_hidden(client: HttpClient, store: Store, numbers: lis
         raise Failure(
             f"checkpoint {previous.number} has {names_text(hidden)}, which this user may not see any more, so nothing "
             "was backed up or deleted\n"
-            "kraft: Give the rights back: read and describe-configs on a topic, describe on a group. To leave out "
+            "kraft: Grant the permissions again: read and describe-configs on a topic, describe on a group. To leave "
+            "out "
             "what is hidden, run this command once with --leave-out-hidden.",
             ExitCode.DENIED,
         )

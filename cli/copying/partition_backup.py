@@ -177,7 +177,7 @@ class PartitionBackup:
     def _count_setback(self, reason: str) -> None:
         self._setbacks += 1
         if self._setbacks > SETBACKS_MAX:
-            raise UnsettledError(f"{reason} again and again")
+            raise UnsettledError(f"{reason} repeatedly")
 
     async def _save(self, draft: Manifest) -> Manifest:
         """Write the draft to the store and make it the partition's `copy`. Returns the draft that continues it."""

@@ -71,7 +71,7 @@ class _Source:
     "--prefix",
     default="",
     metavar="TEXT",
-    help="Put TEXT in front of each topic's name. Groups, users, ACLs and the cluster's settings are then left out.",
+    help="Prefix each topic's name with TEXT. Groups, users, ACLs and the cluster's settings are then left out.",
 )
 @click.option(
     *("-c", "--config", "settings"),
@@ -96,20 +96,20 @@ class _Source:
 @click.option(
     "--allow-expiry",
     is_flag=True,
-    help="Restore even if records are so old that their topic's retention may delete them right afterwards.",
+    help="Restore even if retention may delete old records right afterwards.",
 )
 @click.option(
     *("--take-over", "takes_over"),
     is_flag=True,
-    help="Replace a lost cluster that used tiered storage, and take over its store at URL. See above.",
+    help="Replace a lost cluster, and take over its remote storage at URL.",
 )
 @click.option(
     *("--after-rehearsal", "is_after_rehearsal"),
     is_flag=True,
-    help="With --take-over, give this cluster its store back after another cluster has taken it over in a rehearsal. "
-    "Everything that the rehearsal wrote to the store is deleted.",
+    help="With --take-over, reclaim the remote storage that another cluster took over in a disaster recovery drill. "
+    "Everything that the drill wrote there is deleted.",
 )
-@click.option("--without-schemas", is_flag=True, help="Do not restore schemas, and leave the schema registry as it is.")
+@click.option("--without-schemas", is_flag=True, help="Leave the schema registry unchanged.")
 @click.option(
     *("--with-schedules/--without-schedules", "has_schedules"),
     default=None,
@@ -119,12 +119,12 @@ class _Source:
 @click.option(
     *("--list", "lists"),
     is_flag=True,
-    help="Restore nothing, but list the checkpoints, with what each lacks and what has changed in it.",
+    help="Only list the checkpoints, with their gaps and changes.",
 )
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="Restore nothing, but read and check every byte of the checkpoint. This needs no cluster.",
+    help="Only verify every byte of the checkpoint. This needs no cluster.",
 )
 def restore(
     *,
@@ -142,16 +142,16 @@ def restore(
     lists: bool,
     dry_run: bool,
 ) -> None:
-    """Restore the backup at URL: records at their offsets, the groups' offsets, schemas, settings, users and ACLs.
+    """Restore the backup at URL: records at their offsets, group offsets, schemas, settings, users and ACLs.
 
     A restore changes no existing topic or user, and nothing at URL. Restored topics are read-only until they are
-    complete. After a failure, run the same command again to continue. That also sets the offsets of groups that were
-    in use.
+    complete. After a failure, run the same command again to resume. That also sets the offsets of groups that were in
+    use.
 
-    With --take-over, this cluster replaces a lost cluster that used tiered storage. URL is the lost cluster's store,
-    and must also be this cluster's remote.storage.url. The records of uncompacted topics stay in the store, and from
-    then on this cluster writes and deletes there. Also use --take-over to give a cluster its own store back after a
-    recovery, or to finish a take-over that was interrupted.
+    With --take-over, this cluster replaces a lost cluster that used tiered storage. URL is the lost cluster's remote
+    storage, and must also be this cluster's remote.storage.url. The records of uncompacted topics stay there, and this
+    cluster becomes their owner, which writes and deletes there. --take-over also reclaims a cluster's own remote
+    storage after a recovery, and finishes an interrupted take-over.
 
     \b
       kraft restore /mnt/backups/kraft
@@ -159,13 +159,14 @@ def restore(
       kraft restore /mnt/backups/kraft --list
     """  # noqa: D301 - click's mark for "keep these lines"
     if lists and (dry_run or choice is not None):
-        raise click.UsageError("--list goes with neither --dry-run nor --checkpoint.")
+        raise click.UsageError("--list can't be combined with --dry-run or --checkpoint.")
     if takes_over and (lists or dry_run or prefix or pattern is not None):
         raise click.UsageError(
-            "--take-over restores all of a checkpoint: it goes with --checkpoint, -c, -r and --allow-expiry."
+            "--take-over restores a whole checkpoint: it can be combined only with --checkpoint, -c, -r and "
+            "--allow-expiry."
         )
     if is_after_rehearsal and (not takes_over or settings or replication_factor or allow_expiry or choice):
-        raise click.UsageError("--after-rehearsal restores nothing: it goes with --take-over, and no other option.")
+        raise click.UsageError("--after-rehearsal restores nothing: it needs --take-over, and takes no other option.")
     source = _Source(
         url, choice or CheckpointChoice(), pattern, has_schemas=not without_schemas, has_schedules=has_schedules
     )
@@ -286,7 +287,7 @@ async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choice
     if not topics.is_opening and (running := await running_groups(client, checkpoint)):
         current().confirm(
             f"These groups have members or workers, so their offsets can't be restored: {names_text(running)}. "
-            "Stop them first. Or go on, and let them start by their auto.offset.reset?"
+            "Stop them first. Or continue, and let them start by their auto.offset.reset?"
         )
     if present is not None and present.access is not None and checkpoint.access is not None:
         outcome.problems += await state_restore.restore_access(client, checkpoint.access, present.access)
@@ -318,5 +319,7 @@ async def _write(client: HttpClient, topics: TopicRestore, outcome: RestoreOutco
         current().notice("The restore is not complete, and its topics are read-only.")
         raise
     except (Failure, StoreError):
-        current().notice("The restore is not complete, and its topics are read-only: the same command goes on with it.")
+        current().notice(
+            "The restore is not complete, and its topics are read-only: run the same command again to resume it."
+        )
         raise

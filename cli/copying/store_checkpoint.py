@@ -18,7 +18,9 @@ def write_checkpoint(client: HttpClient) -> CheckpointData:
         return client.ask(CALLS.create_checkpoint()._replace(wait_s=CHECKPOINT_S), retry=False)
     except RequestFailure as failure:
         if failure.status == 404:
-            raise Failure(f"{client.server} has no store: upgrade all nodes, then kraft cluster upgrade") from None
+            raise Failure(
+                f"{client.server} has no remote storage: upgrade all nodes, then kraft cluster upgrade"
+            ) from None
         raise
 
 
@@ -26,7 +28,7 @@ def back_up_to_store(client: HttpClient) -> None:
     """Make the cluster write a checkpoint to its own store, and print it. Raises Failure if it is incomplete."""
     written, invocation = write_checkpoint(client), current()
     text = (
-        f"Wrote checkpoint {written['number']} to the cluster's store: {count(len(written['stored_topics']), 'topic')} "
+        f"Wrote checkpoint {written['number']} to remote storage: {count(len(written['stored_topics']), 'topic')} "
         f"with {size(written['size_bytes'])}, and {count(written['groups_count'], 'group')}."
     )
     facts = {key: value for key, value in written.items() if key not in {"kind", "number", "created_ms"}}

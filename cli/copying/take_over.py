@@ -82,7 +82,7 @@ async def take_over(
     groups = _without_present_offsets(damaged.without_damage(checkpoint), present)
     lost = await find_lost_objects(store, checkpoint)
     if lost:
-        heading = "The store has lost files. Unless a disk has their records, readers will wait there"
+        heading = "Files are missing in remote storage. Unless a disk has their records, readers will wait there"
         current().notice(lines_text(heading, sorted(line for lines in lost.values() for line in lines)))
     running = await running_groups(client, groups)
     note_revived_schedules(keep_topics(checkpoint, lambda topic: topic.name in own))
@@ -101,7 +101,7 @@ async def take_over(
     _finish(client)
     # The leaders of the cluster's own topics may have the records on their disks, and then upload them again.
     lacking = sorted(line for name, lines in lost.items() if name not in own for line in lines)
-    advice = "Put it back, or let `kraft status` name the command that gives up the records"
+    advice = "Put it back, or let `kraft status` name the command that discards the records"
     problems = [*(f"{line}. {advice}" for line in lacking), *damaged.problems(store.url), *unreadable, *problems]
     return RestoreOutcome(replace(damaged.without_damage(checkpoint), groups=groups.groups), problems, refused_groups)
 
@@ -109,7 +109,9 @@ async def take_over(
 async def _finish_earlier_run(
     client: HttpClient, checkpoint: Checkpoint, present: Checkpoint, sources: dict[str, str]
 ) -> RestoreOutcome:
-    current().notice("An earlier run has made this cluster the owner of the store, and this one finishes its work.")
+    current().notice(
+        "An earlier run has made this cluster the owner of the remote storage, and this run finishes the take-over."
+    )
     damaged = sorted(name for name, source in sources.items() if source == DAMAGED_SOURCE)
     intact = keep_topics(checkpoint, lambda topic: topic.name not in damaged)
     refused_groups = await state_restore.restore_groups(client, _without_present_offsets(intact, present))
@@ -129,8 +131,8 @@ def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> list[
         _check_abandoned(checkpoint, _mirror_sources(client), ())
         current().confirm(
             printable(
-                f"{_describe(store, checkpoint, is_newest=True)} All that this other owner has written to the store is "
-                "deleted, and this cluster's topics stay as they are. Take the store back?"
+                f"{_describe(store, checkpoint, is_newest=True)} Everything that this other owner has written there is "
+                "deleted, and this cluster's topics stay as they are. Reclaim the remote storage?"
             )
         )
         _send(client, CALLS.take_over_store(plan))
@@ -144,7 +146,9 @@ def _plan(store: Store, checkpoint: Checkpoint, newest_number: int) -> NewestChe
     Optional fields are sent only when they are needed, because nodes of release 0.2.0 refuse them.
     """
     if checkpoint.token is None or checkpoint.access is None:
-        raise Failure(f"{store.url} is a backup, not a cluster's store: leave out --take-over", ExitCode.CONFLICT)
+        raise Failure(
+            f"{store.url} is a backup, not a cluster's remote storage: leave out --take-over", ExitCode.CONFLICT
+        )
     plan: NewestCheckpoint = {"checkpoint": checkpoint.number, "token": str(checkpoint.token)}
     return plan if newest_number == checkpoint.number else plan | {"newest_checkpoint": newest_number}
 
@@ -165,7 +169,8 @@ def _validate(client: HttpClient, adoption: Adoption) -> tuple[bool, list[str]]:
         options = f"-p {one['partition_id']} -o {one['readable_offset']}"
         trims[one["topic_name"]].append(f"`kraft topic trim {one['topic_name']} {options}`")
     return bool(answer.get("is_owner")), [
-        f"topic {name}: the store's last owner has deleted it or stopped storing it, so its records that had left the "
+        f"topic {name}: the last owner of the remote storage has deleted it or turned off its tiered storage, so its "
+        f"records that had left the "
         f"disks are gone, and readers wait for them. Delete it with `kraft topic delete {name}`, or keep the records "
         f"on the disks with {names_text(commands)}{', which `kraft status` names' * (len(commands) > NAMED_MAX)}"
         for name, commands in trims.items()
@@ -195,7 +200,9 @@ def _finish(client: HttpClient) -> None:
     try:
         write_checkpoint(client)
     except Failure as failure:
-        current().notice(f"The store is this cluster's, but its first checkpoint is still to come: {failure.message}.")
+        current().notice(
+            f"This cluster owns the remote storage, but has not written its first checkpoint yet: {failure.message}."
+        )
 
 
 def _is_left_by_take_over(mirror_source: str) -> bool:
@@ -256,7 +263,7 @@ def _check_expiry(checkpoint: Checkpoint, choices: TopicChoices, present_ids: se
     if expired:
         heading = (
             "the checkpoint is older than the retention of these topics, and nothing was changed: keep their records "
-            "with -c retention.ms=-1 or another time, or let them go with --allow-expiry"
+            "with -c retention.ms=-1 or another time, or let them expire with --allow-expiry"
         )
         raise Failure(lines_text(heading, expired), ExitCode.CONFLICT)
 
@@ -276,9 +283,10 @@ def _check_compacted(client: HttpClient, checkpoint: Checkpoint, own: set[str]) 
     ]
     if older:
         raise Failure(
-            "the store has newer records of some compacted topics than this cluster, and nothing was changed. If a "
-            "rehearsal wrote them, add --after-rehearsal. Otherwise give up this cluster's records of them with "
-            f"`kraft topic delete {' '.join(older)}`, and run this again: it copies them from the store",
+            "remote storage has newer records of some compacted topics than this cluster, and nothing was changed. If "
+            "a "
+            "rehearsal wrote them, add --after-rehearsal. Otherwise discard this cluster's records of them with "
+            f"`kraft topic delete {' '.join(older)}`, and run this again: it copies them from remote storage",
             ExitCode.CONFLICT,
         )
 
@@ -313,7 +321,7 @@ def _confirm(
     sentences = [_describe(store, checkpoint, is_newest=is_newest)]
     if not is_newest:
         sentences.append("What only later checkpoints have is deleted.")
-    sentences.append("If that cluster still runs elsewhere, it loses its store.")
+    sentences.append("If that cluster still runs elsewhere, it loses its remote storage.")
     if replaced := sorted(damaged.earlier_topics):
         sentences.append(f"These topics are damaged, and come from the checkpoint before: {names_text(replaced)}.")
     if unusable := sorted(damaged.reasons.keys() - damaged.earlier_topics.keys()):
@@ -321,4 +329,4 @@ def _confirm(
     if running:
         names = names_text(running)
         sentences.append(f"These groups have members or workers, so their offsets can't be restored: {names}.")
-    current().confirm(printable(" ".join([*sentences, "Take the store over?"])))
+    current().confirm(printable(" ".join([*sentences, "Take over the remote storage?"])))

@@ -132,7 +132,7 @@ class TopicRestore:
             if source != topic.source and source.startswith(start := self._source_of(topic.copy)):
                 number = source.removeprefix(start).partition(":")[0]
                 raise Failure(
-                    f"topic {topic.name} is being restored from another checkpoint: go on with --checkpoint {number} "
+                    f"topic {topic.name} is being restored from another checkpoint: resume with --checkpoint {number} "
                     "and the URL of that restore, or delete the topic",
                     ExitCode.CONFLICT,
                 )
@@ -143,7 +143,7 @@ class TopicRestore:
             existing = f"topic {names[0]} exists" if len(names) == 1 else f"topics {names_text(names)} exist"
             advice = "--prefix gives other names, --topics selects topics"
             if self._mark:  # a take-over has neither option
-                advice = f"give up the records here with `kraft topic delete {' '.join(names)}`, and run this again"
+                advice = f"discard the records here with `kraft topic delete {' '.join(names)}`, and run this again"
             raise Failure(f"{existing} already, and nothing was changed: {advice}", ExitCode.CONFLICT)
         for topic in others:
             topic.is_open = True

@@ -50,7 +50,8 @@ def _examine(file: Path, key_file: Path, names: Sequence[str], node_id: int) -> 
         yield Finding(
             "certificates",
             f"{file} lacks the name {missing[0]}, by which others know this node",
-            "make a new one with all names: kraft init --nodes NAME=OTHER-NAME, or --host for a secure local cluster",
+            "create a new certificate with all names: kraft init --nodes NAME=OTHER-NAME, or --host for a secure local "
+            "cluster",
             node_id,
         )
 
@@ -64,8 +65,8 @@ def lifetime_text(begins: dt.datetime, ends: dt.datetime) -> str | None:
     if now < begins:
         return f"is valid only from {begins:%Y-%m-%d} on; is the clock right?"
     if now > ends:
-        return f"ended on {ends:%Y-%m-%d}"
-    return f"ends on {ends:%Y-%m-%d}" if ends - now < dt.timedelta(days=DAYS_MIN) else None
+        return f"expired on {ends:%Y-%m-%d}"
+    return f"expires on {ends:%Y-%m-%d}" if ends - now < dt.timedelta(days=DAYS_MIN) else None
 
 
 def _has_name(certificate: x509.Certificate, name: str) -> bool:

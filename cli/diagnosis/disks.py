@@ -28,7 +28,9 @@ def disk_findings(
             place = _existing(directory)
             device, usage = place.stat().st_dev, shutil.disk_usage(place)
         except OSError as error:
-            yield Finding("disks", f"{directory} can't be read ({error.strerror})", "mend or replace the disk", node_id)
+            yield Finding(
+                "disks", f"{directory} can't be read ({error.strerror})", "repair or replace the disk", node_id
+            )
             continue
         yield from _space(directory, usage.free, usage.total, reserved_bytes, node_id)
         yield from _kind(directory, file_system_of(device), node_id)
@@ -100,6 +102,6 @@ def _kind(directory: Path, kind: str, node_id: int) -> Iterator[Finding]:
         yield Finding(
             "disks",
             f"{directory} is on a network file system ({kind})",
-            "a record may be lost although it was synced: use a local disk, and replicas in case that disk fails",
+            "a record may be lost despite fsync: use a local disk, and replicas in case that disk fails",
             node_id,
         )

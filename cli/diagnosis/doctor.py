@@ -48,11 +48,11 @@ NO_LOGIN: Final = (
 )
 @data_directory_option
 def doctor(*, config_files: tuple[str, ...], data_directory: str) -> None:
-    """Find what is wrong with the nodes, their machines and the network, and what to do about it.
+    """Diagnose problems of the nodes, their machines and the network, and suggest fixes.
 
-    It checks settings, names, listeners, clocks, limits, disks, certificates and versions, and whether this machine and
-    the nodes reach each other. Run it on each machine, since each has its own names, disks and firewall. Exit code 5
-    means that there is a problem.
+    It checks settings, DNS names, listeners, clocks, limits, disks, certificates and versions, and whether this machine
+    and the nodes reach each other. Run it on each machine, since each has its own names, disks and firewall. Exit code
+    5 means that there is a problem.
     """
     invocation = current()
     files = _files(invocation, config_files, Path(data_directory))

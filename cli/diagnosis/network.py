@@ -68,7 +68,7 @@ class Visit(NamedTuple):
 
 
 UNKNOWN_NAME: Final = Trouble(
-    "names", "this machine does not know the name of {}", "add it to the DNS, or to /etc/hosts of every machine"
+    "names", "this machine can't resolve the name of {}", "add it to the DNS, or to /etc/hosts of every machine"
 )
 
 
@@ -136,26 +136,26 @@ def _visit_http(address: Address) -> Visit:
 
 
 def _silence_trouble(address: Address, error: Exception, resolved: str) -> Trouble:
-    reason = "no answer" if isinstance(error, TimeoutError) else getattr(error, "strerror", None) or str(error)
+    reason = "no response" if isinstance(error, TimeoutError) else getattr(error, "strerror", None) or str(error)
     reason = reason.replace("{", "{{").replace("}", "}}")
     if address.is_in_service:
         where = f", and {address.host} is {resolved} here" if is_loopback(resolved) != is_loopback(address.host) else ""
-        advice = "the node is in service, so check the firewall and these addresses, unless you use a load balancer"
+        advice = "the node is online, so check the firewall and these addresses, unless you use a load balancer"
         return Trouble("listeners", f"this machine can't reach the node at {{}} ({reason}{where})", advice)
     if is_loopback(resolved) and not is_loopback(address.host):
-        what = f"{{}} does not answer, and {address.host} is {resolved} on this machine"
+        what = f"{{}} does not respond, and {address.host} is {resolved} on this machine"
         return Trouble("names", what, "start the node if it belongs on this machine, or else correct /etc/hosts")
     if isinstance(error, ConnectionRefusedError):
         return Trouble("listeners", "nothing listens at {}", "start the node; its log has the reason")
     advice = "start the machine, or let these ports through its firewall"
-    return Trouble("listeners", f"this machine does not reach {{}}: {reason}", advice)
+    return Trouble("listeners", f"this machine can't reach {{}}: {reason}", advice)
 
 
 def _lifetime_trouble(certificate: Any) -> Trouble | None:
     ends = dt.datetime.fromtimestamp(ssl.cert_time_to_seconds(certificate["notAfter"]), dt.UTC)
     if ends - dt.datetime.now(dt.UTC) > dt.timedelta(days=DAYS_MIN):
         return None
-    what = f"the certificate at {{}} ends on {ends:%Y-%m-%d}"
+    what = f"the certificate at {{}} expires on {ends:%Y-%m-%d}"
     return Trouble("certificates", what, RENEWAL)
 
 

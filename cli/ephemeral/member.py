@@ -107,7 +107,7 @@ class Member:
         except TimeoutError:
             self.kill()  # a late answer would be taken for that of the next order
             raise Failure(
-                f"node {self.node_id} did not answer within {timeout_s:.0f} s and was killed (its log: "
+                f"node {self.node_id} did not respond within {timeout_s:.0f} s and was killed (its log: "
                 f"{self.node.log_file})",
                 ExitCode.UNAVAILABLE,
             ) from None

@@ -99,7 +99,7 @@ class CommandHandler:
         # A service manager such as systemd sends SIGTERM to the worker and its commands at once. The worker may notice
         # its own signal a moment later.
         if code in TERMINATED_CODES and self._pool.has_signal.wait(2 * WATCH_S):
-            log.warning("%s: %s while the worker stops, it is given back", job_name(job), exit_text(code))
+            log.warning("%s: %s while the worker stops, it is returned to the queue", job_name(job), exit_text(code))
             return GIVE_BACK
         reason = f"{exit_text(code)}: {last_line}" if last_line else exit_text(code)
         fate = "given up" if code == REJECT_CODE else fate_after_failure(job)
@@ -121,7 +121,7 @@ def _delay_ms(job: Job, text: str | None) -> int | None:
         delay_s = math.nan
     named = f"{job_name(job)}: {DELAY_PREFIX.decode()}{text[:40]}"
     if not delay_s >= 0:
-        log.warning("%s is no number of seconds, so the group's delay applies", named)
+        log.warning("%s is not a number of seconds, so the group's delay applies", named)
         return None
     if delay_s > DELAY_S_MAX:
         log.warning("%s is too long, so the job waits for %d s", named, DELAY_S_MAX)

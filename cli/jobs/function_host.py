@@ -259,7 +259,9 @@ class _Host:
             # The cancellation is deferred, because a task that is cancelled before its first step sends no verdict.
             self._loop.call_soon_threadsafe(running.task.cancel)
         elif not running.job.has_lock and running.number in self._jobs:
-            log.warning("%s: its function runs in a thread, which can't be stopped, and goes on", job_name(running.job))
+            log.warning(
+                "%s: its function runs in a thread, which can't be stopped, and keeps running", job_name(running.job)
+            )
 
     def _end(self, running: _RunningJob, verdict: Verdict) -> None:
         # What the job has printed would be lost if the process is killed later because of another job.

@@ -238,7 +238,9 @@ class FunctionProcess:
                 return
             self._stuck_numbers.add(number)
         self._retire(is_worn_out=True)
-        log.warning("%s goes on, so process %d is replaced, and killed after its other jobs", job_name(job), self._pid)
+        log.warning(
+            "%s is still running, so process %d is replaced, and killed after its other jobs", job_name(job), self._pid
+        )
         self._kill_if_only_stuck()
 
     def _kill_if_only_stuck(self) -> None:

@@ -161,7 +161,9 @@ class GuardedProcesses:
 
 def _report_survivors(pids: Sequence[int]) -> None:
     if pids:
-        log.warning("these processes of a job could not be killed, and may go on: %s", " ".join(map(str, pids)))
+        log.warning(
+            "these processes of a job could not be killed, and may still be running: %s", " ".join(map(str, pids))
+        )
 
 
 def exit_text(code: int) -> str:

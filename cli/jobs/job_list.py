@@ -40,15 +40,15 @@ def jobs(
     state: Literal["running", "delayed", "waiting", "dying"] | None,
     limit: int,
 ) -> None:
-    """List the jobs of a queue that are running or wait for their next try, or show the state of one record.
+    """List the jobs of a queue that are running or waiting for a retry, or show the state of one record.
 
     \b
       kraft group jobs senders
       kraft group jobs senders --state delayed
       kraft group jobs senders -t mails -p 0 -o 47
 
-    The job that has run longest comes first. The list leaves out the jobs that no worker has got yet, which kraft group
-    describe counts, and the dead letters, which kraft group retry --dry-run lists. With -o, it finds those too.
+    The job that has run longest comes first. The list omits undelivered jobs, which kraft group describe counts, and
+    the dead letters, which kraft group retry --dry-run lists. With -o, it finds those too.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     answer = HttpClient.of(invocation).api.list_share_group_jobs(
@@ -58,7 +58,7 @@ def jobs(
         print_rows(invocation, _columns(answer), answer["jobs"])
     if missing := answer["unanswered"]:
         named = ", ".join(missing[:NAMED_MAX]) + (", ..." if len(missing) > NAMED_MAX else "")
-        problem = f"the list lacks {count(len(missing), 'partition')} whose leader does not answer ({named})"
+        problem = f"the list lacks {count(len(missing), 'partition')} whose leader does not respond ({named})"
         raise Failure(f"{problem}: see kraft status", ExitCode.UNAVAILABLE)
     _advise(invocation, printable(shlex.quote(name)), answer)
 
@@ -86,6 +86,6 @@ def _advise(invocation: Invocation, group: str, answer: JobList) -> None:
     if not shown:
         invocation.notice(f"No jobs to list. `kraft group describe {group}` counts the new jobs and the dead letters.")
     elif len(shown) < answer["total_count"]:
-        invocation.notice(f"These are {len(shown)} of {answer['total_count']} jobs: use --limit, --state, -t or -p.")
+        invocation.notice(f"Showing {len(shown)} of {answer['total_count']} jobs: use --limit, --state, -t or -p.")
     elif (letter := shown[0]["dead_letter"]) is not None and letter["problem"] is None:
-        invocation.notice(f"`kraft group retry {group} {letter_name(letter)}` tries it again.")
+        invocation.notice(f"`kraft group retry {group} {letter_name(letter)}` retries it.")

@@ -15,7 +15,7 @@ from metadata.group_configs import SHARE_PAUSED
 @command()
 @click.argument("name", metavar="GROUP", shell_complete=complete_groups)
 def pause(*, name: str) -> None:
-    """Stop a queue from handing out jobs, to any kind of worker, until kraft group resume.
+    """Pause a queue: no worker gets new jobs until kraft group resume.
 
     Running jobs finish, and workers keep waiting. Producers and schedules continue. So does retention, which removes
     the jobs that wait for too long.
@@ -26,7 +26,7 @@ def pause(*, name: str) -> None:
 @command()
 @click.argument("name", metavar="GROUP", shell_complete=complete_groups)
 def resume(*, name: str) -> None:
-    """Let a paused queue hand out jobs again."""
+    """Resume a paused queue."""
     _set_paused(name, is_paused=False)
 
 

@@ -66,37 +66,37 @@ _CONTENT_COLUMNS: Final[Columns[DeadLetter]] = (
 @click.option(
     "--discard",
     is_flag=True,
-    help="Give the dead letters up instead of trying them again. Their records stay in the topic of dead letters.",
+    help="Discard the dead letters instead. Their records stay in the dead-letter queue.",
 )
 def retry(*, name: str, letters: tuple[str, ...], dry_run: bool, discard: bool) -> None:
-    """Try the dead letters of a queue again: all, or those that you name. Its workers may run meanwhile.
+    """Retry a queue's dead letters: all, or those that you name. Its workers may keep running.
 
     \b
       kraft group retry senders --dry-run
       kraft group retry senders
       kraft group retry senders 3 17
 
-    Name a LETTER by its offset in the topic of dead letters, or by PARTITION:OFFSET. The original record becomes a job
-    of this group again, and gets the full number of deliveries. Nothing is written to any topic.
+    Name a LETTER by its offset in the dead-letter queue, or by PARTITION:OFFSET. The original record becomes a job of
+    this group again, and gets the full number of deliveries. Nothing is written to any topic.
 
-    If a letter can't be tried again, for example because its record is gone, the command lists and keeps it, and ends
-    with exit code 1. After an interruption, run the command again.
+    If a dead letter can't be retried, for example because its record is gone, the command lists and keeps it, and exits
+    with code 1. After an interruption, run the command again.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, chosen = current(), [_parse_place(text) for text in dict.fromkeys(letters)]
     if len(chosen) > CHOSEN_MAX:
-        raise click.UsageError(f"Name up to {CHOSEN_MAX} letters at once.")
+        raise click.UsageError(f"Name up to {CHOSEN_MAX} dead letters at once.")
     client = HttpClient.of(invocation)
     if dry_run:
         _list(invocation, client, name, chosen)
         return
     if discard and not chosen:
-        invocation.confirm(f"Discard all dead letters of {printable(name)}? They can't be tried again after that.")
+        invocation.confirm(f"Discard all dead letters of {printable(name)}? They can't be retried afterwards.")
     request: RetryRequest = {"discard": discard, "letters": chosen or None}
     if not chosen:
         request["cursor"] = cursor_of_all_letters(client, name, discard=discard)
     cleared_count, kept, last = _send_all(client, name, request)
     _print_letters(invocation, kept)
-    done = f"{'Discarded' if discard else 'Trying again'}: {count(cleared_count, 'dead letter')}."
+    done = f"{'Discarded' if discard else 'Retrying'}: {count(cleared_count, 'dead letter')}."
     invocation.notice(f"{done} Still waiting: {last['dead_count']}.")
     _check_rest(printable(name), kept, last, is_all=not chosen)
 
@@ -119,10 +119,12 @@ def _list(invocation: Invocation, client: HttpClient, group: str, chosen: list[C
     login = client.server.access.login
     # Older nodes do not say whether they filter.
     if page.get("is_filtered", login is not None) and (login is None or login.user != ADMIN):
-        hidden = "Letters of topics that you may not describe are not shown."
-        invocation.notice(f"{'A dry run: nothing was changed.' if letters else 'You see no dead letter.'} {hidden}")
+        hidden = "Dead letters of topics that you may not describe are not shown."
+        invocation.notice(
+            f"{'Dry run: nothing was changed.' if letters else 'No dead letters are visible to you.'} {hidden}"
+        )
     else:
-        invocation.notice("A dry run: nothing was changed." if letters else "No dead letter waits.")
+        invocation.notice("Dry run: nothing was changed." if letters else "No dead letters are waiting.")
 
 
 def _send_all(client: HttpClient, group: str, request: RetryRequest) -> tuple[int, list[DeadLetter], RetryResponse]:
@@ -162,10 +164,10 @@ def _check_rest(group: str, kept: list[DeadLetter], last: RetryResponse, *, is_a
     if kept:
         advice = (
             f"`kraft consume {last['topic_name']} --from-beginning` shows them, `kraft group retry {group} --discard "
-            f"LETTER` gives one up, and `kraft topic trim {last['topic_name']}` deletes those that the group "
+            f"LETTER` discards one, and `kraft topic trim {last['topic_name']}` deletes those that the group "
             "does not know"
         )
-        raise Failure(f"{count(len(kept), 'letter')} kept: {advice}", ExitCode.FAILURE)
+        raise Failure(f"{count(len(kept), 'dead letter')} kept: {advice}", ExitCode.FAILURE)
     if is_all and last["dead_count"]:
         current().notice(
             f"Those are new, or have left {last['topic_name']}: `kraft group retry {group} --dry-run` lists the new "

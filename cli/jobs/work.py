@@ -46,7 +46,7 @@ class _WorkCommand(KraftCommand):
     metavar="GROUP",
     required=True,
     shell_complete=complete_groups,
-    help="The share group (queue) to work for. All workers of a group share its jobs.",
+    help="The queue (share group) whose jobs to run.",
 )
 @click.option(
     *("-j", "--jobs", "slots"),
@@ -65,7 +65,7 @@ class _WorkCommand(KraftCommand):
     "time_limit_s",
     type=seconds,
     metavar="SECONDS",
-    help="End a job that runs for longer, and count that as a failed delivery.  [default: no limit]",
+    help="Stop a job that runs longer, and count a failed delivery.  [default: no limit]",
 )
 @click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
 @click.option(
@@ -80,7 +80,7 @@ class _WorkCommand(KraftCommand):
     "jobs_max",
     type=click.IntRange(1),
     metavar="N",
-    help="With --call, replace a process after N jobs, which frees memory that they have leaked.  [default: never]",
+    help="With --call, replace a process after N jobs, to free leaked memory.  [default: never]",
 )
 @click.option(
     "--accept-late",
@@ -99,7 +99,7 @@ def work(
     jobs_max: int | None,
     accept_late: bool,
 ) -> None:
-    """Run a command or a function for each record of the topics. Each record goes to one worker of the group.
+    """Run a queue's worker: a command or a function for each record. Each record goes to one worker of the group.
 
     \b
       kraft work mails -g senders -j 4 -- ./send-mail
@@ -107,7 +107,7 @@ def work(
       kraft work photos -g resizers --processes 4 --call app.photos:resize
 
     \b
-    The command gets the record's value on its standard input, the worker's environment, and
+    The command gets the record's value on stdin, the worker's environment, and
       KRAFT_TOPIC  KRAFT_PARTITION  KRAFT_OFFSET  KRAFT_DELIVERY_COUNT
       KRAFT_TIMESTAMP  the record's time, in ms since 1970
       KRAFT_KEY        unset without a key, or if it is too long or has a NUL
@@ -115,27 +115,26 @@ def work(
       KRAFT_RUN_ID     marks the processes of this run of the command
 
     \b
-    Its exit code says what becomes of the job
+    The command's exit code decides the job's outcome
       0        it is done
-      65       it goes to the dead letters in the topic dlq.GROUP
-      another  it runs again after 1 s, 10 s, 1 min and 5 min, then as with 65
+      65       send it to the dead-letter queue, the topic dlq.GROUP
+      other    retry after 1 s, 10 s, 1 min and 5 min, then as with 65
 
-    To choose the delay itself, the command prints a line such as KRAFT_DELAY_S=90 to standard error before it fails.
+    To choose the retry delay, the command prints a line such as KRAFT_DELAY_S=90 to stderr before it fails.
 
-    A dead letter has the exit code and the last line of standard error as its reason. kraft group retry lists dead
-    letters and tries them again.
+    A dead letter has the exit code and the last line of stderr as its reason. kraft group retry lists and retries dead
+    letters.
 
     A new group begins with the oldest record. kraft group config changes that and the delays. A job runs again if its
-    worker dies. If the cluster becomes unavailable, the worker waits for it without limit, or for as long as --timeout
-    says.
+    worker dies. If the cluster becomes unavailable, the worker waits for it, up to --timeout if given.
 
-    SIGTERM or Ctrl-C lets the running jobs finish. Another signal, at least 1 s later, kills them and gives them back
-    to the queue. When a command fails or is ended, all processes that it has started are ended too.
+    SIGTERM or Ctrl-C lets the running jobs finish. Another signal, at least 1 s later, kills them and returns them to
+    the queue. When a command fails or is killed, all processes that it has started are killed too.
 
     With --call, a Python process imports the module from the working directory, and calls the function with each
     kraft_log.Job. The function may be blocking or async. If it returns, the job is done. If it raises kraft_log.Reject,
-    the job becomes a dead letter. After any other exception the job runs again, and the exception's text is kept as the
-    reason. A process that crashes is replaced. With -j 1, the function runs in the thread that has imported it.
+    the job becomes a dead letter. Any other exception causes a retry, with the exception's text as the reason. A
+    process that crashes is replaced. With -j 1, the function runs in the thread that has imported it.
 
     At the time limit, an async function is cancelled. If a function still runs 3 s later, a new process takes the next
     jobs. The old process finishes its other jobs, and is then killed.

@@ -169,7 +169,7 @@ class WorkerPool:
             self.stop.set()
             self.has_signal.set()
             if running_count := sum(worker.running_count for worker in workers):
-                log.warning("waiting for %s; another signal ends them", count(running_count, "running job"))
+                log.warning("waiting for %s; another signal kills them", count(running_count, "running job"))
         for worker, session in workers.items():
             if worker.must_stop():
                 session.stop_waiting()

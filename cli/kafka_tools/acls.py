@@ -174,7 +174,9 @@ def _wanted(
         found = {pattern: _entries(operations, **options) for pattern in patterns}
     else:
         if options["operations"] or options["denied"] or options["denied_hosts"]:
-            raise click.UsageError("--producer and --consumer exclude --operation, --deny-principal and --deny-host.")
+            raise click.UsageError(
+                "--producer and --consumer can't be combined with --operation, --deny-principal or --deny-host."
+            )
         found = {}
         for pattern in patterns:
             operations = _of_role(pattern.resource_type, producer=producer, consumer=consumer)

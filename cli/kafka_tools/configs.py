@@ -125,7 +125,7 @@ def _changes(added: Sequence[str], deleted: Sequence[str]) -> dict[str, str | No
         position = 0
         while position < len(text):
             if (found := _CHANGE.match(text, position)) is None:
-                raise click.UsageError("--add-config: expected k1=v1,k2=[v2,v3]; a list stands in brackets.")
+                raise click.UsageError("--add-config: expected k1=v1,k2=[v2,v3]; put a list in brackets.")
             if found[1] in changes:
                 raise click.UsageError(f"{found[1]} is changed twice: name it once.")
             changes[found[1]], position = found[2], found.end()

@@ -129,7 +129,7 @@ def kafka_console_consumer(
     if group := group or consumer.get("group.id"):
         arguments += ["-g", group, *(["--from-beginning"] if start == "start" else [])]
         if partition is not None:
-            raise click.UsageError("--group and --partition exclude each other.")
+            raise click.UsageError("--group and --partition can't be combined.")
     elif start is not None:
         arguments += ["-o", start, "--follow"]
     if max_messages is not None:
@@ -160,7 +160,7 @@ def _start(*, from_beginning: bool, offset: str | None, partition: int | None, c
     """Return the value for `kraft consume -o` that Kafka's options mean, or None to read only new records."""
     if offset is not None:
         if partition is None or from_beginning:
-            raise click.UsageError("--offset needs --partition, and excludes --from-beginning.")
+            raise click.UsageError("--offset needs --partition, and can't be combined with --from-beginning.")
         named = {"earliest": "start", "latest": "end"}.get(offset, offset)
         if named not in ("start", "end") and not named.isdecimal():
             raise click.UsageError(f"--offset {offset}: expected earliest, latest or a number.")

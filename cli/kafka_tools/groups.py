@@ -98,7 +98,7 @@ def kafka_consumer_groups(
     if not topics and not all_topics:
         raise click.UsageError("Name the topics: --topic TOPIC[:N,N], or --all-topics.")
     if dry_run and execute:
-        raise click.UsageError("--dry-run and --execute exclude each other.")
+        raise click.UsageError("--dry-run and --execute can't be combined.")
     chosen = [
         ("--to", place),
         ("--to", None if to_offset is None else str(to_offset)),
@@ -146,5 +146,5 @@ def _seek(chosen: Sequence[tuple[str, str | None]], topics: Sequence[str], *, ex
 def _seconds(text: str) -> int:
     found = _DURATION.fullmatch(text)
     if found is None or not any(found.groups()):
-        raise click.UsageError(f"--by-duration {text}: expected such as P1D, PT2H or PT90S.")
+        raise click.UsageError(f"--by-duration {text}: expected a duration such as P1D, PT2H or PT90S.")
     return sum(int(number or 0) * unit_s for number, unit_s in zip(found.groups(), _DURATION_S, strict=True))

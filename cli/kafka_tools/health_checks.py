@@ -118,8 +118,8 @@ def _cluster(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, 
             reasons.append(f"{host}:{port}: {error}")
         else:
             return found.cluster_id, [Broker(one.node_id, one.host, one.port, one.rack) for one in found.brokers]
-    advice = "is the node up? A listener with a login or TLS needs --command-config"
-    raise Failure(f"no broker answers ({'; '.join(reasons)}): {advice}", ExitCode.UNAVAILABLE)
+    advice = "is the node up? A listener with authentication or TLS needs --command-config"
+    raise Failure(f"no broker responds ({'; '.join(reasons)}): {advice}", ExitCode.UNAVAILABLE)
 
 
 def _cluster_over_http(bootstrap_server: str | None, zookeeper: str | None) -> tuple[str, list[Broker]]:
@@ -131,7 +131,7 @@ def _cluster_over_http(bootstrap_server: str | None, zookeeper: str | None) -> t
     with client_of(chosen_servers(bootstrap_server, zookeeper)) as client:
         found = [one for one in client.api.list_brokers()["data"] if not one["is_fenced"]]
     if not found:
-        raise Failure("no broker is in service yet", ExitCode.UNAVAILABLE)
+        raise Failure("no broker is online yet", ExitCode.UNAVAILABLE)
     ports = set(map(int, re.findall(r":([0-9]+)\s*(?=,|$)", bootstrap_server or "")))
     name = next((name for one in found for name, at in one["listeners"].items() if at["port"] in ports), None)
     addresses: list[tuple[BrokerData, EndpointData]] = [(one, one["listeners"].get(name or "") or one) for one in found]

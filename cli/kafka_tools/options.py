@@ -119,4 +119,4 @@ def refuse_unknown(option: str, given: dict[str, str], known: Sequence[str]) -> 
     """Raise UsageError for a property that is not in `known`. Ignoring it would mislead a user who relies on it."""
     for key in given:
         if key not in known:
-            raise click.UsageError(f"{option} {key}: not known here. There are {', '.join(sorted(known))}.")
+            raise click.UsageError(f"{option} {key}: not supported. Use one of {', '.join(sorted(known))}.")

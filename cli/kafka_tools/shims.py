@@ -45,13 +45,13 @@ exec {python} -P -m kraft_bundle shims {name} "$@"
 @click.argument("name", required=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="[ARGUMENTS...]")
 def shims(*, name: str | None, arguments: tuple[str, ...]) -> None:
-    """Print the folder that holds kafka-topics, kafka-console-producer and so on, each also as NAME.sh.
+    """Print the folder with Kraft's versions of Kafka's tools, such as kafka-topics and kafka-topics.sh.
 
     \b
       export PATH="$(kraft shims):$PATH"
-      kafka-topics --create --topic test --partitions 1 --replication-factor 1 --bootstrap-server localhost:9092
+      kafka-topics --create --topic test --bootstrap-server localhost:9092
       kafka-console-producer --topic test --bootstrap-server localhost:9092
-      kafka-console-consumer --topic test --from-beginning --bootstrap-server localhost:9092
+      kafka-console-consumer --topic test --bootstrap-server localhost:9092
 
     These scripts translate the options of Kafka's tools into kraft's own commands. With NAME, this command runs that
     tool directly.

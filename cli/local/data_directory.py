@@ -279,7 +279,7 @@ def exclusive(directory: Path) -> Iterator[None]:
         yield
     except BlockingIOError:
         raise Failure(
-            f"another kraft up, down or purge is running on {display_path(directory)}; try again when it has ended",
+            f"another kraft up, down or purge is running on {display_path(directory)}; retry when it has finished",
             ExitCode.CONFLICT,
         ) from None
     finally:

@@ -151,7 +151,7 @@ def is_formed(cluster: LocalCluster) -> bool:
             lacking[0].config_file.write_text(config_text(cluster, lacking[0], settings), encoding="utf-8")
         raise Failure(
             f"node {lacking[0].node_id} has lost its data ({lacking[0].directory} has no {META_PROPERTIES}). "
-            f"Restore it; if it is gone for good: kraft node -c {lacking[0].config_file} --format"
+            f"Restore it; if it is permanently lost: kraft node -c {lacking[0].config_file} --format"
         )
     return not lacking
 

@@ -46,7 +46,7 @@ def ask(node: LocalNode) -> Readiness:
             return Readiness(answers=True, ready=False, reasons=(f"its certificate is refused: {silence.reason}",))
         if isinstance(silence.__cause__, HTTPException):
             return Readiness(answers=True, ready=False, reasons=("its HTTP port is used by something else",))
-        return Readiness(answers=False, ready=False, reasons=("its HTTP port does not answer yet",))
+        return Readiness(answers=False, ready=False, reasons=("its HTTP port does not respond yet",))
     finally:
         runtime.release()
     if node.first_user_file.exists() or node.formation_users_file.exists():

@@ -88,6 +88,7 @@ def read_authority(cluster: LocalCluster) -> Authority:
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or str(error)
         raise Failure(
-            f"{display_path(cluster.security_directory)} has no usable authority ({reason}): restore ca.pem and ca.key "
+            f"{display_path(cluster.security_directory)} has no usable certificate authority ({reason}): restore "
+            f"ca.pem and ca.key "
             "from a backup"
         ) from None

@@ -28,7 +28,7 @@ def check_hosts(names: Sequence[str]) -> None:
             socket.getaddrinfo(names[0], None)
     except OSError:
         raise Failure(
-            f"--host {names[0]}: this machine does not know the name: add it to your DNS or to /etc/hosts first",
+            f"--host {names[0]}: this machine can't resolve the name: add it to your DNS or to /etc/hosts first",
             ExitCode.USAGE,
         ) from None
 

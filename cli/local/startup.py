@@ -191,7 +191,9 @@ def exit_cause(node: LocalNode, log_offset: int, return_code: int) -> str:
     for line in reversed(lines):
         if text := _log_text(line):
             return text
-    return f"it ended with {f'signal {-return_code}' if return_code < 0 else f'exit code {return_code}'} and no message"
+    return (
+        f"it exited with {f'signal {-return_code}' if return_code < 0 else f'exit code {return_code}'} and no message"
+    )
 
 
 def full_disk_text(directory: Path) -> str:

@@ -94,8 +94,8 @@ def _next_steps_after_adding(
     if voters is not None and len(voters) > 1:
         return [
             "",
-            f"Topics without a stated number of replicas are copied to the new nodes now: {kraft} status{folder}",
-            "After that, to even out the traffic and the disk use of all nodes:",
+            f"Topics with the default replication factor are being copied to the new nodes: {kraft} status{folder}",
+            "After that, to balance traffic and disk use across all nodes:",
             balance,
         ]
     first, *others = [node.node_id for node in cluster.nodes if node.is_voter]
@@ -107,7 +107,7 @@ def _next_steps_after_adding(
     return [
         *([] if others else alone),
         "",
-        f"The new {'node has' if added == 1 else 'nodes have'} no partitions yet. To even out the load of all nodes:",
+        f"The new {'node has' if added == 1 else 'nodes have'} no partitions yet. To balance the load:",
         balance,
         "Or, to spread one topic over all nodes:",
         f"  {kraft} partition move TOPIC --to {ids}{server}",
@@ -136,7 +136,7 @@ def _next_steps(cluster: LocalCluster, directory: Path) -> list[str]:
         f"  {kraft} consume events --from-beginning -n 1{server}",
         "",
         f"Kafka clients: {','.join([*filter(None, map(kafka_address, cluster.nodes))][:3]) or 'no listener'}",
-        f"Look: {kraft} status{folder}   Stop: {kraft} down{folder}",
+        f"Status: {kraft} status{folder}   Stop: {kraft} down{folder}",
     ]
 
 
@@ -144,15 +144,15 @@ def _secure_next_steps(cluster: LocalCluster, directory: Path, kraft: str) -> li
     is_default = str(directory) == DEFAULT_DATA_DIRECTORY
     return [
         "",
-        f"Only users with a password get in. Here, {kraft} logs in as {ADMIN} by itself.",
+        f"Clients must log in. On this machine, {kraft} logs in as {ADMIN} automatically.",
         *([] if is_default else [f"  export KRAFT_DATA_DIR={shlex.quote(str(cluster.directory))}"]),
         f"  {kraft} topic create events -p 6",
         f"  {kraft} client-config --for java        # what an application needs; or librdkafka, python, curl",
         "",
         f"Password of {ADMIN}: {display_path(cluster.password_file)}",
-        f"Certificate for clients: {display_path(cluster.authority_file)}",
-        "A browser warns of the console's certificate until you import that one as an authority.",
-        f"Look: {kraft} status   Stop: {kraft} down",
+        f"CA certificate for clients: {display_path(cluster.authority_file)}",
+        "Browsers warn about the console until you import this CA certificate.",
+        f"Status: {kraft} status   Stop: {kraft} down",
     ]
 
 

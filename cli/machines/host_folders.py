@@ -289,7 +289,7 @@ def _read_node(file: Path) -> LocalNode:
         is_voter = node_id in voters(found["controller.quorum.voters"])
     except (ConfigError, KeyError, ValueError) as error:
         reason = f"{error} is missing" if isinstance(error, KeyError) else error
-        raise Failure(f"{display_path(file)} is not as `kraft init` writes it ({reason}): mend it") from None
+        raise Failure(f"{display_path(file)} is not as `kraft init` writes it ({reason}): fix it") from None
     return LocalNode(node_id, http.port, kafka.port, peer_port, is_voter, file.parent).reached_by(http.host)
 
 

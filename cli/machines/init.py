@@ -23,7 +23,7 @@ PLACES: Final = ("log.dirs", "metadata.log.dir")
 @click.option(
     *("--nodes", "hosts"),
     metavar="HOST,...",
-    help="The cluster's machines, each given by a name or address at which the others can reach it.",
+    help="The names or addresses at which the machines reach each other.",
 )
 @click.option(
     "-o", "--output", default=FOLDER, metavar="FOLDER", help=f"Write the files into this folder.  [default: ./{FOLDER}]"
@@ -38,21 +38,21 @@ PLACES: Final = ("log.dirs", "metadata.log.dir")
 @click.option(
     "--voters",
     type=click.Choice(["1", "3", "5"]),
-    help="Have the cluster maintain this many voters in its metadata quorum, as kraft quorum keep does.",
+    help="Maintain this many voters in the metadata quorum, as kraft quorum keep does.",
 )
 def init(*, hosts: str | None, output: str, voters: str | None, settings: tuple[str, ...]) -> None:
-    """Write the files of a secure cluster on several machines: a folder for each host, to copy there.
+    """Write the files that install a secure cluster on several machines, one folder for each host.
 
     \b
       kraft init --nodes kafka1,kafka2,kafka3
-      kraft init --nodes kafka1=10.0.0.1,kafka2=10.0.0.2    # names, and addresses for the certificates
-      kraft init --nodes kafka4                             # later: one more host
-      kraft init --nodes kafka2,kafka3 --voters 3           # later: from one host to three
-      kraft init                                            # later: renew the certificates
+      kraft init --nodes kafka1=10.0.0.1,kafka2=10.0.0.2   # names with addresses
+      kraft init --nodes kafka4                     # later: one more host
+      kraft init --nodes kafka2,kafka3 --voters 3   # later: from 1 host to 3
+      kraft init                                    # later: renew certificates
 
     Each folder has the node's settings, its certificate, a systemd unit, and the script that installs them. The first
     1, 3 or 5 nodes vote in the metadata quorum. Clients must log in, as with kraft up --secure. The file
-    client.properties has the login of the user admin.
+    client.properties has the credentials of admin.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     from cli.machines import host_folders  # noqa: PLC0415 - slow to import

@@ -105,7 +105,7 @@ systemctl daemon-reload
 systemctl enable {UNIT}
 systemctl start {UNIT} || {{{{
     journalctl --unit {UNIT} --lines 10 --output cat --no-pager >&2 || true
-    fail "the node did not start; mend that, and run: systemctl restart {UNIT}"
+    fail "the node did not start; fix that, and run: systemctl restart {UNIT}"
 }}}}
 """
 

@@ -48,7 +48,7 @@ def grow(
     if cluster.secure is not None:
         grown = grown.reached_by(cluster.secure)
         nodes = grown.nodes[-added:]
-    check_ports(nodes, advice="stop it, or let kraft choose: --any-port")
+    check_ports(nodes, advice="stop it, or use free ports with --any-port")
     for node in nodes:
         _format(grown, node, normalise_settings([*common_settings(cluster), *as_written(settings)]))
     if cluster.secure is not None:

@@ -182,7 +182,7 @@ def _missing_lines(config_file: Path, cluster: JoinedCluster) -> list[str]:
     found = _settings(config_file)
     if found.get("cluster.id", cluster.cluster_id) != cluster.cluster_id:
         raise Failure(
-            f"{config_file}: cluster.id={found['cluster.id']}, but the cluster that answers is {cluster.cluster_id}",
+            f"{config_file}: cluster.id={found['cluster.id']}, but the cluster that responds is {cluster.cluster_id}",
             ExitCode.CONFLICT,
         )
     if VOTERS in found and not cluster.can_change_voters and _voters(found[VOTERS]) != dict(cluster.voters):
@@ -258,7 +258,7 @@ def _check(config_file: Path, cluster: JoinedCluster, settings: Sequence[str]) -
         )
     if identity is None and cluster.brokers.get(config.node_id):
         raise Failure(
-            f"broker {config.node_id} is in service already: give this node a node.id of its own", ExitCode.CONFLICT
+            f"broker {config.node_id} is already online: give this node a node.id of its own", ExitCode.CONFLICT
         )
 
 

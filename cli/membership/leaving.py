@@ -30,7 +30,9 @@ def remove_nodes(
 ) -> None:
     """Remove the nodes from the cluster; their replicas and votes move to the other nodes."""
     if len(nodes) == len(cluster.nodes):
-        raise Failure("a cluster needs a node: to delete it whole, kraft down and kraft purge", ExitCode.CONFLICT)
+        raise Failure(
+            "a cluster needs a node: to delete the whole cluster, run kraft down and kraft purge", ExitCode.CONFLICT
+        )
     others = [node for node in cluster.nodes if node not in nodes]
     servers = local_servers(cluster, others, chosen=chosen_access(invocation))
     client = HttpClient(servers, timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S)

@@ -39,7 +39,7 @@ COMMANDS = {
     type=parse_setting,
     metavar="KEY=VALUE",
     multiple=True,
-    help="Use this setting instead of its value in the environment or the file. May be repeated.",
+    help="Override a setting. May be repeated.",
 )
 @click.option("--format", "format_directory", is_flag=True, help="Format an empty data directory first.")
 @click.option(
@@ -48,7 +48,7 @@ COMMANDS = {
     help="Join a running cluster. Give its HTTP listeners, or for a secure cluster the file that kraft node "
     "certificate has written.",
 )
-@click.option("--insecure-listeners", is_flag=True, help="Let other machines connect without a login or encryption.")
+@click.option("--insecure-listeners", is_flag=True, help="Let other machines connect without authentication or TLS.")
 def node(
     context: click.Context,
     *,
@@ -135,4 +135,4 @@ def _write_pid(config_file: Path) -> None:
 
 def _refuse_running(candidate: LocalNode) -> None:
     if (pid := node_process.running_pid(candidate)) is not None and pid != os.getpid():
-        raise Failure(f"node {candidate.node_id} is running already (pid {pid})", ExitCode.CONFLICT)
+        raise Failure(f"node {candidate.node_id} is already running (pid {pid})", ExitCode.CONFLICT)

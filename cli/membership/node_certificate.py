@@ -25,7 +25,7 @@ from cli.terminal.rendering import print_document
 )
 @data_directory_option
 def certificate(*, hosts: tuple[str, ...], output: str | None, node_id: int | None, data_directory: str) -> None:
-    """Write a file with which a node on another machine joins this secure cluster.
+    """Write the certificate file with which a node on another machine joins this secure cluster.
 
     HOST is the address or name of the other machine. You may give several. Copy the file to that machine, and start the
     node:
@@ -43,7 +43,7 @@ def certificate(*, hosts: tuple[str, ...], output: str | None, node_id: int | No
         raise Failure(f"{unusable[0]}: expected a host name or an address, without a port", ExitCode.USAGE)
     cluster = require_cluster(Path(data_directory))
     if cluster.secure is None:
-        raise Failure("this cluster is open: its nodes need no certificates", ExitCode.CONFLICT)
+        raise Failure("this cluster has no TLS, so its nodes need no certificates", ExitCode.CONFLICT)
     chosen = node_id or next_node_id(
         cluster, chosen_access(invocation), timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S
     )

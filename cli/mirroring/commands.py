@@ -50,8 +50,7 @@ def _source_options(function: Callable[..., None]) -> Callable[..., None]:
         click.option(
             *("--schemas", "registry_url"),
             metavar="URL",
-            help="Also copy the schemas of the registry at URL, and keep their ids. Put the registry's login into the "
-            "file of --from-config.",
+            help="Also copy the schemas of the registry at URL, with their ids. Its credentials go into --from-config.",
         ),
         click.option(
             *("--groups", "group_pattern"),
@@ -63,14 +62,13 @@ def _source_options(function: Callable[..., None]) -> Callable[..., None]:
             *("--from-config", "config"),
             type=click.Path(dir_okay=False, path_type=Path),
             metavar="FILE",
-            help="A client properties file for connecting to the source, with TLS settings (PEM or PKCS12) and a "
-            "login (PLAIN or SCRAM).",
+            help="Client properties for the source: TLS (PEM or PKCS12) and SASL (PLAIN or SCRAM).",
         ),
         click.option(
             *("--from", "addresses"),
             type=source_addresses,
             metavar="SERVERS",
-            help="The Kafka listeners of the cluster to copy from (the source), as host:port,...",
+            help="The source cluster's Kafka listeners, as host:port,...",
         ),
     ):
         function = option(function)
@@ -105,9 +103,7 @@ class _CommandWithCommands(KraftCommand, click.Group):
     help="The number of replicas for the topics that the mirror creates.  "
     "[default: as at the source, but at most the number of brokers]",
 )
-@click.option(
-    "--once", is_flag=True, help="Copy the records that the source has now, and then stop instead of following it."
-)
+@click.option("--once", is_flag=True, help="Copy the records that the source has now, and exit.")
 def mirror(
     *,
     addresses: list[Address] | None,
@@ -119,12 +115,12 @@ def mirror(
     replication_factor: int | None,
     once: bool,
 ) -> None:
-    """Copy a running Kafka to this cluster, and follow it: committed records at their offsets, settings and groups.
+    """Migrate from Kafka: continuously copy its committed records at their offsets, its settings and its groups.
 
     Mirrored topics are read-only until they are promoted. The command changes nothing at the source, and keeps no
-    state, so after any failure you can run it again. If a partition can't be copied, the command reports it, goes on
-    with the other partitions, and ends with exit code 1. It never replaces a group's offsets that were set in this
-    cluster, and it reports the offsets and settings that stay different from the source's.
+    state, so after any failure you can run it again. If a partition can't be copied, the command reports it, continues
+    with the other partitions, and exits with code 1. It never replaces a group's offsets that were set in this cluster,
+    and it reports the offsets and settings that stay different from the source's.
 
     \b
       kraft mirror --from kafka:9092 --from-config client.properties
@@ -152,7 +148,7 @@ def mirror(
         try:
             asyncio.run(_mirror(Source(addresses, login), _target(), choices, needs_topics=pattern is not None))
         except TargetReplacedError as error:
-            click.echo(f"kraft: {error}: the mirror begins again there", err=True)
+            click.echo(f"kraft: {error}: the mirror restarts there", err=True)
         else:
             return
 
@@ -199,7 +195,7 @@ async def _mirror(source: Source, target: Target, choices: MirrorChoices, *, nee
     facts = run.facts()
     print_document(current(), facts, [summary_text(facts)])
     if received and choices.stops:
-        raise Failure("stopped before the ends were reached", ExitCode.INTERRUPTED)
+        raise Failure("stopped before it had caught up with the source", ExitCode.INTERRUPTED)
     if facts["troubles"]:
         raise Failure(f"the mirror is not complete: see {count(len(facts['troubles']), 'trouble')} above")
     if signal.SIGINT in received:
@@ -226,7 +222,7 @@ def _cancel_on_signals(task: "asyncio.Future[None]") -> list[int]:
     return received
 
 
-@command(short_help="Make mirrored topics writable, when their producers have stopped.")
+@command(short_help="Cut over: make mirrored topics writable.")
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True, shell_complete=complete_topics)
 @_source_options
 @click.option(
@@ -243,7 +239,7 @@ def promote(
     registry_url: str | None,
     force: bool,
 ) -> None:
-    """Make mirrored topics writable, when their producers at the source have stopped. This can't be undone.
+    """Cut over: make mirrored topics writable once their producers at the source have stopped. This can't be undone.
 
     The command refuses with exit code 4 if a partition at the source has an open transaction, or grows during a wait
     of two seconds. Otherwise it copies the last records and the groups' offsets. You can run it while `kraft mirror`
@@ -256,7 +252,7 @@ def promote(
     if force == (addresses is not None):
         raise click.UsageError("Give either --from SERVERS, or --force if the source is lost.")
     if force and (registry_url or group_pattern):
-        raise click.UsageError("--force copies nothing more, so it goes with neither --schemas nor --groups.")
+        raise click.UsageError("--force copies nothing more, so it can't be combined with --schemas or --groups.")
     source = None if addresses is None else Source(addresses, read_source_login(config))
     choices = MirrorChoices(
         is_topic_selected=bool,
@@ -272,7 +268,7 @@ def promote(
         return
     for row in rows:
         name = row["topic_name"]
-        click.echo(f"Promoted topic {name}." if row["was_mirror"] else f"Topic {name} takes writes already.")
+        click.echo(f"Promoted topic {name}." if row["was_mirror"] else f"Topic {name} is already writable.")
 
 
 async def _promote(

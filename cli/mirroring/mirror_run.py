@@ -208,7 +208,7 @@ class MirrorRun:
             )
         if shared := self.groups.share_groups():
             self._progress.notice(
-                "These share groups go on at the start offsets that the source has stored, so jobs that they have "
+                "These share groups resume at the start offsets that the source has stored, so jobs that they have "
                 f"finished may run again: {names_text(shared)}."
             )
 
@@ -250,7 +250,7 @@ class MirrorRun:
         return len(mirrors), sum(one.position + one.end_offset for one in mirrors)
 
     def _give_up(self, feeds: list[PartitionFeed]) -> None:
-        silence = Failure(f"nothing has come for {self._choices.timeout_s:g} s", ExitCode.UNAVAILABLE)
+        silence = Failure(f"nothing has arrived for {self._choices.timeout_s:g} s", ExitCode.UNAVAILABLE)
         for feed in feeds:
             if not any(self.troubles.may_pass(feed.name, side=side) for side in (HERE, AT_SOURCE)):
                 self.troubles.note(feed.name, silence)

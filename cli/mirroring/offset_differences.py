@@ -80,7 +80,7 @@ class OffsetDifferences:
         """Print one notice for all groups that this round has newly found to be reading on in this cluster."""
         if self._gone_on:
             names = names_text(sorted(self._gone_on))
-            self._troubles.notice_once(f"These groups have gone on here, and stay ahead of the source: {names}.")
+            self._troubles.notice_once(f"These groups have advanced here, and stay ahead of the source: {names}.")
             self._gone_on.clear()
 
     def name_unstarted(self, group_id: str, keys: Iterable[Key], beginning: str) -> None:

@@ -55,7 +55,7 @@ class MirrorProgress:
 
 def _status_text(facts: Facts) -> str:
     lag = "?" if facts["lag"] is None else f"{facts['lag']:,}"
-    troubles = f"{len(facts['troubles']):,} in trouble, " if facts["troubles"] else ""
+    troubles = f"{len(facts['troubles']):,} failing, " if facts["troubles"] else ""
     return (
         f"Lag {lag}, {troubles}copied {size(facts['size_bytes'])} at {size(facts['bytes_per_s'])}/s; "
         f"{count(facts['topics_count'], 'topic')}, {count(facts['groups_count'], 'group')}"

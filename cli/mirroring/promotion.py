@@ -53,7 +53,7 @@ async def find_topics(target: Target, names: Sequence[str]) -> dict[str, TopicDa
     rows = await target.call(read)
     for name, row in rows.items():
         if "mirror_source" in row and mirrored_cluster_id(row["mirror_source"]) is None:
-            message = f"topic {name} is no mirror, but is being restored: run `kraft restore` again; {NOT_PROMOTED}"
+            message = f"topic {name} is not a mirror, but is being restored: run `kraft restore` again; {NOT_PROMOTED}"
             raise Failure(message, ExitCode.CONFLICT)
     return rows
 
@@ -121,7 +121,7 @@ def _check_sources(run: MirrorRun, rows: Mapping[str, TopicData]) -> None:
         elif there is None:
             reason, code = "is deleted at the source, or its user may not describe it", ExitCode.NOT_FOUND
         else:
-            reason = "was deleted at the source and created again"
+            reason = "was deleted and recreated at the source"
         raise Failure(f"topic {name} {reason}: {NOT_PROMOTED}; --force promotes it as it is", code)
 
 
@@ -136,7 +136,7 @@ async def _check_writable(target: Target, names: Sequence[str], ends: Mapping[Ke
         for (topic, index), there in ends.items():
             if topic == name and (end := here.get(index, 0)) is not None and end < there.high_watermark:
                 raise Failure(
-                    f"topic {name} is no mirror, and {name}-{index} ends at offset {end}, at the source at "
+                    f"topic {name} is not a mirror, and {name}-{index} ends at offset {end}, at the source at "
                     f"{there.high_watermark}: it was created here, or written there since; {NOT_PROMOTED}",
                     ExitCode.CONFLICT,
                 )

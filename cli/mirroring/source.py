@@ -50,7 +50,7 @@ def refusal(code: int, *, needs: str) -> Failure:
     """
     if code_text(code).endswith("_AUTHORIZATION_FAILED"):
         return Failure(f"the source refuses: its user needs {needs}", ExitCode.DENIED)
-    return Failure(f"the source answers {code_text(code)}", ExitCode.UNAVAILABLE)
+    return Failure(f"the source responds with {code_text(code)}", ExitCode.UNAVAILABLE)
 
 
 class Source:
@@ -120,7 +120,7 @@ class Source:
         answer: MetadataResponse = await self.ask_any(ApiKey.METADATA, request)
         if answer.error_code or not answer.brokers:
             self._answering = None
-            raise Failure("the source has no broker in service", ExitCode.UNAVAILABLE)
+            raise Failure("the source has no online broker", ExitCode.UNAVAILABLE)
         if self.cluster_id not in ("", answer.cluster_id):
             raise Failure(f"the source is another cluster now: {answer.cluster_id}, not {self.cluster_id}")
         self.cluster_id = answer.cluster_id or ""

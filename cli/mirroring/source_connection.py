@@ -125,13 +125,13 @@ class SourceConnection:
                 if version >= max(one.min_version, api.versions[0]):
                     self._versions[api.key] = version
         if any(self.version(key) < version for key, version in _OLDEST_VERSIONS.items()):
-            raise Failure(f"{self._name} is no broker of Kafka 2.8 or later: use MirrorMaker 2 for an older one")
+            raise Failure(f"{self._name} is not a broker of Kafka 2.8 or later: use MirrorMaker 2 for an older one")
 
     async def _log_in(self, mechanism: str) -> None:
         login = self._login
         answer = await self._exchange(ApiKey.SASL_HANDSHAKE, SaslHandshakeRequest(mechanism))
         if answer.error_code:
-            offered = f"it has {', '.join(answer.mechanisms)}" if answer.mechanisms else "it takes no login"
+            offered = f"it has {', '.join(answer.mechanisms)}" if answer.mechanisms else "it has no authentication"
             raise Failure(f"{self._name} refuses sasl.mechanism={mechanism}: {offered}", ExitCode.DENIED)
         if mechanism == "PLAIN":
             await self._authenticate(f"\0{login.user}\0{login.password}".encode())
@@ -165,7 +165,7 @@ class SourceConnection:
         if isinstance(error, ssl.SSLError | ConnectionResetError | ConnectionAbortedError):
             reason = getattr(error, "reason", None) or str(error) or "the connection was lost"
             hint = "" if self._broker_id is not None else f"; {self._protocol_hint()}"
-            return Failure(f"{self._name} does not answer ({reason}){hint}", ExitCode.UNAVAILABLE)
+            return Failure(f"{self._name} does not respond ({reason}){hint}", ExitCode.UNAVAILABLE)
         return Failure(f"can't reach {self._name} ({_reason(error)})", ExitCode.UNAVAILABLE)
 
     def _protocol_hint(self) -> str:
@@ -179,6 +179,6 @@ def _reason(error: OSError | UnicodeError) -> str:
     if isinstance(error, TimeoutError):
         return "timed out"
     if isinstance(error, UnicodeError):
-        return "this is no host name"
+        return "this is not a host name"
     text = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or str(error)
     return text[:1].lower() + text[1:]

@@ -34,7 +34,7 @@ SETTINGS_AT_ONCE: Final = 200
 """The most topics in one request for settings. Each round sends one such request for the mirrored topics, in turns."""
 _UNMARKED_INTERNAL: Final = frozenset({"__remote_log_metadata"})
 """Kafka's internal topics that its metadata does not mark as internal."""
-_EXISTING: Final = "Left alone, since they exist here and are no mirrors of the source's"
+_EXISTING: Final = "Skipped, since they exist here and are not mirrors of the source's topics"
 
 
 @dataclass(kw_only=True)
@@ -157,7 +157,7 @@ class TopicFollower:
                 topics.append(topic)
             elif mirrored_cluster_id(mirror_source) == self.source.cluster_id:
                 failures[name] = Failure(
-                    "the source has deleted it and created it again. Nothing was deleted here: delete it here to "
+                    "the source has deleted and recreated it. Nothing was deleted here: delete it here to "
                     "mirror the new one, or keep it with `kraft mirror promote --force`"
                 )
             else:

@@ -81,7 +81,7 @@ class Troubles:
         for cause, subjects in by_cause.items():
             self._warn(f"{names_text(sorted(subjects))}: {cause}")
         if self._ended:
-            self._notice(f"Going on: {names_text(list(dict.fromkeys(self._ended)))}.")
+            self._notice(f"Resumed: {names_text(list(dict.fromkeys(self._ended)))}.")
             self._ended.clear()
 
     @property

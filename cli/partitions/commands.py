@@ -23,9 +23,9 @@ from kraft_log.api_types import PartitionData
 
 COMMANDS: Final = {
     "list": ("cli.partitions.commands:list_all", "List partitions with leaders, replicas and state."),
-    "move": ("cli.partitions.partition_move:move", "Move partitions to other brokers."),
-    "balance": ("cli.partitions.partition_balance:balance", "Even out the traffic and the disk use of the brokers."),
-    "keep": ("cli.partitions.partition_keep:keep", "Choose which replicas the cluster moves by itself."),
+    "move": ("cli.partitions.partition_move:move", "Reassign partitions to other brokers."),
+    "balance": ("cli.partitions.partition_balance:balance", "Balance traffic and disk use across the brokers."),
+    "keep": ("cli.partitions.partition_keep:keep", "Show or set automatic repair and balancing of replicas."),
     "transfer-leader": ("cli.partitions.partition_leaders:transfer_leader", "Make another in-sync replica the leader."),
 }
 COLUMNS: Final[Columns[PartitionData]] = (
@@ -46,13 +46,13 @@ STATES: Final = {
     "under_replicated": "under-replicated",
     "unavailable": "without a leader",
     "under_min_isr": "below min ISR",
-    "reassigning": "being moved",
+    "reassigning": "being reassigned",
 }
 
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def partition() -> None:
-    """List and move partitions, and transfer their leaders."""
+    """List and reassign partitions, and transfer their leaders."""
 
 
 @command("list", only_prints=True)
@@ -63,12 +63,12 @@ def partition() -> None:
     shell_complete=complete_topics,
     help="List only the partitions of this topic. May be repeated.",
 )
-@click.option("--under-replicated", is_flag=True, help="List partitions with replicas that are not in sync.")
-@click.option("--unavailable", is_flag=True, help="List partitions without a leader, which can't be read or written.")
+@click.option("--under-replicated", is_flag=True, help="List partitions with out-of-sync replicas.")
+@click.option("--unavailable", is_flag=True, help="List offline partitions, which have no leader.")
 @click.option(
     "--under-min-isr", is_flag=True, help="List partitions that have too few in-sync replicas for writes with acks=all."
 )
-@click.option("--reassigning", is_flag=True, help="List partitions that are being moved.")
+@click.option("--reassigning", is_flag=True, help="List partitions that are being reassigned.")
 @click.option(
     "--broker", "broker_id", type=int, metavar="ID", help="List only the partitions with a replica on this broker."
 )
@@ -76,10 +76,10 @@ def partition() -> None:
 def list_all(*, topics: tuple[str, ...], broker_id: int | None, internal: bool, **states: bool) -> None:
     """List all partitions, or those in any of the given states.
 
-    STATE shows problems and moves: no leader, below min ISR, under-replicated, or moving. In a move, +4 means that
-    broker 4 gets a replica, and -1 that broker 1 loses its replica. --format wide adds epochs, offsets, sizes and the
-    lag of replicas that are not in sync. Partitions of internal topics are listed with --internal, or if a topic, state
-    or broker is given.
+    STATE is no leader, below min ISR, under-replicated, or moving. In a reassignment, +4 means that broker 4 gets a
+    replica, and -1 that broker 1 loses its replica. --format wide adds epochs, offsets, sizes and the lag of
+    out-of-sync replicas. Partitions of internal topics are listed with --internal, or if a topic, state or broker is
+    given.
     """
     invocation = current()
     client = HttpClient.of(invocation)

@@ -39,13 +39,14 @@ T = TypeVar("T")
     help="Measure the traffic for this long.",
 )
 @throttle_option
-@click.option("--dry-run", is_flag=True, help="Show the plan without starting it.")
+@click.option("--dry-run", is_flag=True, help="Only show the plan.")
 def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> None:
-    """Even out the traffic and the disk use of the brokers, while clients use them. This asks first.
+    """Balance traffic and disk use across the brokers, without downtime. Asks for confirmation.
 
     \b
       kraft partition balance --throttle 50MB
-      kraft partition balance --dry-run --format json > plan.json    for kraft partition move --plan
+      kraft partition balance --dry-run --format json > plan.json
+      kraft partition move --plan plan.json
 
     Run it while the cluster has its usual load. It moves leaderships first, and then as few bytes as it can. It puts no
     partition on fewer racks or machines, and fills no disk past auto.replica.moves.max.disk.percent.
@@ -69,7 +70,7 @@ def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> No
     notes = list(_notes(plan, spaces))
     print_document(invocation, _document(plan, copied_bytes, notes), [*_lines(plan, copied_bytes), *notes])
     if plan.moves and not dry_run:
-        invocation.confirm("Start these moves?")
+        invocation.confirm("Start these reassignments?")
         # The question may have waited for long, and a move from an old placement could undo another operator's move.
         present = {key: tuple(row["replica_ids"]) for key, row in _sample(client, ids).items()}
         if any(present.get(move[:2]) != move.before for move in plan.moves):
@@ -115,11 +116,11 @@ def _sample(client: HttpClient, broker_ids: Collection[int]) -> dict[tuple[str, 
     )
     for row in rows:
         if row["adding_replica_ids"] or row["removing_replica_ids"]:
-            obstacle = "is being moved: wait until kraft partition list --reassigning shows nothing"
+            obstacle = "is being reassigned: wait until kraft partition list --reassigning shows nothing"
         elif row["is_under_replicated"] or row["size_bytes"] is None:
-            obstacle = "has a replica that is behind or does not answer: see kraft status"
+            obstacle = "has a replica that is behind or does not respond: see kraft status"
         elif away := sorted({*row["replica_ids"]}.difference(broker_ids)):
-            obstacle = f"is on {brokers_text(away)}, which must be in service or emptied first: see kraft broker list"
+            obstacle = f"is on {brokers_text(away)}, which must be online or drained first: see kraft broker list"
         elif row.get("bytes_in") is None:
             obstacle = "has no count of its traffic: all nodes must run release 0.5.0 or a later one"
         else:

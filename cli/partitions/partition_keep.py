@@ -9,7 +9,7 @@ from cli.terminal.invocation import command, current
 from cli.terminal.rendering import print_document
 
 MEANINGS: Final = {
-    "off": "The cluster moves no replica by itself.",
+    "off": "Automatic repair is off: the cluster reassigns no replicas.",
     "repair": "The cluster restores the replicas of a broker that is down for {lost}, and adds those of growing "
     "topics.",
     "balance": "The cluster restores the replicas of a broker that is down for {lost}, adds those of growing topics, "
@@ -20,14 +20,14 @@ MEANINGS: Final = {
 @command()
 @click.argument("mode", type=click.Choice(list(MEANINGS)), required=False)
 def keep(mode: Literal["off", "repair", "balance"] | None) -> None:
-    """Choose which replicas the cluster moves by itself. Without an argument, show the current mode.
+    """Set automatic repair and balancing of replicas. Without an argument, show the current mode.
 
     \b
       repair   restore the replicas of a broker down for broker.lost.after.ms,
                spread them again when a lost rack is back,
                and add replicas to topics that grow with the cluster
       balance  also give each new broker its share of replicas, once
-      off      start no moves; moves that have begun go on
+      off      start no reassignments; running ones continue
 
     kraft status shows which replicas are moving or waiting to move.
     """  # noqa: D301 - click's mark for "keep these lines"

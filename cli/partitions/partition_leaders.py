@@ -47,13 +47,12 @@ class _Elected(ElectedLeader):
 @click.option(
     "--preferred",
     is_flag=True,
-    help="Make each partition's first replica its leader. Without names, this covers all partitions.",
+    help="Run a preferred leader election.",
 )
 @click.option(
     "--unclean",
     is_flag=True,
-    help="For partitions without a leader, elect a replica that is not in sync, which can lose records. This asks "
-    "first.",
+    help="Run an unclean leader election, which can lose records.",
 )
 def transfer_leader(
     *, names: tuple[str, ...], leader_id: int | None, keep: bool, preferred: bool, unclean: bool
@@ -71,11 +70,11 @@ def transfer_leader(
     --preferred makes the first replica the leader of each partition. Without names it covers all partitions, and skips
     and lists the partitions whose first replica is down, is out of sync or has a full disk.
 
-    --unclean elects a replica that is not in sync for partitions that have no leader. Without --to, it chooses the
-    running replica with the best log: the latest leader epoch, and then the most records. It covers the partitions or
-    topics that you name, or else all partitions. Records that the new leader lacks are no longer served, even if
-    consumers have read them. A replica that returns with such records sets them aside, and kraft log can read them
-    there. The command says what is given up before it asks, and again afterwards.
+    --unclean runs an unclean leader election: an out-of-sync replica leads a partition that has no leader. Without
+    --to, it chooses the running replica with the best log: the latest leader epoch, and then the most records. It
+    covers the partitions or topics that you name, or else all partitions. Records that the new leader lacks are no
+    longer served, even if consumers have read them. A replica that returns with such records sets them aside, and kraft
+    log can read them there. The command reports the loss before it asks for confirmation, and again afterwards.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     _check_options(names, leader_id, keep=keep, preferred=preferred, unclean=unclean)
@@ -112,9 +111,9 @@ def transfer_leader(
 
 def _check_options(names: Sequence[str], leader_id: int | None, *, keep: bool, preferred: bool, unclean: bool) -> None:
     if preferred and (leader_id is not None or unclean):
-        raise click.UsageError("--preferred excludes --to and --unclean.")
+        raise click.UsageError("--preferred can't be combined with --to or --unclean.")
     if keep and (preferred or unclean):
-        raise click.UsageError("--keep excludes --preferred and --unclean.")
+        raise click.UsageError("--keep can't be combined with --preferred or --unclean.")
     if not (preferred or unclean or names):
         raise click.UsageError("Name the partitions, such as orders-0, or use --preferred or --unclean.")
 
@@ -137,7 +136,10 @@ def _prefer_leaders(
     moves = []
     for row in others:
         if row["adding_replica_ids"] or row["removing_replica_ids"]:
-            raise Failure(f"{name_of(row)} is being moved, so no leader is kept: run the command again after the move")
+            raise Failure(
+                f"{name_of(row)} is being reassigned, so its preferred leader is unchanged: retry after the "
+                f"reassignment"
+            )
         leader, before = leaders[key_of(row)], tuple(row["replica_ids"])
         moves.append(Move(*key_of(row), before, (leader, *(one for one in before if one != leader))))
     if failures := start_moves(client, moves, None):

@@ -77,7 +77,7 @@ throttle_option: Final = click.option(
     "--throttle",
     type=parse_throttle,
     metavar="RATE",
-    help="Limit how fast each broker copies replicas, such as 50MB/s. Give none for no limit.",
+    help="Limit how fast each broker copies replicas, such as 50MB/s. Use none for no limit.",
 )
 
 
@@ -88,7 +88,7 @@ throttle_option: Final = click.option(
 @click.option(
     *("--plan", "plan_file"),
     metavar="FILE",
-    help="Read the moves from a JSON file as kafka-reassign-partitions takes it, or from stdin if FILE is -.",
+    help="Read a JSON plan of kafka-reassign-partitions from FILE, or from stdin if FILE is -.",
 )
 @click.option("--all", "is_all", is_flag=True, help="Move all partitions of the cluster.")
 @click.option(
@@ -99,8 +99,8 @@ throttle_option: Final = click.option(
 )
 @throttle_option
 @click.option("--wait/--no-wait", "waits", default=True, help="Wait until all partitions are moved.  [default: --wait]")
-@click.option("--cancel", is_flag=True, help="Cancel moves in progress; the old replicas stay.")
-@click.option("--dry-run", is_flag=True, help="Show the moves without starting them.")
+@click.option("--cancel", is_flag=True, help="Cancel running reassignments, and keep the old replicas.")
+@click.option("--dry-run", is_flag=True, help="Only show the plan.")
 def move(
     *,
     names: tuple[str, ...],
@@ -114,18 +114,19 @@ def move(
     cancel: bool,
     dry_run: bool,
 ) -> None:
-    """Move partitions to other brokers, while clients use them.
+    """Reassign partitions to other brokers, without downtime.
 
     \b
       kraft partition move orders --to 2,3,4        all replicas to these brokers
       kraft partition move orders:0,2 --to 4,1      these partitions only
       kraft partition move orders --to 1,2,3 -r 3   and change to 3 replicas
       kraft partition move --all --from 4           as kraft broker drain 4
-      kraft partition move --plan moves.json        as kafka-reassign-partitions --execute
+      kraft partition move --plan moves.json        a plan in Kafka's format
       kraft partition move orders --cancel
 
     Replicas and leaders are spread evenly, with as few copies as possible. The old replicas are removed once the new
-    ones are in sync. If you interrupt this command, the moves continue: kraft partition list --reassigning
+    ones are in sync. Reassignments continue if you interrupt this command, and kraft partition list --reassigning shows
+    them.
     """  # noqa: D301 - click's mark for "keep these lines"
     has_target = (to_text, from_text, replication_factor) != (None, None, None)
     if plan_file is not None and (names or is_all or has_target):
@@ -206,7 +207,7 @@ def plan(
     if crowded == receivers:
         crowded.clear()  # there is no choice
     if crowded:
-        current().notice(f"Sparing {brokers_text(sorted(crowded))} where possible: a disk is past {DISK_PERCENT_MAX}.")
+        current().notice(f"Avoiding {brokers_text(sorted(crowded))} where possible: a disk is past {DISK_PERCENT_MAX}.")
     try:
         if not leaving:
             return spread_over(
@@ -362,9 +363,9 @@ def _cancel(invocation: Invocation, client: HttpClient, selections: Sequence[Sel
     if invocation.is_machine_readable:
         print_rows(invocation, (), done)
     elif done:
-        click.echo(f"Cancelled the move of {count(len(done), 'partition')}.")
+        click.echo(f"Cancelled the reassignment of {count(len(done), 'partition')}.")
     elif not failures:
-        click.echo("Nothing is being moved.")
+        click.echo("No reassignment is running.")
     if failures:
         raise Failure(failures_text(failures, "could not be cancelled"))
 

@@ -28,7 +28,8 @@ The node that answers may not have learned of a new reassignment yet.
 """
 NOTICE_INTERVAL_S: Final = 10.0
 CONTINUES: Final = (
-    "the moves continue: kraft partition list --reassigning shows them, kraft partition move TOPIC --cancel ends them"
+    "the reassignments continue: kraft partition list --reassigning shows them, "
+    "kraft partition move TOPIC --cancel ends them"
 )
 Key = tuple[str, int]
 MoveRow = dict[str, object]
@@ -153,7 +154,7 @@ class ReassignmentWatch:
         return text + (f", {count(leaderless, 'partition')} without a leader: waiting for it" if leaderless else "")
 
     def _fenced_text(self) -> str:
-        """Return a remark such as ` (node 4 is out of service)` if fenced target brokers may explain a delay."""
+        """Return a remark such as ` (node 4 is offline)` if fenced target brokers may explain a delay."""
         wanted = {broker for key in self._waiting for broker in self._moves[key].replicas}
         away = [b["broker_id"] for b in list_brokers(self._client) if b["is_fenced"] and b["broker_id"] in wanted]
-        return f" ({nodes_text(away)} out of service)" if away else ""
+        return f" ({nodes_text(away)} offline)" if away else ""

@@ -289,7 +289,7 @@ class TopicConsumer:
                 latest = entry.get("last_stable_offset", latest)
             if earliest is None or latest is None:
                 if notice is not None:  # at the first attempt the leader may just be busy
-                    self._mark_unreadable(partition, "its leader does not answer", notice)
+                    self._mark_unreadable(partition, "its leader does not respond", notice)
                 continue
             bounds = (int(earliest), int(latest))
             start = self._offset(self._span.start, entry, bounds)
@@ -311,7 +311,7 @@ class TopicConsumer:
         if not self.unreadable:
             self._failing_since_s = math.inf
         if partition not in self.unreadable:
-            notice(f"kraft: {self.topic} partition {partition}: {reason}; trying again")
+            notice(f"kraft: {self.topic} partition {partition}: {reason}; retrying")
         self.unreadable[partition] = reason
         # This node may be cut off from the partition's leader, while another node reaches it.
         self._failing_since_s = min(self._failing_since_s, time.monotonic())
@@ -397,7 +397,8 @@ class TopicConsumer:
                 moved = True
             elif allowed != offset:
                 notice(
-                    f"kraft: {self.topic} partition {partition}: offset {offset} does not exist, going on at {allowed}"
+                    f"kraft: {self.topic} partition {partition}: offset {offset} does not exist, continuing at "
+                    f"{allowed}"
                 )
                 self.positions[partition] = allowed
                 moved = True

@@ -56,7 +56,7 @@ class Folder:
             if (batch := found.batch) is None:
                 place = f"{display_path(Path(found.path))} at byte {found.position:,}"
                 is_torn = self.end_offset >= self.log.recovery_point >= 0
-                self.damage.append(f"{place}: {found.size_bytes:,} bytes are no intact batch: {found.reason}")
+                self.damage.append(f"{place}: {found.size_bytes:,} bytes are not an intact batch: {found.reason}")
                 # The markers of the open transactions may have been in the damaged bytes.
                 leave_open(self.end_offset)
                 continue

@@ -31,8 +31,8 @@ def parse_time(text: str) -> dt.datetime:
 
 def time_options(function: Command) -> Command:
     """Give a command the options `--delay` and `--at`."""
-    delay_help = "Have the cluster write each record after this time, such as 90s, 10m or 7d."
-    at_help = "Have the cluster write each record at this time, such as 2030-01-04T09:00+01:00."
+    delay_help = "Deliver each record after this delay, such as 90s, 10m or 7d."
+    at_help = "Deliver each record at this time, such as 2030-01-04T09:00+01:00."
     function = click.option("--at", type=parse_time, metavar="TIME", help=at_help)(function)
     return click.option("--delay", type=parse_seconds, metavar="DURATION", help=delay_help)(function)
 

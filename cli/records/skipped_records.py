@@ -15,7 +15,7 @@ _WORDS: Final = {
         "are in a batch that is too large to decompress here (a Kafka client can read it)",
         "are in batches that are too large to decompress",
     ),
-    "malformed": ("are in a batch that its producer has built wrongly", "are malformed"),
+    "malformed": ("are in a batch that its producer has malformed", "are malformed"),
 }
 
 
@@ -27,7 +27,7 @@ class SkippedRecords:
         """Count the offsets from `first` to the error's `next_offset`; returns the notice for the user."""
         at_once, at_end = _WORDS.get(error.get("cause"), _WORDS[None])
         self._counts[at_end] += error["next_offset"] - first
-        return f"offsets {first} to {error['next_offset'] - 1} {at_once}, going on at {error['next_offset']}"
+        return f"offsets {first} to {error['next_offset'] - 1} {at_once}, continuing at {error['next_offset']}"
 
     def summaries(self, topic: str | None = None) -> list[str]:
         """Return a clause for each cause, such as `3 records are malformed`, for the command's final message."""

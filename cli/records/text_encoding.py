@@ -30,7 +30,7 @@ def check_encoding(_: click.Context, __: click.Parameter, name: str | None) -> s
     try:
         "a".encode(name)  # Python also knows codecs that are not for text, such as hex
     except (LookupError, UnicodeError):
-        raise click.BadParameter(f"{name} is not known: such as utf-8, utf-16 or cp1252.") from None
+        raise click.BadParameter(f"{name} is not a known encoding, such as utf-8, utf-16 or cp1252.") from None
     return name
 
 

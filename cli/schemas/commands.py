@@ -271,7 +271,7 @@ def _readable(text: str) -> str:
     *("--id", "schema_id"),
     type=click.IntRange(min=0),
     metavar="N",
-    help="Print the schema with this id, which is how a record refers to its schema.",
+    help="Print the schema with this id, as found in a record.",
 )
 def get(*, subject: str | None, version: str, schema_id: int | None) -> None:
     """Print the schema of a VERSION of SUBJECT, by default of its latest version."""
@@ -328,7 +328,7 @@ def _is_version(name: str) -> bool:
     *("--set", "level"),
     type=click.Choice([*(level.value for level in Level), DEFAULT_LEVEL], case_sensitive=False),
     metavar="LEVEL",
-    help="Set one of the levels above. The value default removes the level that was set.",
+    help="Set one of the levels above. The value default resets it.",
 )
 def compatibility(*, subject: str | None, level: str | None) -> None:
     """Show or set the compatibility level of SUBJECT. Without SUBJECT, show or set the default for all subjects.
@@ -338,7 +338,7 @@ def compatibility(*, subject: str | None, level: str | None) -> None:
       FORWARD    the previous schema can read records of a new one
       FULL       both
       NONE       any schema is accepted
-    BACKWARD_TRANSITIVE, FORWARD_TRANSITIVE and FULL_TRANSITIVE check all versions.
+    BACKWARD_TRANSITIVE, FORWARD_TRANSITIVE, FULL_TRANSITIVE: check all versions.
     """  # noqa: D301 - click's mark for "keep these lines"
     api = HttpClient.of(current()).api.using(repeatable=True)
     if level == DEFAULT_LEVEL:
@@ -361,7 +361,7 @@ def compatibility(*, subject: str | None, level: str | None) -> None:
 @click.option(
     "--permanent",
     is_flag=True,
-    help="Delete the schemas for good. Records that were written with them can't be decoded any more.",
+    help="Delete the schemas permanently. Records that were written with them can't be decoded any more.",
 )
 def delete(*, subject: str, version: str | None, permanent: bool) -> None:
     """Delete SUBJECT, or one VERSION of it. Without --permanent, records that were written with it stay readable."""
@@ -399,19 +399,17 @@ def _pattern(text: str) -> re.Pattern[str]:
     try:
         return re.compile(text)
     except (re.error, OverflowError, RecursionError) as error:
-        raise click.BadParameter(f"{text} is no regular expression ({error}); write 'orders-.*|logs-.*'.") from None
+        raise click.BadParameter(f"{text} is not a regular expression ({error}); write 'orders-.*|logs-.*'.") from None
 
 
 @command()
 @click.option("--from", "url", required=True, metavar="URL", help="The other registry, such as http://registry:8081.")
-@click.option(
-    "--from-user", metavar="NAME", help="The user name or API key with which to log in to the other registry."
-)
+@click.option("--from-user", metavar="NAME", help="The user name or API key for the other registry.")
 @click.option("--from-password-file", type=click.Path(path_type=Path), help="The file with that user's password.")
 @click.option(
     "--from-ca-file",
     type=click.Path(path_type=Path),
-    help="Trust the certificate authority in this file when connecting to the other registry.",
+    help="The CA certificate to trust for the other registry.",
 )
 @click.option(
     "--subjects", "pattern", type=_pattern, metavar="REGEX", help="Import only the subjects whose whole name matches."
@@ -420,12 +418,10 @@ def _pattern(text: str) -> re.Pattern[str]:
 def import_schemas(*, url: str, pattern: re.Pattern[str] | None, dry_run: bool, **login: Any) -> None:
     """Copy the schemas of another registry with their ids, versions and levels, so that its records stay readable.
 
-    The command changes nothing if an id or a version already means a different schema here. Run it again to bring over
-    new versions and soft deletions. If a compatibility level is set differently here, the command reports it and does
-    not change it.
+    The command changes nothing if an id or a version already means a different schema here. Run it again to import new
+    versions and soft deletions. A compatibility level that is set differently here is reported and kept.
 
-    A version that Kraft cannot take is left out and reported, and the exit code is 1. Its id is not given to any new
-    schema.
+    An unsupported version is skipped and reported, and the exit code is 1. Its id stays reserved.
     """
     invocation = current()
     source, base = _source_of(url, **login)
@@ -457,7 +453,7 @@ def import_schemas(*, url: str, pattern: re.Pattern[str] | None, dry_run: bool, 
         lines = "".join(f"\n  {printable(line)}" for line in left_out_lines(foreign))
         raise Failure(
             f"{count(len(foreign.left_out), 'version')} cannot be imported, so the records that name them cannot be "
-            f"decoded here. An import keeps new schemas from their ids.{lines}"
+            f"decoded here. An import reserves their ids.{lines}"
         )
 
 
@@ -484,7 +480,7 @@ def _source_of(
 ) -> tuple[HttpClient, str]:
     """Return a client for the registry at `url`, and the URL's path, which goes in front of the registry's routes."""
     if (from_user is None) != (from_password_file is None):
-        raise click.UsageError("--from-user and --from-password-file go together.")
+        raise click.UsageError("--from-user and --from-password-file must be used together.")
     access = ServerAccess(
         login=None if from_user is None else Login(from_user, from_password_file), authority_file=from_ca_file
     )

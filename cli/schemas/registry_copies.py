@@ -251,7 +251,9 @@ class RegistryReader:
         try:
             return msgspec.convert(document, _Config)
         except msgspec.ValidationError as error:
-            raise Failure(f"{self._client.server} does not answer /config as a schema registry does: {error}") from None
+            raise Failure(
+                f"{self._client.server} does not respond to /config as a schema registry does: {error}"
+            ) from None
 
     def _mode(self, subject: str) -> str | None:
         """Return the mode of a subject or of the registry, or None if the registry refuses to give it.
@@ -281,7 +283,7 @@ class RegistryReader:
             return msgspec.json.decode(answer.body, type=kind)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Failure(
-                f"{self._client.server} does not answer {call.target} as a schema registry does: {error}"
+                f"{self._client.server} does not respond to {call.target} as a schema registry does: {error}"
             ) from None
 
 

@@ -91,4 +91,4 @@ def left_out_lines(foreign: ForeignCopy) -> Iterator[str]:
 
 def setting_lines(foreign: ForeignCopy) -> Iterator[str]:
     for subject, names in foreign.unapplied_settings.items():
-        yield f"These settings of {subject or 'the registry'} are not taken over: {', '.join(names)}."
+        yield f"These settings of {subject or 'the registry'} are not imported: {', '.join(names)}."

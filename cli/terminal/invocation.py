@@ -109,7 +109,7 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
             ["-b", "--bootstrap-server", "bootstrap_servers"],
             metavar="SERVERS",
             envvar="KRAFT_BOOTSTRAP_SERVER",
-            help="The cluster's HTTP listeners as host[:port],..., which are tried in this order.  "
+            help="The cluster's HTTP addresses as host[:port],..., tried in this order.  "
             "[default: the cluster in ./kraft-data, or else 127.0.0.1:8082]",
             expose_value=False,
             callback=_store,
@@ -119,7 +119,7 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
             ["--format"],
             type=click.Choice(formats),
             default="text",
-            help="How to print data.  [default: text]",
+            help="The output format.  [default: text]",
             expose_value=False,
             callback=_store,
         ),
@@ -178,7 +178,7 @@ def _login_options() -> list[click.Option]:
             ["--command-config"],
             metavar="FILE",
             envvar="KRAFT_COMMAND_CONFIG",
-            help="Read servers, login and TLS settings from a file of a Java, librdkafka or Python client.",
+            help="Read servers, credentials and TLS settings from a Java, librdkafka or Python client's file.",
             expose_value=False,
             callback=_store,
         ),
@@ -255,5 +255,5 @@ data_directory_option = click.option(
     type=click.Path(file_okay=False),
     metavar="FOLDER",
     callback=_store_folder,
-    help="The folder with the data and logs of the cluster on this machine.  [default: ./kraft-data]",
+    help="The local cluster's folder.  [default: ./kraft-data]",
 )

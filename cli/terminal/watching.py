@@ -114,7 +114,7 @@ def _try(report: Callable[[], None], *, is_first: bool) -> None:
 def _fitted(lines: list[str], rows: int, last: str) -> list[str]:
     lines_max = rows - 2
     if len(lines) > lines_max:
-        last = f"{len(lines) - lines_max} more lines need a higher window. {last}"
+        last = f"{len(lines) - lines_max} more lines need a taller window. {last}"
         lines = lines[:lines_max]
     return [*lines, "", last]
 

@@ -12,7 +12,7 @@ from cli.main import COMMANDS, root
 from scripts.manual.markup import fenced, page, prose, table
 
 INTRODUCTION: Final = """This page has the `--help` of every command.
-[What all commands share](commands.md) explains logins, output, exit codes, times and sizes."""
+All commands share the [rules for authentication, output, exit codes, times and sizes](commands.md)."""
 
 
 def text() -> str:

@@ -103,11 +103,11 @@ async def test_revoking_all_on_a_topic_takes_every_operation(kraft):
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        (("alice", "write"), "On what?"),
-        (("alice", "fly", "orders"), "fly is no operation"),
+        (("alice", "write"), "Name a resource"),
+        (("alice", "fly", "orders"), "fly is not an operation"),
         (("alice", "write", "-g", "billing"), "no write for group billing, only read"),
         (("alice", "read,cluster-action", "orders"), "no cluster-action for topic orders"),
-        (("alice", "admin", "orders"), "admin is about everything"),
+        (("alice", "admin", "orders"), "admin covers everything"),
     ],
 )
 async def test_words_without_a_meaning_are_refused(kraft, words, reason):
@@ -176,7 +176,7 @@ async def test_kafka_acls_prints_what_kafkas_tool_does(kraft):
         ("--add --allow-principal User:z", "at least one resource"),
         ("--add --allow-principal User:z --operation Read --cluster", "ResourceType CLUSTER only supports"),
         ("--add --allow-principal User:z --topic t --resource-pattern-type match", "not valid when adding"),
-        ("--add --allow-principal User:z --producer --topic t --operation Read", "exclude --operation"),
+        ("--add --allow-principal User:z --producer --topic t --operation Read", "with --operation"),
         ("--topic t", "exactly one action"),
     ],
 )

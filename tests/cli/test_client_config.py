@@ -75,7 +75,7 @@ def test_a_file_with_the_password_is_private(kraft, describe, away):
 
 def test_a_listener_that_needs_certificates_is_named(kraft, describe):
     describe(OPEN | {"name": "SSL", "security_protocol": "SSL", "needs_certificate": True})
-    assert "Clients of SSL show a certificate" in kraft("client-config", "--for", "java").err
+    assert "Clients of SSL authenticate with mTLS" in kraft("client-config", "--for", "java").err
 
 
 def test_a_login_without_a_user_is_refused(kraft, describe):

@@ -15,7 +15,7 @@ def version(cluster):
 def test_an_upgrade_ends_with_one_command(kraft, version):
     assert "metadata version 1 of 2. To complete the upgrade: kraft cluster upgrade" in kraft("cluster", "version").out
     ended = kraft("cluster", "upgrade")
-    assert (1, True) == (ended.code, "no way back to the release before. There is no terminal to ask" in ended.err)
+    assert (1, True) == (ended.code, "the previous release afterwards. There is no terminal to ask" in ended.err)
     assert 1 == version["version"]
     ended = kraft("cluster", "upgrade", "-y")
     assert (0, "The cluster has the latest metadata version, 2.\n") == (ended.code, ended.out)

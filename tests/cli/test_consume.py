@@ -110,7 +110,7 @@ def test_without_options_new_records_are_printed(kraft, cluster):
 def test_a_timeout_without_records_ends_with_5(kraft, cluster):
     fill(cluster)
     ended = kraft("consume", "a", "--timeout", "2")
-    assert (5, "kraft: no record came for 2 s\n") == (ended.code, ended.err)
+    assert (5, "kraft: no record arrived for 2 s\n") == (ended.code, ended.err)
 
 
 def test_a_template_prints_its_fields(kraft, cluster):
@@ -165,7 +165,7 @@ def test_records_deleted_by_retention_are_reported_and_skipped(kraft, cluster):
     cluster._consume = retention_first
     ended = kraft("consume", "a", "--from-beginning")
     assert ["v4", "v5"] == ended.out.split()
-    assert "offset 0 does not exist, going on at 4" in ended.err
+    assert "offset 0 does not exist, continuing at 4" in ended.err
 
 
 def test_partitions_without_a_leader_delay_no_other_and_are_reported_at_the_end(kraft, cluster, monkeypatch):
@@ -228,7 +228,7 @@ def test_damaged_records_are_reported_and_skipped_with_exit_code_1(kraft, cluste
     cluster.damaged = {0: (1, 3)}
     ended = kraft("consume", "a", "--from-beginning", "-p", "0", "-f", "%o\\n")
     assert (1, ["0", "3", "4"]) == (ended.code, ended.out.split())
-    assert "offsets 1 to 2 are damaged on its disk, going on at 3" in ended.err
+    assert "offsets 1 to 2 are damaged on its disk, continuing at 3" in ended.err
     assert "2 records of a are lost" in ended.err
     assert 1 == kraft("consume", "a", "--from-beginning").code
 
@@ -255,7 +255,7 @@ def test_the_consumer_waits_for_a_new_leader_that_lags_and_prints_no_record_twic
     cluster.rules.append(behind_for_a_while)
     ended = kraft("consume", "a", "--from-beginning", "-n", "4")
     assert (0, ["v0", "v1", "v2", "v3"]) == (ended.code, ended.out.split())
-    assert "offset 3 does not exist yet; trying again" in ended.err
+    assert "offset 3 does not exist yet; retrying" in ended.err
 
 
 def test_records_lost_in_an_unclean_election_are_reported_and_skipped(kraft, cluster, monkeypatch):
@@ -277,4 +277,4 @@ def test_records_lost_in_an_unclean_election_are_reported_and_skipped(kraft, clu
     ended = kraft("consume", "a", "--from-beginning", "--follow", "--timeout", "3")
     assert 5 == ended.code
     assert ["v0", "v1", "v2"] == ended.out.split()[:3]
-    assert "offset 3 does not exist, going on at 2" in ended.err
+    assert "offset 3 does not exist, continuing at 2" in ended.err

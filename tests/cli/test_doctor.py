@@ -95,7 +95,7 @@ def test_certificates_without_the_right_names_or_time_are_found(kraft, node_file
     assert {} == problems(kraft, file)
     monkeypatch.setattr("cli.diagnosis.certificate_files.DAYS_MIN", 900)
     ((check, problem),) = problems(kraft, file)
-    assert ("certificates", True) == (check, "node.pem ends on 20" in problem)
+    assert ("certificates", True) == (check, "node.pem expires on 20" in problem)
 
 
 def test_addresses_that_do_not_answer_are_one_problem_for_each_node():
@@ -117,7 +117,7 @@ def test_an_unknown_name_is_found(monkeypatch):
 
     monkeypatch.setattr(network.socket, "getaddrinfo", unknown)
     (found,) = network_findings(visit_all([Address(2, KAFKA, "kafka2", 9092)]))
-    assert "this machine does not know the name of kafka2:9092 (Kafka clients)" == found.problem
+    assert "this machine can't resolve the name of kafka2:9092 (Kafka clients)" == found.problem
 
 
 def test_the_clock_that_differs_from_the_others_is_found():

@@ -275,7 +275,7 @@ def test_options_that_contradict_a_group_are_refused(cluster):
         (["-p", "0"], "the group assigns partitions"),
         (["-o", "47"], "kraft group seek"),
         (["--rebalance-timeout", "0"], "1<=x<=3600"),
-        (["-o", "start", "--from-beginning"], "exclude each other"),
+        (["-o", "start", "--from-beginning"], "can't be combined"),
     ):
         code, message = refusal(cluster, "consume", "t", "-g", "g", *arguments)
         assert 2 == code

@@ -109,7 +109,7 @@ def test_settings_of_an_existing_cluster_and_foreign_folders_stay(kraft, away):
     assert 4 == kraft("init", "--set", "num.partitions=2").code
     (away / "kraft-hosts/kafka1/server.properties").write_text("node.id=1\n")
     ended = kraft("init")
-    assert (1, True) == (ended.code, "mend it" in ended.err)
+    assert (1, True) == (ended.code, "fix it" in ended.err)
     (away / "other").mkdir()
     (away / "other/file").touch()
     assert 4 == kraft("init", "--nodes", "kafka1", "-o", "other").code

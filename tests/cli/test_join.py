@@ -90,7 +90,7 @@ def test_the_wrong_cluster_is_refused_and_nothing_is_written(kraft, cluster, rep
     file.write_text(f"cluster.id={new_cluster_id()}\nnode.id=7\npeer.listeners=127.0.0.1:7003\n")
     before = file.read_text()
     ended = kraft("node", "-c", file.name, "--join", cluster.address)
-    assert (4, True) == (ended.code, "but the cluster that answers is" in ended.err)
+    assert (4, True) == (ended.code, "but the cluster that responds is" in ended.err)
     file.write_text("node.id=7\npeer.listeners=127.0.0.1:7003\ncontroller.quorum.voters=1@10.0.0.1:9093\n")
     assert 4 == kraft("node", "-c", file.name, "--join", cluster.address).code
     write_meta_properties(away, MetaProperties(new_cluster_id(), 7, uuid.uuid4()))
@@ -105,7 +105,7 @@ def test_a_voter_and_the_id_of_a_broker_in_service_are_refused(kraft, cluster, r
     ended = kraft("node", "-c", "node.properties", "--join", cluster.address, "--set", "node.id=1")
     assert (4, True) == (ended.code, "node 1 is a voter" in ended.err)
     ended = kraft("node", "-c", "node.properties", "--join", cluster.address, "--set", "node.id=3")
-    assert (4, True) == (ended.code, "broker 3 is in service already" in ended.err)
+    assert (4, True) == (ended.code, "broker 3 is already online" in ended.err)
     replication.brokers[3]["is_fenced"] = True  # its disk was replaced
     assert 0 == kraft("node", "-c", "node.properties", "--join", cluster.address, "--set", "node.id=3").code
     assert 1 == len(executed)

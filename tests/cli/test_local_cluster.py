@@ -300,7 +300,7 @@ def test_nodes_that_never_get_ready_are_reported_with_their_reasons(kraft):
     for timeout_s in ("0.5", "2", "8", "30"):
         ended = kraft("up", "--any-port", "--timeout", timeout_s, "--set", "broker.rack=slow")
         assert 5 == ended.code
-        if "its HTTP port does not answer yet" not in ended.err:  # the machine was quick enough
+        if "its HTTP port does not respond yet" not in ended.err:  # the machine was quick enough
             break
     assert "node 1 waits: the metadata is not caught up" in ended.err
 
@@ -490,7 +490,7 @@ def test_a_cluster_that_never_started_can_get_other_ports(kraft, away):
     before = read_cluster(away / "kraft-data")
     with socket.create_server(("127.0.0.1", before.nodes[1].kafka_port)):
         ended = kraft("up")
-        assert (4, True) == (ended.code, "let kraft choose: --any-port" in ended.err)
+        assert (4, True) == (ended.code, "use free ports with --any-port" in ended.err)
         found = up(kraft, "--set", "broker.rack=ready")
     after = read_cluster(away / "kraft-data")
     assert before.cluster_id == after.cluster_id

@@ -49,7 +49,7 @@ def test_a_node_started_by_hand_is_known_to_status_and_down(kraft, executed, loc
 def test_a_node_that_runs_is_not_started_twice(kraft, executed, local, monkeypatch):
     monkeypatch.setattr(node_process, "running_pid", lambda _: 4242)
     ended = kraft("node", "-c", str(local.config_file))
-    assert (4, "kraft: node 1 is running already (pid 4242)\n") == (ended.code, ended.err)
+    assert (4, "kraft: node 1 is already running (pid 4242)\n") == (ended.code, ended.err)
     assert [] == executed
 
 

@@ -81,7 +81,7 @@ def test_neither_becomes_anonymous_for_lack_of_a_password(kraft, write):
 def test_a_typed_token_file_goes_before_the_environment_and_is_read_for_each_request(kraft, cluster, away, monkeypatch):
     monkeypatch.setenv("KRAFT_USER", "alice")
     assert "token: No such file" in kraft("topic", "list", "--token-file", "token").err
-    assert "exclude each other" in kraft("topic", "list", "--token-file", "token", "--user", "a").err
+    assert "can't be combined" in kraft("topic", "list", "--token-file", "token", "--user", "a").err
     assert "is empty" in kraft("topic", "list", "--token-file", "").err
     Path("token").write_text("old")
     cluster.rules.append(lambda *_: (away / "token").write_text("new") and None)

@@ -200,5 +200,5 @@ async def test_a_mirror_copies_everything_again_into_the_cluster_that_takes_its_
                 await until(lambda site=site: has_the_commit(site) and site.replica().high_watermark == 3)
                 assert await source.read() == await site.read()
                 assert [("g", "t", 0)] == [*await site.offsets()]
-            await mirror.says("the mirror begins again there")
+            await mirror.says("the mirror restarts there")
             assert 0 == await mirror.end(signal.SIGTERM)

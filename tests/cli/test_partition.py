@@ -41,9 +41,9 @@ def test_partitions_are_filtered_by_state(kraft, replication):
     assert "metadata" not in under[0]
     ended = kraft("partition", "list", "--unavailable")
     assert (0, "", "No partition is without a leader.\n") == ended
-    assert "No partition is being moved.\n" == kraft("partition", "list", "--reassigning").err
+    assert "No partition is being reassigned.\n" == kraft("partition", "list", "--reassigning").err
     ended = kraft("partition", "list", "--broker", "4", "--reassigning", "--under-min-isr")
-    assert "No partition on broker 4 is below min ISR or being moved.\n" == ended.err
+    assert "No partition on broker 4 is below min ISR or being reassigned.\n" == ended.err
     assert "[]\n" == kraft("partition", "list", "--under-min-isr", "--format", "json").out
     assert 2 == len(kraft("partition", "list", "--unavailable", "--under-replicated").out.splitlines())
     assert 3 == kraft("partition", "list", "-t", "nothing").code
@@ -138,10 +138,10 @@ def test_a_move_is_cancelled(kraft, replication, monkeypatch):
     replication.looks_per_move = 10_000
     replication.place("a", (1,), (2,))
     kraft("partition", "move", "a", "--to", "3", "--no-wait")
-    assert "Cancelled the move of 1 partition.\n" == kraft("partition", "move", "a:0", "--cancel").out
+    assert "Cancelled the reassignment of 1 partition.\n" == kraft("partition", "move", "a:0", "--cancel").out
     assert [(1,), (3, 2)] == moved(replication, "a")
-    assert "Cancelled the move of 1 partition.\n" == kraft("partition", "move", "--all", "--cancel").out
-    assert "Nothing is being moved.\n" == kraft("partition", "move", "--all", "--cancel").out
+    assert "Cancelled the reassignment of 1 partition.\n" == kraft("partition", "move", "--all", "--cancel").out
+    assert "No reassignment is running.\n" == kraft("partition", "move", "--all", "--cancel").out
 
 
 def test_a_move_that_goes_on_or_has_finished_is_not_reported_as_cancelled(kraft, replication, monkeypatch):
@@ -179,8 +179,8 @@ def test_refused_moves_are_named_and_the_others_are_done(kraft, replication):
 @pytest.mark.parametrize(
     ("arguments", "code", "part"),
     [
-        (("a", "--to", "9"), 3, "there is no broker 9: registered are 1, 2, 3, 4"),
-        (("a", "--to", "3"), 4, "node 3 is out of service"),
+        (("a", "--to", "9"), 3, "there is no broker 9: the brokers are 1, 2, 3, 4"),
+        (("a", "--to", "3"), 4, "node 3 is offline"),
         (("a", "--to", "2"), 4, "2 replicas of a need 2 brokers, and there are 1: add one"),
         (("b", "--to", "2"), 3, "topic 'b' does not exist"),
         (("a:5", "--to", "1,2"), 3, "topic a has no partition 5: it has 0 to 0"),
@@ -331,8 +331,8 @@ def test_brokers_are_listed_with_their_replicas(kraft, replication):
     replication.brokers[3]["is_fenced"] = True
     replication.brokers[4]["is_draining"] = True
     lines = kraft("broker", "list").out.splitlines()
-    assert "1  in service          1         2" in lines[1]
-    assert "3 out of service" == " ".join(lines[3].split()[:4])
+    assert "1 online 1 2" == " ".join(lines[1].split()[:4])
+    assert "3 offline" == " ".join(lines[3].split()[:2])
     assert ["4", "stopping"] == lines[4].split()[:2]
     assert 4 == len(json.loads(kraft("broker", "list", "--format", "json").out))
 
@@ -345,7 +345,7 @@ def test_a_broker_is_drained_stopped_and_removed(kraft, replication):
     assert not any(4 in replicas for replicas in moved(replication, "a"))
     assert "Nothing to move" in kraft("broker", "drain", "4").out
     ended = kraft("broker", "remove", "4")
-    assert (4, "kraft: broker 4 is in service: stop its node first\n") == (ended.code, ended.err)
+    assert (4, "kraft: broker 4 is online: stop its node first\n") == (ended.code, ended.err)
     replication.brokers[4]["is_fenced"] = True
     assert "Removed broker 4.\n" == kraft("broker", "remove", "4").out
     assert 4 not in replication.brokers

@@ -271,8 +271,8 @@ def test_a_file_that_is_given_in_the_wrong_way_gets_the_right_command(kraft, clu
     written = cluster.values("a")
     for arguments, said in (
         (("--input", "json", "copy.ndjson"), "kraft produce a --input json < copy.ndjson"),
-        (("--key-field", "id"), "--key-field does not go with --input lines"),
-        (("--input", "csv", "-D", ";"), "--delimiter does not go with --input csv"),
+        (("--key-field", "id"), "--key-field can't be combined with --input lines"),
+        (("--input", "csv", "-D", ";"), "--delimiter can't be combined with --input csv"),
         (("--input", "csv", "--decimal", ","), "--decimal is for --schema"),
     ):
         ended = kraft("produce", "a", *arguments, stdin=b"a\n1\n")

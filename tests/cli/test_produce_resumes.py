@@ -88,7 +88,7 @@ def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
         if advice := re.search(r"\((--resume-at) (\S+)\)", ended.err):
             resume = advice.groups()
         if "may or may not have been written" in ended.err and accidents.was_last_doubt_written:
-            resume = re.search(r"go on with (--resume-at) (\S+) instead", ended.err).groups()
+            resume = re.search(r"continue with (--resume-at) (\S+) instead", ended.err).groups()
             acknowledged = len(cluster.values("a"))
         assert acknowledged == len(cluster.values("a")), ended.err
         if "too large" in ended.err:

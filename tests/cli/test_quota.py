@@ -64,7 +64,7 @@ async def test_quotas_are_set_listed_and_deleted(node, kraft):
 @pytest.mark.parametrize(
     ("arguments", "code", "reason"),
     [
-        (("set", "alice"), 2, "how much"),
+        (("set", "alice"), 2, "Give a limit"),
         (("set", "--write", "1MB"), 2, "whom"),
         (("set", "alice", "--write", "fast"), 2, "such as 50MB"),
         (("set", "alice", "--default", "--write", "1MB"), 2, "leave one out"),

@@ -128,7 +128,7 @@ def test_nodes_with_a_certificate_of_their_operator_are_started_and_found(kraft,
 
 @pytest.mark.parametrize(
     ("host", "problem"),
-    [("kafka1.invalid", "does not know the name"), ("10.0.0.5:9092", "expected a host name or an address")],
+    [("kafka1.invalid", "can't resolve the name"), ("10.0.0.5:9092", "expected a host name or an address")],
 )
 def test_a_host_by_which_no_node_could_be_reached_is_refused_before_anything_changes(kraft, away, host, problem):
     ended = kraft("up", "--secure", "--host", host)

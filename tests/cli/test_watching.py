@@ -97,7 +97,7 @@ def test_a_watched_report_is_refreshed_until_its_end(watched):
         watched.replication.reasons.append("the disk is full")
         display.wait_for(b"the disk is full")
         watched.rules.insert(0, lambda *_: "drop")
-        display.wait_for(b"no answer from")
+        display.wait_for(b"no response from")
         watched.rules.pop(0)
         watched.replication.reasons.clear()
         display.screen = b""

@@ -140,7 +140,7 @@ def test_damage_in_a_backlog_is_reported_and_skipped(kraft, backlog):
     backlog.damaged = {0: (400, 500)}
     ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")
     assert (1, [[*range(400), *range(500, 1000)], list(range(1000))]) == (ended.code, offsets_by_partition(ended))
-    assert 1 == ended.err.count("offsets 400 to 499 are damaged on its disk, going on at 500")
+    assert 1 == ended.err.count("offsets 400 to 499 are damaged on its disk, continuing at 500")
 
 
 def test_a_lost_leader_does_not_delay_the_backlog_of_another(kraft, backlog, monkeypatch):
@@ -155,7 +155,7 @@ def test_a_lost_leader_does_not_delay_the_backlog_of_another(kraft, backlog, mon
     backlog.rules.append(lose_the_leader_meanwhile)
     ended = kraft("consume", "a", "--from-beginning", "--format", "ndjson")
     assert (0, [list(range(1000))] * 2) == (ended.code, offsets_by_partition(ended))
-    assert "kraft: a partition 1: no leader at the moment; trying again\n" == ended.err
+    assert "kraft: a partition 1: no leader at the moment; retrying\n" == ended.err
 
 
 def test_a_read_of_a_backlog_outlasts_the_failures_of_a_proxy(kraft, backlog):

@@ -45,5 +45,5 @@ async def test_the_command_prints_the_rest_and_fails(api):
     process = await asyncio.create_subprocess_exec(*command, stdout=pipe, stderr=pipe)
     printed, said = await process.communicate()
     assert (b"a\nb\n", 1) == (printed, process.returncode)
-    assert b"t partition 0: offsets 1 to 2 are in a batch that its producer has built wrongly" in said
+    assert b"t partition 0: offsets 1 to 2 are in a batch that its producer has malformed" in said
     assert b"2 records are malformed; the rest was printed" in said

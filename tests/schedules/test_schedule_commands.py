@@ -17,7 +17,7 @@ async def test_a_schedule_is_created_listed_described_and_cancelled(site, kraft)
     await kraft(site, "schedule", "create", "t", "ping", "--id", "p", "--every", "10m")
     assert "p\nc\n" == (await kraft(site, "schedule", "list", "t", "-q")).out
     first = await kraft(site, "schedule", "list", "t", "--limit", "1")
-    assert ("every 10m" in first.out, "These are the first 1" in first.err) == (True, True)
+    assert ("every 10m" in first.out, "Showing the first 1" in first.err) == (True, True)
     assert ["t", "2", "0"] == (await kraft(site, "schedule", "list")).out.splitlines()[1].split()[:3]
     described = (await kraft(site, "schedule", "describe", "t", "c")).out
     assert described.endswith("Key:       k\nHeaders:   a=b\nValue:     remind\n")
@@ -90,7 +90,7 @@ async def test_schedules_that_lose_their_right_are_named_and_get_a_new_owner(sit
     await kraft(site, "acl", "grant", "shop", "write", "t")
     times = {row["id"]: row["due"] for row in await site.pending()}
     moved = await kraft(site, "schedule", "transfer", "ANONYMOUS", "--to", "shop", "--topic", "t")
-    assert "Gave 5 schedules of ANONYMOUS to shop.\n" == moved.out
+    assert "Transferred 5 schedules of ANONYMOUS to shop.\n" == moved.out
     assert ["  1 schedule of ANONYMOUS in u: other"] == moved.err.splitlines()[1:-1]
     assert times == {row["id"]: row["due"] for row in await site.pending()}
 

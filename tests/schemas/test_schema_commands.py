@@ -165,7 +165,7 @@ async def test_c1_an_import_copies_what_it_can_and_names_the_rest_whose_ids_it_s
         done = await kraft(target, *arguments, code=1)
     assert [":.test:good", "odd", "ruled", "user"] == re.findall(r"Version 1 of (\S+) is left out", done.err)
     assert ["1"] == re.findall(r"Its id (\d+) is in use here", done.err)
-    assert "settings of good are not taken over: compatibilityGroup, the mode READONLY." in done.err
+    assert "settings of good are not imported: compatibilityGroup, the mode READONLY." in done.err
     assert ["good", "own"] == await target.ok("GET", "/subjects")
     assert {"compatibilityLevel": "BACKWARD", "normalize": True} == await target.ok("GET", "/config")
 

@@ -209,7 +209,7 @@ def test_pausing_a_node_that_has_crashed_says_so_and_it_is_mended():
     with cluster() as kraft:
         holder = kraft._process.pid
         os.kill(int(Path(f"/proc/{holder}/task/{holder}/children").read_text()), signal.SIGKILL)
-        with pytest.raises(ClusterError, match="node 1 has ended: it ended with signal 9"):
+        with pytest.raises(ClusterError, match="node 1 has ended: it exited with signal 9"):
             kraft.pause(1)
         kraft.mend()
         assert 200 == write(kraft.nodes[0], kraft.create_topic())[0]

@@ -155,7 +155,7 @@ def test_a_node_that_crashes_costs_one_test_and_an_ended_cluster_none_of_the_oth
     output, _ = start_pytest(project).communicate(timeout=60)
     assert "4 passed, 2 errors" in output, output
     assert "node 1 does not respond at http://127.0.0.1:" in output
-    assert "node 1 has ended: it ended with signal 9" in output
+    assert "node 1 has ended: it exited with signal 9" in output
     assert "the cluster has ended" in output
 
 

@@ -158,7 +158,7 @@ async def test_a_node_that_is_away_is_named_and_nothing_is_aborted_in_doubt(api,
 
     assert ["no_coordinator", "unfinished"] == await transactions.check()
     shown = await kraft("transaction", "list", code=5)
-    assert all(text in shown for text in ("PrepareCommit", "may lack some: __transaction_state-"))
+    assert all(text in shown for text in ("PrepareCommit", "may be incomplete: __transaction_state-"))
     assert f"broker {away} is" in await kraft("transaction", "list", "--hanging", code=5)
     assert "no leader" in await kraft("transaction", "describe", here)
     assert 409 == (await api("POST", f"{C}/transactions/{here}/abort")).status

@@ -28,7 +28,7 @@ async def test_a_checkpoint_now_needs_a_stored_topic(tmp_path, folder, kraft):
         await site.create(remote_storage_enable="true")
         await site.fill(3)
         ended = await kraft(site, "backup")
-        assert "to the cluster's store: 1 topic with " in ended.out
+        assert "to remote storage: 1 topic with " in ended.out
         assert "lack remote.storage.enable: plain" in ended.err
         assert "is intact: 2 topics" in (await kraft(None, "restore", folder, "--dry-run")).out
         assert "store" in (await kraft(site, "backup", folder, code=4)).err

@@ -253,7 +253,7 @@ async def test_a_take_over_names_a_deleted_topic_whose_records_the_store_has_swe
     await put_back(site, copy)
 
     ended = await kraft(site, "restore", store, "--take-over", "-y", code=1)
-    assert "topic t: the store's last owner has deleted it" in ended.err
+    assert "topic t: the last owner of the remote storage has deleted it" in ended.err
     (command,) = re.findall(f"`kraft (topic {way_out} [^`]+)`", ended.err)
     await kraft(site, *command.split(), "-y")
     if way_out == "trim":

@@ -105,7 +105,7 @@ async def test_a_take_over_is_refused_before_any_change(tmp_path, folder, kraft)
         await site.create("mine")
         await until(lambda: "is a backup" in site.reasons())
     async with stored_site(tmp_path / "new", folder) as site:
-        assert "-r sets it" in (await kraft(site, "restore", folder, "--take-over", "-y", "-r", "2", code=1)).err
+        assert "set it with -r" in (await kraft(site, "restore", folder, "--take-over", "-y", "-r", "2", code=1)).err
         await kraft(site, "restore", folder, "--take-over", "--topics", "t", code=2)
         for name in ("table", "t"):
             await site.create(name)

@@ -149,7 +149,7 @@ async def test_r3_a_damaged_topic_blocks_no_other_and_keeps_its_files(tmp_path, 
         await until(lambda: "could not copy the records of table" in " ".join(site.node.health().notices))
         path.write_bytes(intact)
         await kraft(site, *shlex.split(re.search(r"`kraft (restore [^`]+)`", error)[1]))
-        assert before[1] == await site.read("mended-table-damaged" if has_intact_earlier_copy else "mended-table")
+        assert before[1] == await site.read("repaired-table-damaged" if has_intact_earlier_copy else "repaired-table")
 
 
 @pytest.mark.long

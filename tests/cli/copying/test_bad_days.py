@@ -31,7 +31,7 @@ async def test_a_backup_that_was_cut_short_restores_nothing_and_goes_on(
     with monkeypatch.context() as broken:
         cut_off_after(broken, "/batches", 7)
         await kraft(source, "backup", folder, code=5)
-    assert "was cut short" in (await kraft(source, "restore", folder, "--prefix", "x", code=3)).err
+    assert "was interrupted" in (await kraft(source, "restore", folder, "--prefix", "x", code=3)).err
     assert 0 < await new_bytes(kraft, source, folder) < source.replica().log.size_bytes / 2
     await kraft(source, "restore", folder, "--prefix", "x")
     assert await source.read("t") == await source.read("xt")
@@ -68,9 +68,9 @@ async def test_r5_a_restore_that_was_cut_short_is_read_only_and_goes_on(
         await source.http("DELETE", f"/topics/{name}")
     with monkeypatch.context() as broken:
         cut_off_after(broken, part_of_path, count)
-        assert "the same command goes on" in (await kraft(source, "restore", folder, code=5)).err
+        assert "again to resume it" in (await kraft(source, "restore", folder, code=5)).err
     await source.http("POST", "/topics/b/records", json={"value": {"type": "JSON", "data": 1}}, status=409)
-    assert "go on with --checkpoint 2" in (await kraft(source, "restore", folder, "--checkpoint", 1, code=4)).err
+    assert "resume with --checkpoint 2" in (await kraft(source, "restore", folder, "--checkpoint", 1, code=4)).err
     await kraft(source, "restore", folder)
     assert expected == [await source.read(name) for name in "ab"]
     assert ({}, 9) == (source.node.image.topic("b").configs, (await source.offsets())["g", "b", 0][0])
@@ -122,7 +122,7 @@ async def test_a_store_of_another_owner_or_a_later_format_is_left_alone(kraft, s
     assert "there is no backup" in (await kraft(source, "restore", folder, code=3)).err
     cases = [
         ("another", None, 1, 4, "has a backup of cluster another"),
-        (source.node.cluster_id, uuid.uuid4(), 1, 4, "is the store of this cluster"),
+        (source.node.cluster_id, uuid.uuid4(), 1, 4, "is the remote storage of this cluster"),
         (source.node.cluster_id, None, 3, 1, "has format 3"),
     ]
     for number, (cluster_id, token, version, code, message) in enumerate(cases, 1):
@@ -230,13 +230,13 @@ async def test_an_older_metadata_version_is_named(kraft, source, folder, monkeyp
 async def test_wrong_arguments_are_refused_at_once(kraft, source, folder):
     for arguments, code, message in [
         (("backup", "gs://bucket"), 2, "no store of the kind gs://"),
-        (("backup", folder, "--topics", "*"), 2, "no regular expression"),
+        (("backup", folder, "--topics", "*"), 2, "not a regular expression"),
         (("backup", folder, "--topics", "none"), 3, "whole name of no topic"),
         (("backup", folder / "in" / "nothing"), 5, "cannot make the folder"),
         (("backup", folder, "--keep", "0"), 2, "at least 1"),
         (("backup", folder, "--keep", "6m"), 2, "minutes or months"),
-        (("backup", folder, "--keep", "-3d"), 2, "no time with a unit"),
-        (("backup", folder, "--wait", "30"), 2, "no time with a unit"),
+        (("backup", folder, "--keep", "-3d"), 2, "not a duration with a unit"),
+        (("backup", folder, "--wait", "30"), 2, "not a duration with a unit"),
         (("backup", "--keep", "3"), 2, "--keep needs a URL"),
         (("backup", folder, "--dry-run"), 2, "what --keep would delete"),
         (("backup", folder, "--check-age", "1d", "--keep", "3"), 2, "makes no backup"),

@@ -138,7 +138,7 @@ async def test_a_half_restored_topic_is_recorded_and_its_restore_goes_on_after_a
         cut_off_after(broken, "/batches", 2)
         await kraft(source, *restore, code=5)
     assert f"{prefix}t was being restored" in (await kraft(source, "backup", folder, code=1)).err
-    assert "Going on with the restore from checkpoint 1" in (await kraft(source, *restore)).err
+    assert "Resuming the restore from checkpoint 1" in (await kraft(source, *restore)).err
     assert expected == await source.read(f"{prefix}t")
     assert f"the rest of topic {prefix}t" in (await kraft(target, "restore", folder, code=1)).err
     await kraft(target, "restore", folder, "--topics", "t", "--prefix", "x")

@@ -115,7 +115,7 @@ async def test_r8_the_last_checkpoint_of_each_history_stays_when_older_directori
         said = (await kraft(source, "backup", folder, "--keep", 1)).out
         assert [3, newest] == numbers_in(folder)
         assert "Checkpoint 3 stays" in said
-        assert "gone for good" not in said
+        assert "deleted permanently" not in said
     await kraft(source, "restore", folder, "--topics", "late")
     assert late == await source.read("late")
     (folder / checkpoint_key(3)).unlink()  # as the command says

@@ -49,7 +49,7 @@ async def test_r9_a_hidden_topic_stops_the_backup_in_the_same_way_whether_or_not
 async def test_r9_a_topic_or_group_counts_as_deleted_if_the_cluster_says_so(source, folder, nightly):
     await source.http("DELETE", "/topics/shop-payments")
     await source.http("DELETE", "/consumer-groups/billing")
-    assert "gone for good: shop-payments" in (await nightly()).out
+    assert "deleted permanently: shop-payments" in (await nightly()).out
     assert [2] == numbers_in(folder)
 
 

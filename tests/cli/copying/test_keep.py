@@ -101,9 +101,9 @@ async def test_an_age_deletes_older_checkpoints_and_a_dry_run_first_names_the_to
     (folder / "topics" / "notes.txt").write_text("not Kraft's")
     before = files_in(folder)
     shown = (await kraft(source, "backup", folder, "--keep", "30d", "--dry-run")).out
-    assert "would now delete 1 checkpoint (1).\nThese deleted topics would be gone for good: gone." in shown
+    assert "would now delete 1 checkpoint (1).\nThese deleted topics would be deleted permanently: gone." in shown
     assert before == files_in(folder)
-    assert "are gone for good: gone." in (await kraft(source, "backup", folder, "--keep", "30d")).out
+    assert "are deleted permanently: gone." in (await kraft(source, "backup", folder, "--keep", "30d")).out
     assert ([2, 3], False, True) == (numbers_in(folder), gone_folder.exists(), (folder / "topics/notes.txt").exists())
 
 
@@ -153,7 +153,7 @@ async def test_r7_a_deletion_that_is_refused_or_cut_short_is_reported_and_the_ne
     with monkeypatch.context() as locked:
         fail_after(locked, FolderStore, "delete", lambda *_: True, deletions_count, StoreError("AccessDenied"))
         ended = await kraft(source, "backup", folder, "--keep", 1, "--format", "json", "--quiet")
-    assert "the backup counts, but --keep could not delete everything: AccessDenied" in ended.err
+    assert "the backup succeeded, but --keep could not delete everything: AccessDenied" in ended.err
     assert [1, 2, 3] == json.loads(ended.out)["deleted_checkpoints"] + numbers_in(folder)
     await check_all(kraft, folder)
     await kraft(source, "backup", folder, "--keep", 1)
@@ -171,7 +171,7 @@ async def test_r7_nothing_is_deleted_beside_an_unreadable_checkpoint_or_in_a_clu
     of_store = Checkpoint(number=4, created_ms=0, cluster_id=source.node.cluster_id, token=uuid.uuid4())
     (folder / checkpoint_key(4)).write_bytes(encode_checkpoint(of_store))
     for more in [(), ("--dry-run",)]:
-        assert "is the store of this" in (await kraft(source, "backup", folder, "--keep", 1, *more, code=4)).err
+        assert "remote storage of this" in (await kraft(source, "backup", folder, "--keep", 1, *more, code=4)).err
     assert before.items() <= files_in(folder).items()
 
 
@@ -250,4 +250,4 @@ async def test_r7_a_restore_whose_checkpoint_is_deleted_fails_and_says_so(
     async with paused(monkeypatch, TopicRestore, "write_records", target, "restore", folder) as restore:
         await kraft(source, "backup", folder, "--keep", 1)
     errors = capfd.readouterr().err
-    assert (1, True, False) == (restore.result(), "1 was deleted meanwhile" in errors, "goes on" in errors)
+    assert (1, True, False) == (restore.result(), "1 was deleted meanwhile" in errors, "to resume" in errors)

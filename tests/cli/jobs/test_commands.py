@@ -83,7 +83,7 @@ def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
         ("1.5", 1500, ""),
         ("0", 0, ""),
         ("1e9", 12 * 3_600_000, "too long"),
-        *((text, None, "no number of seconds") for text in ("", "-1", "nan", "5m")),
+        *((text, None, "not a number of seconds") for text in ("", "-1", "nan", "5m")),
     ],
 )
 def test_a_command_names_its_delay_on_any_line_which_is_not_its_reason(text, delay_ms, warning, caplog):

@@ -47,7 +47,9 @@ async def test_a_topic_that_exists_here_or_was_created_again_there_is_left_as_it
         await source.create(name)
         await source.fill(3, name)
     await target.create("existing")
-    assert "Left alone, since they exist here and are no mirrors of the source's: existing." in (await mirror()).err
+    assert (
+        "Skipped, since they exist here and are not mirrors of the source's topics: existing." in (await mirror()).err
+    )
     copied = await target.read("again")
     for name in ("again", "deleted"):
         await source.http("DELETE", f"/topics/{name}")
@@ -56,7 +58,7 @@ async def test_a_topic_that_exists_here_or_was_created_again_there_is_left_as_it
         await source.fill(5, name)
         await source.commit("g", 2, name)
     ended = await mirror(code=1)
-    assert "kraft: topic again: the source has deleted it and created it again" in ended.err
+    assert "kraft: topic again: the source has deleted and recreated it" in ended.err
     assert "`kraft mirror promote --force`: deleted." in ended.err
     assert (copied, (0, 0, [])) == (await target.read("again"), await target.read("existing"))
     assert (3, await source.read()) == ((await target.read("deleted"))[1], await target.read())
@@ -195,7 +197,7 @@ async def test_a_missing_right_is_named_on_either_side(kraft, target, tmp_path):
         (("--from", "a:1:2"), "expected host:port"),
         (("--from", "http://127.0.0.1:1"), "expected host:port"),
         (("--from", "user:password@127.0.0.1:1"), "expected host:port"),
-        (("--from", "127.0.0.1:1", "--topics", "("), "no regular expression"),
+        (("--from", "127.0.0.1:1", "--topics", "("), "not a regular expression"),
         (("--from", "127.0.0.1:1", "--from-config", "missing"), "missing"),
         (("--from", "127.0.0.1:1", "promote", "t"), "come after it"),
         (("--from", "127.0.0.1:1", "--schemas", "http://user:password@127.0.0.1:1"), "a login goes into --from-config"),
@@ -266,7 +268,7 @@ async def test_tls_takes_pem_and_pkcs12_and_says_how_to_convert_jks(source, tmp_
         for settings, message, code in [
             (ways["PEM"], "is not trusted: IP address mismatch", ExitCode.FAILURE),
             (any_name, "is not trusted: .* see ssl.truststore.location", ExitCode.FAILURE),
-            ("ssl.truststore.location=ca.pem" + any_name, "does not answer", ExitCode.UNAVAILABLE),
+            ("ssl.truststore.location=ca.pem" + any_name, "does not respond", ExitCode.UNAVAILABLE),
             ("ssl.truststore.location=old.jks", "-srckeystore old.jks -destkeystore old.p12", ExitCode.USAGE),
             ("ssl.truststore.location=ca.jks", "ssl.truststore.password is wrong", ExitCode.USAGE),
             ("ssl.truststore.location=own.key", "it has no certificate", ExitCode.USAGE),

@@ -49,7 +49,7 @@ async def test_m4_a_group_keeps_what_was_set_here_and_each_difference_is_named(
     said = (await mirror()).err
     assert [2, 8, 5, 7] == await offsets_here()
     assert "group replays keeps the offsets that were set here, behind those at the source (t-0: 2 here, 5 the" in said
-    assert "These groups have gone on here, and stay ahead of the source: gone-on." in said
+    assert "These groups have advanced here, and stay ahead of the source: gone-on." in said
     assert "group rewound was set back at the source, but not here, where it would skip records (t-0: 5 here, 3" in said
     assert "group follows" not in said
 

@@ -341,13 +341,13 @@ async def test_m2_promotion_waits_for_a_quiet_source_and_ends_the_copy(
 
     await promote("t")
     assert await source.read() == await target.read()
-    assert "Topic t takes writes already.\nPromoted topic other.\n" == (await promote("t", "other")).out
+    assert "Topic t is already writable.\nPromoted topic other.\n" == (await promote("t", "other")).out
     await target.http("POST", "/topics/t/records", json=RECORD)
     promoted = await target.read()
     await source.fill(5)
     await source.commit("g", 2)
     await source.http("PUT", "/topics/t/configs/retention.ms", json={"value": "1000000"})
-    assert "Left alone" in (await mirror()).err
+    assert "Skipped, since" in (await mirror()).err
     assert (promoted, {}) == (await target.read(), await target.offsets())
     assert "1000000" != target.node.image.topic("t").configs["retention.ms"]
     assert "t-0 ends at offset 5, at the source at 9" in (await promote("t", code=4)).err

@@ -33,7 +33,7 @@ class Result:
         A queue counts as running for 30 s after its last request. Its jobs then come again, which loses none.
         A take-over may also name a topic that was deleted before, for which health has advice too.
         """
-        is_named = "has workers over HTTP" in self.errors or "the store's last owner has deleted it" in self.errors
+        is_named = "has workers over HTTP" in self.errors or "of the remote storage has deleted it" in self.errors
         return self.code == 0 or (self.code == 1 and is_named)
 
     def __str__(self) -> str:

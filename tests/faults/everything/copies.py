@@ -160,7 +160,7 @@ class Mirror:
         """
         with self.stopped():
             result = self._second.run(*self._words, "--once", "--timeout", "15")
-            has_stopped = result.code != 0 or "Left alone" in result.errors
+            has_stopped = result.code != 0 or "Skipped, since" in result.errors
             if has_stopped and len(self._evidence.steps) > self._steps_before:
                 self._evidence.counts["mirrors that stopped after a destructive step, and were begun again"] += 1
                 self._second.renew()

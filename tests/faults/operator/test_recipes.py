@@ -159,7 +159,7 @@ def test_after_a_disk_error_others_lead_until_the_disk_is_repaired_and_the_node_
     shell("kraft partition transfer-leader --preferred")
     fail(disk_of_node_2, DATA, errno.EIO)
     shell.write("orders", "wednesday")
-    wait_until(lambda: re.search(r"(?m)^ *2 +out of service", shell("kraft broker list")), "the controller fences it")
+    wait_until(lambda: re.search(r"(?m)^ *2 +offline", shell("kraft broker list")), "the controller fences it")
     shell.await_status("node 2")
     url = json.loads(shell("kraft status --format json", may_fail=True))["nodes"][0]["http"]
     with Client("127.0.0.1", int(url.rpartition(":")[2]), timeout_s=60) as client:
