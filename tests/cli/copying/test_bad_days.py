@@ -243,7 +243,7 @@ async def test_wrong_arguments_are_refused_at_once(kraft, source, folder):
         (("restore", folder, "--checkpoint", "yesterday"), 2, "neither a number nor a time"),
         (("restore", folder), 5, "does not exist"),
         (("restore", folder, "-c", "mirror.source=x"), 2, "expected KEY=VALUE"),
-        (("restore", folder, "--list", "--dry-run"), 2, "neither"),
+        (("restore", folder, "--list", "--dry-run"), 2, "can't be combined"),
     ]:
         assert message in (await kraft(source, *arguments, code=code)).err
     assert not folder.exists()
