@@ -219,7 +219,7 @@ def _reason(gap: Gap) -> str:
             producer = f" of producer {gap.producer_id}" if gap.producer_id >= 0 else ""
             return f"a transaction{producer} was still open"
         case GapCause.UNANSWERED:
-            return "it did not answer, or could not be copied"
+            return "it did not respond, or could not be copied"
         case GapCause.NOT_COPIED:
             return "its topic has remote.log.copy.disable"
         case GapCause.LOST:

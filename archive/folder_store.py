@@ -45,7 +45,7 @@ class FolderStore:
                 self._root.mkdir()
                 _DISK.fsync_directory(str(self._root.parent))
         except OSError as error:
-            raise StoreError(f"cannot make the folder {self.url}: {error.strerror}") from error
+            raise StoreError(f"cannot create the folder {self.url}: {error.strerror}") from error
 
     async def exists(self) -> bool:
         return await self._run("list", "the files", self._root.is_dir)

@@ -48,7 +48,7 @@ def decode_frame(kind: bytes, content_type: type[T], data: Buffer, *, place: str
         raise damaged_file(place, f"it has only {len(view)} bytes")
     found_kind, version, size_bytes, crc = _FIELDS.unpack_from(view)
     if found_kind != kind or _CRC.unpack_from(view, _FIELDS.size)[0] != crc32c(view[: _FIELDS.size]):
-        raise damaged_file(place, "it does not begin as such a file does")
+        raise damaged_file(place, "it does not have the header of such a file")
     if version > READ_VERSION_MAX:
         raise NewerFormatError(
             f"{place} has format {version}, and this Kraft reads up to {READ_VERSION_MAX}: use a later version of Kraft"

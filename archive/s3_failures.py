@@ -17,12 +17,12 @@ _BUSY_CODES: Final = frozenset(
 """The error codes for which S3 wants a retry. They come with the status 400 or 409, or within a 200 for a deletion."""
 _WRONG_KEYS: Final = frozenset({"InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken"})
 _CAUSE_CHARACTERS_MAX: Final = 200
-_NO_ANSWER_IN_TIME: Final = "the server does not answer in time"
+_NO_ANSWER_IN_TIME: Final = "the server does not respond in time"
 _WRONG_SETTINGS: Final = (
     (r"redirect without LOCATION", "the bucket is in another region: name that in the URL, as ?region=NAME"),
     (r"InvalidCertificate\(\s*(\w+)", r"its certificate is not trusted (\1); SSL_CERT_FILE names a private authority"),
     (r"InvalidMessage\(", "the server does not speak HTTPS: correct the endpoint"),
-    (r"ETag Header missing", "the server does not answer as S3 does: correct the endpoint"),
+    (r"ETag Header missing", "the server does not respond as S3 does: correct the endpoint"),
 )
 """Patterns in the library's error text that show a wrong setting, each with the cause to report. No retry helps."""
 
@@ -61,11 +61,11 @@ class S3RequestError(Exception):
         if self.code in _WRONG_KEYS:
             return f"the server refuses the keys ({self.code}): check {KEY_VARIABLES}"
         if self.code == "AccessDenied":
-            return "the server denies it (AccessDenied): check the rights of the keys, and the bucket's policy"
+            return "the server denies it (AccessDenied): check the permissions of the keys, and the bucket's policy"
         if not self.code:
-            return "the server answers " + _search(r"status code: (\d{3}[\w ]*)", text)
+            return "the server responds with " + _search(r"status code: (\d{3}[\w ]*)", text)
         message = _search(r"<Message>([^<]*)</Message>", text)
-        return f"the server answers {self.code}" + (f": {message}" if message else "")
+        return f"the server responds with {self.code}" + (f": {message}" if message else "")
 
     @property
     def is_busy(self) -> bool:

@@ -45,10 +45,10 @@ def parse_store_url(text: str) -> FolderUrl | S3Url:
     """Parse a store's URL, or raise ValueError that says what is wrong. The path of a folder may be relative."""
     scheme, separator, rest = text.partition("://")
     if not text or "\0" in text:
-        raise ValueError(f"the store's URL is empty or has a zero byte: {_FORMS}")
+        raise ValueError(f"the storage URL is empty or has a zero byte: {_FORMS}")
     if not separator or "/" in scheme:
         if re.match(r"(?i)s3:", text):
-            raise ValueError(f"the store's URL lacks a slash after s3: {_FORMS}")
+            raise ValueError(f"the storage URL lacks a slash after s3: {_FORMS}")
         return FolderUrl(text)
     if scheme.lower() == "file":
         if not rest.startswith("/"):

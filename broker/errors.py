@@ -83,7 +83,7 @@ class StoreUnavailableError(RefusedError):
 
     @classmethod
     def of_slow_store(cls, log_name: str) -> "StoreUnavailableError":
-        return cls(log_name, "the store is slow or does not answer; try again")
+        return cls(log_name, "remote storage is slow or does not respond; try again")
 
 
 class StoreConflictError(RefusedError):

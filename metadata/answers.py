@@ -194,7 +194,7 @@ class AnswerWindow(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         if answer is None and sequence <= self.left_up_to:
             return OutcomeUnknownAnswer(
                 index=0,
-                message=f"sequence {sequence} is older than the {bounds.ANSWERS_KEPT} stored answers; "
+                message=f"sequence {sequence} is older than the {bounds.ANSWERS_KEPT} stored responses; "
                 "check the cluster for the outcome",
             )
         return answer

@@ -209,7 +209,7 @@ def read_key_set(url: str) -> bytes:
         refusal.close()  # it holds the connection
         raise
     except HTTPException as error:
-        raise OSError(f"no valid answer: {error!r}") from None
+        raise OSError(f"no valid response: {error!r}") from None
     return content
 
 

@@ -19,7 +19,7 @@ class Retries:
 
     def __init__(self, should_give_up: Callable[[], bool], leader_changes: Alarm) -> None:
         self.should_give_up = should_give_up
-        self.reason = "the brokers have not answered yet"
+        self.reason = "the brokers have not responded yet"
         """Why the last step failed."""
         self._backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, factor=1.5, alarm=leader_changes)
 

@@ -198,7 +198,7 @@ class BrokerCalls:
         for broker_id in sorted(delta.changed_brokers & self._links.keys()):
             broker = image.brokers.get(broker_id)
             if broker is None or broker.fenced:
-                self._links.pop(broker_id).close("it is not in service")
+                self._links.pop(broker_id).close("it is offline")
 
     async def close(self) -> None:
         await self.records.close()
@@ -245,7 +245,7 @@ class _Link:
     async def ask(self, request: Request, timeout_s: float) -> Reply:
         future: asyncio.Future[Reply | Exception] = self._loop.create_future()
         self._waiting[request.number] = request, future
-        timer = self._loop.call_later(timeout_s, self.close, f"no answer within {timeout_s:g} s")
+        timer = self._loop.call_later(timeout_s, self.close, f"no response within {timeout_s:g} s")
         try:
             if self._connection is not None:
                 self._connection.send(request)

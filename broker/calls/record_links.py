@@ -214,7 +214,7 @@ class _Link:
                 connection.queue((self._own_id, -1, number, CANCEL, None))
         if isinstance(outcome, str):
             raise OutcomeUnknownError(
-                ErrorCode.NETWORK_EXCEPTION, f"broker {self._broker_id} did not answer: {outcome}"
+                ErrorCode.NETWORK_EXCEPTION, f"broker {self._broker_id} did not respond: {outcome}"
             )
         return outcome
 

@@ -202,7 +202,7 @@ def _machine_name() -> str:
     except TimeoutError as error:
         raise ConfigError(
             f"advertised.listeners has no host, and this machine's name is not known, because {error}: "
-            "state the host there, or mend the name server"
+            "state the host there, or fix the name server"
         ) from None
 
 

@@ -126,7 +126,7 @@ def identify_directory(path: Path, *, cluster_id: str, node_id: int) -> uuid.UUI
             write_meta_properties(path, identity)
     except OSError as error:
         raise ConfigError(
-            f"log.dirs: {path} can't be used ({error.strerror}): mend the disk, or remove it from the list and "
+            f"log.dirs: {path} can't be used ({error.strerror}): repair the disk, or remove it from the list and "
             "accept that its partitions are unavailable"
         ) from error
     check_meta_properties(path, identity, node_id=node_id, cluster_id=cluster_id)

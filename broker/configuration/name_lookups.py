@@ -35,4 +35,4 @@ def look_up(ask: Callable[[], Answer]) -> Answer:
     thread.join(LOOKUP_TIMEOUT_S)
     if answers:
         return answers[0]
-    raise errors[0] if errors else TimeoutError(f"the name server has given no answer for {LOOKUP_TIMEOUT_S:g} s")
+    raise errors[0] if errors else TimeoutError(f"the name server has not responded for {LOOKUP_TIMEOUT_S:g} s")

@@ -17,7 +17,7 @@ def store_url(text: str) -> str:
     try:
         parse_store_url(text)
     except ValueError as error:
-        raise ValueError(f"the URL of a store: {error}") from None
+        raise ValueError(f"the URL of remote storage: {error}") from None
     return text
 
 

@@ -53,8 +53,8 @@ class Choice(NamedTuple):
     def describe_loss(self) -> str:
         """Return sentences for an operator that say which records the election gives up."""
         if (end_offset := self.end_offset_of(self.leader)) is None:
-            return f"Broker {self.leader} does not answer, so it is not known which records are given up."
-        sentences = [f"Any records from offset {end_offset} on are given up."]
+            return f"Broker {self.leader} does not respond, so it is not known which records are lost."
+        sentences = [f"Any records from offset {end_offset} on are lost."]
         for broker_id, log in sorted(self.logs.items(), key=lambda entry: entry[0] != self.leader):
             if log is None or not log.end_offset:
                 sentences.append(f"Broker {broker_id} has no records.")
@@ -62,7 +62,7 @@ class Choice(NamedTuple):
             text = f"Broker {broker_id}'s log {'' if log.is_intact else 'is damaged and '}ends at {log.end_offset}"
             sentences.append(f"{text}, and it sets the rest aside." if log.end_offset > end_offset else f"{text}.")
         sentences += [
-            f"Broker {broker_id} does not answer. If it returns with more records, it sets them aside."
+            f"Broker {broker_id} does not respond. If it returns with more records, it sets them aside."
             for broker_id in sorted((*self.silent_ids, *self.absent_ids))
         ]
         return " ".join(sentences)
@@ -106,7 +106,7 @@ def lacks_answers(choice: Choice) -> bool:
 def unanswered_refusal(name: PartitionName, choice: Choice) -> PartitionRefusal:
     """Return the refusal for a partition whose choice `lacks_answers`."""
     message = (
-        f"broker {choice.silent_ids[0]} is in service but does not say how long its log is, so no leader was elected: "
+        f"broker {choice.silent_ids[0]} is online but does not say how long its log is, so no leader was elected: "
         "try again, stop that broker, or name the leader"
     )
     return _refusal(name, RefusedError(ErrorCode.REQUEST_TIMED_OUT, message))

@@ -132,7 +132,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
             self._creating.add_done_callback(self._on_created)
         await asyncio.shield(self._creating)
         if not self.has_topic:  # another broker has created it, and this broker's image is behind
-            raise _not_available_error(f"{self._topic.name} is being made")
+            raise _not_available_error(f"{self._topic.name} is being created")
 
     def _on_created(self, _: asyncio.Task[None]) -> None:
         self._creating = None
@@ -142,9 +142,9 @@ class CoordinatorHost(ABC, Generic[ShardType]):
             await self._node.admin(self._topic, timeout_s=CREATE_TIMEOUT_S, is_patient=False)
         except RefusedError as refused:
             if refused.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-                raise self._creation_error(f"cannot be made yet: {refused.message}") from refused
+                raise self._creation_error(f"cannot be created yet: {refused.message}") from refused
         except OutcomeUnknownError as unknown:
-            raise self._creation_error(f"is being made: {unknown.message}") from unknown
+            raise self._creation_error(f"is being created: {unknown.message}") from unknown
 
     def _creation_error(self, state: str) -> RefusedError:
         """Return the error for a topic that could not be created, and note the refusal for health (H2)."""

@@ -619,4 +619,4 @@ async def _checkpoint_in_steps(directory: LogDirectory) -> None:
 
 
 def _offline_reason(directory: LogDirectory) -> str:
-    return f"log directory {directory.path} is offline ({directory.failure}): mend or replace the disk, then restart"
+    return f"log directory {directory.path} is offline ({directory.failure}): repair or replace the disk, then restart"

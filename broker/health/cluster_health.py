@@ -250,7 +250,7 @@ class PartitionSurvey:
         # A move takes the replicas off each broker that `--to` leaves out, even if that broker is only restarting.
         staying = {b.broker_id for b in self.image.brokers.values() if b.mark != "drained"}
         away = (self.holding & staying).difference(self.receivers)
-        when = " once all brokers are in service" if away else ""
+        when = " once all brokers are online" if away else ""
         to = ",".join(map(str, sorted(away.union(self.receivers))))
         yield Finding(
             Condition.FEW_RACKS,
@@ -404,16 +404,16 @@ def _lost_reason(partitions: list[NamedPartition]) -> str:
         f"{len(partitions)} of them ({_names(partitions)}) lost the last replica that had all records: that "
         "replica's directory is gone, or was replaced by an older copy. Put the newest directory back, or accept "
         "that records may be lost and elect a leader from the replicas that are left. Start them all first, "
-        "because the election chooses the running replica with the best log: "
+        "because the election chooses the running replica with the most complete log: "
         f"`kraft partition transfer-leader {name}{' ' if name else ''}--unclean`"
     )
 
 
 def _silence_reason(node_ids: list[int], *, has_replicas: bool) -> str:
     if len(node_ids) == 1:
-        reason = f"{name_nodes(node_ids)} does not answer: start it if it has stopped, or else check its network"
+        reason = f"{name_nodes(node_ids)} does not respond: start it if it has stopped, or else check its network"
         return reason if has_replicas else f"{reason}; it has no replicas, so you can also remove it from the cluster"
-    reason = f"{name_nodes(node_ids)} do not answer: start them if they have stopped, or else check their network"
+    reason = f"{name_nodes(node_ids)} do not respond: start them if they have stopped, or else check their network"
     return reason if has_replicas else f"{reason}; they have no replicas, so you can also remove them from the cluster"
 
 
@@ -481,8 +481,8 @@ def schedule_loss_notices(image: Image) -> list[Finding]:
     if not image.losses or not any(map(is_schedule_log, image.topics)):
         return []
     notice = (
-        "schedules are kept as records too: those that were made just before the loss may be gone, and those that were "
-        "delivered or cancelled just before it may write their records again"
+        "schedules are kept as records too: those that were created just before the loss may be gone, and those that "
+        "were delivered or cancelled just before it may write their records again"
     )
     return [Finding(Condition.RECORDS_LOST, notice)]
 
@@ -499,7 +499,7 @@ def refused_webhook_notices(troubles: ClusterTroubles, topic_names: Container[st
         Finding(
             Condition.WEBHOOKS_REFUSED,
             f"topic {name} has refused {count:,} {'webhook' if count == 1 else 'webhooks'} with status {status}, and "
-            f"the sender may not try again: {reasons[name, status]}. This notice ends a day after the last refusal",
+            f"the sender might not retry: {reasons[name, status]}. This notice ends a day after the last refusal",
         )
         for (name, status), count in ranked[:WEBHOOKS_NAMED_MAX]
     ]
@@ -519,7 +519,7 @@ def slow_disk_reasons(speeds: DiskSpeeds, image: Image) -> Iterator[Finding]:
     slow = [disk for disk in speeds.disks if disk.is_slow and not disk.well_in_ms]
     running = {broker.broker_id for broker in image.brokers.values() if not broker.fenced}
     if len(running) > 1 and running <= {disk.broker_id for disk in slow} and not speeds.passed_over():
-        times = "; ".join(f"node {disk.broker_id} needs {_seconds(disk)} for a sync in {disk.path}" for disk in slow)
+        times = "; ".join(f"node {disk.broker_id} needs {_seconds(disk)} for an fsync in {disk.path}" for disk in slow)
         yield Finding(
             Condition.DISK_SLOW,
             f"the disks of all nodes are slow, so moving leaders would not help ({times}): "
@@ -529,8 +529,8 @@ def slow_disk_reasons(speeds: DiskSpeeds, image: Image) -> Iterator[Finding]:
     for disk in slow:
         yield Finding(
             Condition.DISK_SLOW,
-            f"the disk of node {disk.broker_id} is slow, a sync in log directory {disk.path} takes {_seconds(disk)}: "
-            f"look for other load on it or a limit of its volume, or replace it. "
+            f"the disk of node {disk.broker_id} is slow, an fsync in log directory {disk.path} takes {_seconds(disk)}: "
+            f"look for other load on it or an IOPS limit on its volume, or replace it. "
             f"{_consequence(disk, speeds, running, image)}",
         )
 
@@ -540,8 +540,8 @@ def recovering_disk_notices(speeds: DiskSpeeds) -> Iterator[Finding]:
         if disk.is_slow and disk.well_in_ms:
             yield Finding(
                 Condition.DISK_WAS_SLOW,
-                f"the disk of node {disk.broker_id} was slow, a sync in log directory {disk.path} took "
-                f"{_seconds(disk)}: it counts as healthy if its syncs stay fast for {-(-disk.well_in_ms // 1000)} s",
+                f"the disk of node {disk.broker_id} was slow, an fsync in log directory {disk.path} took "
+                f"{_seconds(disk)}: it counts as healthy if fsync stays fast for {-(-disk.well_in_ms // 1000)} s",
             )
 
 

@@ -1,6 +1,6 @@
-"""The table of everything that health can report: each condition with its name, its severity and its recipe (pure).
+"""The table of everything that health can report: each condition with its name, its severity and its runbook (pure).
 
-`kraft status`, the HTTP answer, the console, the metric `kraft_health_condition` and the table in
+`kraft status`, the HTTP response, the console, the metric `kraft_health_condition` and the table in
 docs/operate/troubleshooting.md all come from this table. Operators write alert rules with the names, so a released name
 must stay. The text of a finding may change.
 """
@@ -19,11 +19,11 @@ Severity = Literal["critical", "warning", "notice"]
 
 @unique
 class Condition(Enum):
-    """One kind of reason or notice. Each row has a severity, a meaning, and the place of the recipe below docs/."""
+    """One kind of reason or notice. Each row has a severity, a meaning, and the place of the runbook below docs/."""
 
     # Nodes and the quorum.
     CLUSTER_DOWN = ("critical", "No node runs.", "operate/node-failures.md")
-    NODE_DOWN = ("warning", "A node has stopped, or does not answer.", "operate/node-failures.md")
+    NODE_DOWN = ("warning", "A node has stopped, or does not respond.", "operate/node-failures.md")
     NODE_NOT_READY = (
         "warning",
         "A node runs, but serves no clients.",
@@ -40,7 +40,11 @@ class Condition(Enum):
         "operate/directory-copies.md#how-the-cluster-treats-restored-directories",
     )
     NO_CONTROLLER = ("critical", "The metadata quorum has no leader.", "operate/node-failures.md")
-    MAJORITY_MISSING = ("critical", "Most voters are away, and may be lost.", "operate/lost-majority.md")
+    MAJORITY_MISSING = (
+        "critical",
+        "A majority of the voters is unreachable, and may be lost.",
+        "operate/lost-majority.md",
+    )
     METADATA_LOST = (
         "critical",
         "The only voter has lost its metadata.",
@@ -66,7 +70,7 @@ class Condition(Enum):
     # The network, load and clocks.
     LINK_CUT = (
         "warning",
-        "Two nodes do not reach each other.",
+        "Two nodes can't reach each other.",
         "operate/network-failures.md#network-partition-between-two-nodes",
     )
     PORT_BLOCKED = ("warning", "A replication port can't be reached.", "operate/network-failures.md#a-port-is-blocked")
@@ -75,25 +79,25 @@ class Condition(Enum):
         "A link between nodes loses large packets.",
         "operate/network-failures.md#large-packets-are-dropped-mtu-mismatch",
     )
-    NODE_FLAPS = ("warning", "A node keeps dropping out.", "operate/network-failures.md#a-node-flaps")
+    NODE_FLAPS = ("warning", "A node is flapping: it keeps dropping out.", "operate/network-failures.md#a-node-flaps")
     CONNECTIONS_FULL = (
         "critical",
-        "A node has `max.connections`, and refuses new clients.",
+        "A node has reached `max.connections`, and refuses new clients.",
         "operate/network-failures.md#too-many-connections",
     )
     ADDRESS_AT_LIMIT = (
         "warning",
-        "A client's address has `max.connections.per.ip`.",
+        "A client's address has reached `max.connections.per.ip`.",
         "operate/network-failures.md#too-many-connections",
     )
     LINK_REFUSED = (
         "notice",
-        "A copy of a node, or a second cluster, runs.",
+        "A copy of a node, or a second cluster, is running.",
         "operate/disk-failures.md#when-the-second-cluster-does-not-stop",
     )
     ADDRESS_CHANGED = (
         "warning",
-        "The machine has another address than its nodes use.",
+        "The machine's address is no longer the one that its nodes use.",
         "operate/security.md#choose-or-change-the-address",
     )
     CERTIFICATE_EXPIRES = ("warning", "A node's certificate expires soon.", "operate/security.md#renew-certificates")
@@ -110,8 +114,8 @@ class Condition(Enum):
     CLOCK_WRONG = ("warning", "The nodes' clocks are minutes apart.", "operate/network-failures.md#clock-skew")
 
     # Disks.
-    DISK_FULL = ("critical", "A log directory takes no more records.", "operate/disk-failures.md#disk-full")
-    DISK_SLOW = ("warning", "A disk's syncs are slow.", "operate/disk-failures.md#disk-slow")
+    DISK_FULL = ("critical", "A disk is full, and accepts no more records.", "operate/disk-failures.md#disk-full")
+    DISK_SLOW = ("warning", "A disk is slow to fsync.", "operate/disk-failures.md#disk-slow")
     DISK_WAS_SLOW = ("notice", "A slow disk has just become fast again.", "operate/disk-failures.md#disk-slow")
     DISK_OFFLINE = (
         "critical",
@@ -162,12 +166,12 @@ class Condition(Enum):
     # Transactions, groups, queues, schedules and webhooks.
     TRANSACTION_HANGS = (
         "critical",
-        "A transaction does not end.",
+        "A transaction hangs.",
         "operate/hanging-transactions.md#a-transaction-hangs",
     )
     GROUP_MOVED_BACK = (
         "notice",
-        "A group was moved back after a loss of records.",
+        "A group's offset was moved back after data loss.",
         "guides/consumer-groups.md#when-a-log-loses-records",
     )
     GROUP_OVERTAKEN = (
@@ -180,19 +184,27 @@ class Condition(Enum):
         "A queue can't write its dead letters.",
         "guides/dead-letters.md#when-a-dead-letter-cant-be-written",
     )
-    JOBS_EXPIRED = ("notice", "Unfinished jobs have left the log.", "guides/queues.md#dropped-and-expired-jobs")
-    JOBS_DROPPED = ("notice", "Jobs were given up without a dead letter.", "guides/queues.md#dropped-and-expired-jobs")
+    JOBS_EXPIRED = (
+        "notice",
+        "Jobs were removed from the log before they were finished.",
+        "guides/queues.md#dropped-and-expired-jobs",
+    )
+    JOBS_DROPPED = (
+        "notice",
+        "Failed jobs were dropped without a dead letter.",
+        "guides/queues.md#dropped-and-expired-jobs",
+    )
     QUEUE_PAUSED = ("notice", "A queue is paused.", "guides/queues.md#pause-a-queue")
     SCHEDULES_OVERDUE = ("warning", "Scheduled records are late.", "guides/schedules.md#when-a-record-is-overdue")
     WEBHOOKS_REFUSED = ("notice", "A topic has refused webhooks.", "guides/webhooks.md#refused-webhooks")
 
-    # The store.
+    # Remote storage.
     STORE_FAILS = (
         "warning",
-        "The store can't be used, or lacks a file.",
+        "Remote storage is unavailable, or a file in it is missing.",
         "operate/store-failures.md#remote-storage-is-unavailable",
     )
-    STORE_LEFTOVERS = ("notice", "The store has records that a take-over has left out.", "operate/take-over.md")
+    STORE_LEFTOVERS = ("notice", "Remote storage has records that a take-over has left out.", "operate/take-over.md")
 
     def __init__(self, severity: Severity, meaning: str, recipe: str) -> None:
         self.severity: Final = severity
@@ -220,5 +232,5 @@ class Finding(NamedTuple):
 
     @property
     def is_reason(self) -> bool:
-        """Whether the finding makes the cluster unwell. Otherwise it is a notice."""
+        """Whether the finding makes the cluster unhealthy. Otherwise it is a notice."""
         return self.condition.severity != "notice"

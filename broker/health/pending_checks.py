@@ -24,7 +24,7 @@ class Check(StrEnum):
 
 
 _TEXTS: Final[dict[str, str]] = {
-    Check.STORE: "whether the store is this cluster's",
+    Check.STORE: "whether the remote storage belongs to this cluster",
     Check.TRANSACTIONS: "whether a transaction of an earlier leader hangs",
     Check.CLOCK: "whether the clock is right",
 }

@@ -23,7 +23,7 @@ def readiness_reasons(
     if not is_registered:
         reasons.append("not registered yet")
     elif not is_in_service:
-        reasons.append("fenced: the controller has not taken this broker into service yet")
+        reasons.append("fenced: the controller has not brought this broker online yet")
     if not has_committed_directory(quorum.status()):
         reasons.append("this voter has a new metadata directory, and does not count until it has caught up")
     if not has_disk:

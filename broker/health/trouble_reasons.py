@@ -33,7 +33,7 @@ _LOSS_TEXTS: Final[dict[LossCause, str]] = {
     "recovery": "a recovery of the quorum has kept only the records that the remaining nodes had",
     "unclean election": "an unclean election has chosen a replica that was not in sync",
     "shorter log": "a leader's log was shorter after a restart than before, or was not synced when its node crashed",
-    "take-over": "a take-over has restored the store's checkpoint, which lacks the records written after it",
+    "take-over": "a take-over has restored the checkpoint in remote storage, which lacks the records written after it",
 }
 
 
@@ -103,13 +103,13 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
     for node_id in sorted({*troubles.hanging} - _losing_large_packets(troubles)):
         yield Finding(
             Condition.NODE_HANGS,
-            f"node {node_id} runs and is not in service: its log shows whether it is still starting; "
+            f"node {node_id} is running but sends no heartbeats: its log shows whether it is still starting; "
             "if not, it hangs, so restart it",
         )
     for node_id in troubles.without_disk:
         yield Finding(
             Condition.DISK_OFFLINE,
-            f"node {node_id} has no log directory left: mend or replace its disk, then restart it",
+            f"node {node_id} has no log directory left: repair or replace its disk, then restart it",
         )
     for node_id in troubles.overwhelmed:
         yield Finding(
@@ -149,9 +149,9 @@ def _port_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
         if all(port.loses_large_packets for port in ports):
             yield Finding(
                 Condition.LARGE_PACKETS_LOST,
-                f"large packets vanish between node {owner_id} ({ports[0].address}) and "
+                f"large packets are dropped between node {owner_id} ({ports[0].address}) and "
                 f"{name_nodes([port.broker_id for port in ports])}, although small ones pass: correct the MTU on that "
-                "way. Meanwhile other replicas lead where that helps",
+                "route. Meanwhile leadership moves to other replicas where that helps",
             )
             continue
         errors = "; ".join(sorted({port.error for port in ports}))
@@ -159,7 +159,7 @@ def _port_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
             Condition.PORT_BLOCKED,
             f"node {owner_id} runs, but {name_nodes([port.broker_id for port in ports])} can't reach its replication "
             f"port {ports[0].address} ({errors}): open that port between these nodes, or correct "
-            f"advertised.listeners of node {owner_id}. Meanwhile other replicas lead where that helps",
+            f"advertised.listeners of node {owner_id}. Meanwhile leadership moves to other replicas where that helps",
         )
 
 
@@ -167,7 +167,10 @@ def flap_reasons(node_ids: Sequence[int]) -> list[Finding]:
     """Return a reason for each node that must wait before it is in sync again (L1). All leaders use the same words."""
     advice = "repair its network or its machine; a planned restart ends the wait"
     return [
-        Finding(Condition.NODE_FLAPS, f"node {node_id} keeps dropping out, so it must wait to be in sync: {advice}")
+        Finding(
+            Condition.NODE_FLAPS,
+            f"node {node_id} keeps dropping out, so it must wait to rejoin the in-sync replicas: {advice}",
+        )
         for node_id in node_ids
     ]
 
@@ -198,8 +201,8 @@ def dropped_job_notices(troubles: ClusterTroubles) -> list[Finding]:
         Finding(
             Condition.JOBS_DROPPED,
             f"share group {queue.group_id!r} has dropped {queue.dropped_count} "
-            f"{'job' if queue.dropped_count == 1 else 'jobs'} of {queue.partition}: it gave them up without a dead "
-            "letter; name a topic for dead letters in the group's setting errors.deadletterqueue.topic.name, or "
+            f"{'job' if queue.dropped_count == 1 else 'jobs'} of {queue.partition}: they failed, and no dead "
+            "letter was written; name a dead-letter topic in the group's setting errors.deadletterqueue.topic.name, or "
             'if that is set, look for "jobs dropped" in the log of the partition\'s leader',
         )
         for queue in troubles.queues or ()
@@ -308,11 +311,11 @@ def store_reasons(reports: Iterable[StoreReport], *, can_take_over: bool) -> Ite
         for trouble in report.troubles:
             nodes.setdefault(trouble, []).append(str(report.broker_id))
     for trouble, node_ids in nodes.items():
-        reason = f"the store, for {'nodes' if len(node_ids) > 1 else 'node'} {', '.join(node_ids)}: {trouble}"
+        reason = f"remote storage, on {'nodes' if len(node_ids) > 1 else 'node'} {', '.join(node_ids)}: {trouble}"
         if "--take-over" in trouble and not can_take_over:
             reason += (
                 ". A take-over writes to internal topics, so it works only when enough replicas are in sync: "
-                "first start or add nodes, or drain those that are lost for good"
+                "first start or add nodes, or drain those that are permanently lost"
             )
         yield Finding(Condition.STORE_FAILS, reason)
 
@@ -335,7 +338,7 @@ def clock_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[Finding
         yield Finding(
             Condition.CLOCK_WRONG,
             f"the clocks of nodes {', '.join(undecided)} are minutes apart, and no majority agrees, so retention by "
-            "time may stand still: set the clocks, and check the machines' time service",
+            "time may be paused: set the clocks, and check NTP on these machines",
         )
     if view.wrong_clock is not None:
         clocks[view.node_id] = view.wrong_clock.ahead_ms
@@ -344,8 +347,8 @@ def clock_reasons(troubles: ClusterTroubles, view: NodeView) -> Iterator[Finding
             yield Finding(
                 Condition.CLOCK_WRONG,
                 f"the clock of node {node_id} is {_span(abs(ahead_ms))} {'ahead of' if ahead_ms > 0 else 'behind'} the "
-                "majority's, so retention by time is paused on that node: set its clock, and check its machine's "
-                "time service",
+                "majority's, so retention by time is paused on that node: set its clock, "
+                "and check NTP on its machine",
             )
 
 
@@ -363,7 +366,7 @@ def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[Finding]:
         yield Finding(
             Condition.DISK_FULL,
             f"the disk of node {disk.broker_id} is full: log directory {disk.path} has {_size(disk.free_bytes)} free "
-            f"and takes no {refused} (log.dir.reserved.bytes): free space, or lower retention",
+            f"and accepts no {refused} (log.dir.reserved.bytes): free space, or lower retention",
         )
         if (log := disk.unfreed) is not None:
             others = f" and of {disk.unfreed_count - 1} more" if disk.unfreed_count > 1 else ""
@@ -390,15 +393,15 @@ def hanging_advice(cause: str, partition: str, producer_id: int) -> str:
             return f"no coordinator will end it: `{command}`"
         case HangingCause.NO_COORDINATOR:
             return (
-                f"it is open in {partition}, and a coordinator that may know it does not answer: "
+                f"it is open in {partition}, and a coordinator that may know it does not respond: "
                 "`kraft transaction list` names that coordinator's partition; start or reconnect its brokers"
             )
         case HangingCause.OVERDUE:
-            advice = "start or reconnect its brokers, or mend their disks"
-            return f"it has timed out, but {partition} takes no writes: {advice}"
+            advice = "start or reconnect its brokers, or repair their disks"
+            return f"it has timed out, but {partition} accepts no writes: {advice}"
         case HangingCause.UNFINISHED:
             return (
-                "its commit or abort can't be completed, because a partition takes no writes: "
+                "its commit or abort can't be completed, because a partition accepts no writes: "
                 "`kraft transaction describe ID` shows which partition"
             )
     return "see `kraft transaction list --hanging`"
@@ -416,10 +419,10 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[Finding]:
         yield Finding(
             Condition.NO_CONTROLLER,
             "the metadata quorum has no leader: start the other voters"
-            + (f", or mend the network; node {view.node_id} does not reach {unreached}" if unreached else ""),
+            + (f", or fix the network; node {view.node_id} can't reach {unreached}" if unreached else ""),
         )
         yield Finding(
-            Condition.MAJORITY_MISSING, f"only if a majority of the voters is lost for good: {RECOVERY_ADVICE}"
+            Condition.MAJORITY_MISSING, f"only if a majority of the voters is permanently lost: {RECOVERY_ADVICE}"
         )
     elif leader_id is not None:
         if has_lost_leader:
@@ -439,11 +442,9 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[Finding]:
         )
         yield Finding(
             Condition.MAJORITY_MISSING,
-            f"only if a majority of the voters is lost for good, or has lost its disks: {RECOVERY_ADVICE}",
+            f"only if a majority of the voters is permanently lost, or has lost its disks: {RECOVERY_ADVICE}",
         )
 
 
 def _cut_reason(one: int, other: int) -> Finding:
-    return Finding(
-        Condition.LINK_CUT, f"nodes {one} and {other} do not reach each other: mend the network between them"
-    )
+    return Finding(Condition.LINK_CUT, f"nodes {one} and {other} can't reach each other: fix the network between them")

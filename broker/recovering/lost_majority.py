@@ -114,7 +114,7 @@ class LostMajority:
             if not led and all(one.has_tried_all for one in survivors):
                 return survivors
             if loop.time() > deadline_s and led:
-                raise _not_possible(f"node {led[0].node_id} follows the leader {led[0].leader_id}: mend the network")
+                raise _not_possible(f"node {led[0].node_id} follows the leader {led[0].leader_id}: fix the network")
             if loop.time() > deadline_s:
                 raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, "nothing was changed: nodes are starting; try again")
             await asyncio.sleep(POLL_S)
@@ -123,7 +123,7 @@ class LostMajority:
         try:
             return await ask(self._quorum, node_id, ListStanding(), Standing, timeout_s=ANSWER_TIMEOUT_S)
         except (PeerUnavailable, OutcomeUnknown) as error:
-            reason = f"nothing was changed: node {node_id} runs, but does not answer ({error}): try again, or stop it"
+            reason = f"nothing was changed: node {node_id} runs, but does not respond ({error}): try again, or stop it"
             raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, reason) from None
 
 
@@ -142,7 +142,7 @@ def _check_no_majority(survivors: Collection[Standing]) -> None:
     best = best_standing(survivors)
     voting = sorted(one.node_id for one in survivors if best.voters.has(one.node_id, one.directory))
     if best.voters.is_majority(len(voting)):
-        raise _not_possible(f"the voters {voting} answer, and are a majority of {sorted(best.voters.members)}")
+        raise _not_possible(f"the voters {voting} respond, and are a majority of {sorted(best.voters.members)}")
     if best.lineage is None:
         raise _not_possible("no running node has any metadata: start one that has, or restore it from a backup")
 
@@ -150,15 +150,15 @@ def _check_no_majority(survivors: Collection[Standing]) -> None:
 def _check_lost(question: BeginGeneration, survivors: Collection[Standing], silent: Sequence[int]) -> None:
     for one in survivors:
         if linked := sorted(set(one.linked).intersection(silent)):
-            raise _not_possible(f"node {linked[0]} runs, since node {one.node_id} reaches it: mend the network")
+            raise _not_possible(f"node {linked[0]} runs, since node {one.node_id} reaches it: fix the network")
     if question.lost is None or sorted(set(question.lost)) == silent:
         return
-    advice = f"name exactly those that are lost for good: --lost {','.join(map(str, silent))}"
+    advice = f"name exactly those that are permanently lost: --lost {','.join(map(str, silent))}"
     if living := sorted({one.node_id for one in survivors}.intersection(question.lost)):
-        raise _not_possible(f"node {living[0]} is not lost, it answers; {advice if silent else 'leave --lost out'}")
+        raise _not_possible(f"node {living[0]} is not lost, it responds; {advice if silent else 'leave --lost out'}")
     if not silent:
-        raise _not_possible("all nodes of the cluster answer; leave --lost out")
-    raise _not_possible(f"nodes {silent} do not answer: start those that can be started, and {advice}")
+        raise _not_possible("all nodes of the cluster respond; leave --lost out")
+    raise _not_possible(f"nodes {silent} do not respond: start those that can be started, and {advice}")
 
 
 def _not_possible(reason: str) -> RefusedError:

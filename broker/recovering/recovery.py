@@ -141,7 +141,7 @@ class Recovery:
 
     def _own_logs(self, *, stops_leading: bool) -> NodeLogs:
         if (registration := self._registration()) is None:
-            raise _no_controller(f"node {self._broker_id} still opens its log directories: try again soon")
+            raise _no_controller(f"node {self._broker_id} is still opening its log directories: try again soon")
         if stops_leading:
             self._stop_leading()
         logs = tuple(
@@ -201,7 +201,7 @@ class Recovery:
         self._controller.check_held()
         node_ids = sorted({self._broker_id, *self._quorum.connected_ids})
         if living := set(node_ids).intersection(question.lost or ()):
-            reason = f"nothing was recovered: node {min(living)} is not lost, it answers; leave --lost out"
+            reason = f"nothing was recovered: node {min(living)} is not lost, it responds; leave --lost out"
             raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, reason)
         nodes = await asyncio.gather(*map(self._logs_of, node_ids))
         plan = plan_recovery(self._node.image, nodes)

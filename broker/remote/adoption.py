@@ -190,9 +190,9 @@ async def _has_other_outcome(context: RemoteContext, files: PartitionFiles, lead
     if undecided := aborted.keys() & answer.open_offsets:
         name, producer_id = f"{context.image.topics[files.topic_id].name}-{files.partition}", aborted[min(undecided)]
         raise StoreConflictError(
-            f"the transaction of producer {producer_id} is still open in {name}, but the store has it as aborted. Run "
-            "this again when it has ended. Its timeout ends it, and so does kraft transaction abort with the id that "
-            "kraft transaction list shows. If no coordinator knows it, kraft status names the command that ends it"
+            f"the transaction of producer {producer_id} is still open in {name}, but remote storage has it as aborted. "
+            "Run this again when it has ended. Its timeout ends it, and so does kraft transaction abort with the id "
+            "that kraft transaction list shows. If no coordinator knows it, kraft status names the command that ends it"
         )
     return False
 
@@ -239,7 +239,7 @@ async def _ask_leader(
     except QuorumError:
         raise RefusedError(
             ErrorCode.LEADER_NOT_AVAILABLE,
-            "a stored partition has no leader to compare with the store: try again",
+            "a tiered partition has no leader to compare with remote storage: try again",
         ) from None
 
 
@@ -260,9 +260,9 @@ async def _is_outdated(files: PartitionFiles, topic: TopicCopy, own: StoredParti
     freed_offset = min(own.local_start_offset, adopted.end_offset)
     if own.is_freed and not await _are_equal_up_to(files, manifest, adopted, freed_offset):
         raise StoreConflictError(
-            f"{topic.name}-{files.partition} has other records than the store's checkpoint, and some of them have left "
-            "the disks, so they can't be set aside. After a rehearsal, keep them with --after-rehearsal. Otherwise "
-            "back them up to another URL, and give them up with "
+            f"{topic.name}-{files.partition} has other records than the checkpoint in remote storage, and some of them "
+            "have left the disks, so they can't be set aside. After a rehearsal, keep them with --after-rehearsal. "
+            "Otherwise back them up to another URL, and delete them with "
             f"`kraft topic trim {topic.name} -p {files.partition} -o {own.local_start_offset}`"
         )
     return True

@@ -180,7 +180,9 @@ class Checkpoints:
         writing = self._tasks.start(self._attempt(is_due=True), "checkpoint")
         await asyncio.wait([writing], timeout=ANSWER_WITHIN_S)
         if not writing.done():
-            raise OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, "the store is slow, and the checkpoint goes on")
+            raise OutcomeUnknownError(
+                ErrorCode.REQUEST_TIMED_OUT, "remote storage is slow, and the checkpoint is still being written"
+            )
         if isinstance(written := writing.result(), WrittenCheckpoint):
             return written
         raise unavailable(written)
@@ -381,7 +383,7 @@ class Checkpoints:
                     EndSweeps(checkpoint=CheckpointToken(number=checkpoint.number, token=checkpoint.token))
                 )
         except StoreError as error:
-            self._note_trouble("sweep", f"nothing more is deleted in the store: {error}")
+            self._note_trouble("sweep", f"nothing more is deleted in remote storage: {error}")
         except (RefusedError, OutcomeUnknownError, QuorumError):
             return  # the next controller sweeps
 

@@ -85,7 +85,9 @@ class ForgottenRecords:
     def check_readable(self, log: PartitionLog) -> None:
         """Raise StoreUnavailableError if records before the log's start may exist that the metadata does not name."""
         if (doubt := self._doubts.get(log.key)) is not None and not self._is_start_explained(log):
-            raise StoreUnavailableError(log.name, self._reason(doubt) or "the leader looks for them in the store")
+            raise StoreUnavailableError(
+                log.name, self._reason(doubt) or "the leader is looking for them in remote storage"
+            )
 
     def on_image_change(self) -> None:
         if self._doubts or self._has_forgotten_store:
@@ -158,14 +160,14 @@ class ForgottenRecords:
         """Return why the partition's readers wait and what an operator can do, or None if they need no help."""
         log = doubt.log
         if doubt.confirmed_start is None:
-            return doubt.failure and f"after a recovery they may be in the store, but {doubt.failure}"
+            return doubt.failure and f"after a recovery they may be in remote storage, but {doubt.failure}"
         if not self._ownership.is_owner:
-            return f"they are only in the store, and {self._ownership.obstacle}"
+            return f"they are only in remote storage, and {self._ownership.obstacle}"
         if log.config.is_tiered:
             return None  # the next upload finds the forgotten manifest
         policy = " -c cleanup.policy=delete" if log.config.compacts else ""
         return (
-            "they are only in the store, and the recovered metadata does not know that the topic is stored: run "
+            "they are only in remote storage, and the recovered metadata does not know that the topic is tiered: run "
             f"`kraft topic config {shlex.quote(log.topic_name)} -c remote.storage.enable=true{policy}`"
         )
 
@@ -184,5 +186,5 @@ class ForgottenRecords:
             others = f" and of {len(waiting) - 1} more partitions" if len(waiting) > 1 else ""
             return f"readers wait for the first records of {log.name}{others}: {reason}"
         if self._has_forgotten_store is None and self._look_failure is not None:
-            return f"after a recovery the store may have topics that the metadata lacks, but {self._look_failure}"
+            return f"after a recovery remote storage may have topics that the metadata lacks, but {self._look_failure}"
         return self._ownership.obstacle if self._has_forgotten_store else None

@@ -152,7 +152,7 @@ class Leaders:
         if has_gap(led, led.stored) and led.stored.has_records:
             # The records in the gap are certainly lost only at this point, because this cluster owns the store and the
             # upload has just searched it for them. So this is the place to advise a trim.
-            advice = f"give them up with {trim_command(led.log, led.log.log_start_offset)}"
+            advice = f"abandon them with {trim_command(led.log, led.log.log_start_offset)}"
             self._on_failure(led, f"{gap_reason(led.log, led.stored)}; {advice}")
             return
         led.failure, led.failures_count = None, 0
@@ -353,7 +353,7 @@ class Leaders:
             others = f" and {len(failing) - 1} more partitions are" if len(failing) > 1 else " is"
             found.append(f"{failing[0].log.name}{others} not stored: {failing[0].failure}")
         if self._uploads_count and self._context.now_s - self._progress_s >= UNSERVED_MS / 1000:
-            found.append("no upload has ended for over a minute: the store hangs, or is too slow")
+            found.append("no upload has finished for over a minute: remote storage hangs, or is too slow")
         if losses := [led.loss for led in self.partitions.values() if led.loss is not None and led.has_lost_records]:
             more = f"{len(losses)} partitions have lost records; " if len(losses) > 1 else ""
             found.append(more + losses[0].reason)
@@ -361,5 +361,7 @@ class Leaders:
             found.append(self._freeing_failure)
         brokers = self._context.image.brokers
         if down := sorted(one for one in self._blind_brokers if one in brokers and brokers[one].fenced):
-            found.append(f"no disk is freed for the replicas of brokers {down} until they have seen the store once")
+            found.append(
+                f"no disk is freed for the replicas of brokers {down} until they have reached remote storage once"
+            )
         return found

@@ -53,7 +53,7 @@ async def repair_own_copies(context: RemoteContext, store: Store, checkpoint: Ch
         await context.commit(StorePartitions(changes=tuple(some)))
     # The quorum ignores a change without an error if the partition's leader epoch has changed meanwhile.
     if any(context.stored((change.topic_id, change.partition)).number < change.number for change in changes):
-        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "a stored partition has got a new leader: run this again")
+        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "a tiered partition has a new leader: run this again")
 
 
 async def find_swept_records(context: RemoteContext, store: Store, checkpoint: Checkpoint) -> dict[Key, int]:

@@ -106,7 +106,7 @@ class Ownership:
                 elif not (self.newest is not None and self.newest.number == numbers[-1] and self.has_token):
                     self.newest = await read_checkpoint_head(store, numbers[-1])
         except TimeoutError:
-            raise StoreError(f"{store.url} does not answer within {LOOK_TIMEOUT_S:g} s") from None
+            raise StoreError(f"{store.url} does not respond within {LOOK_TIMEOUT_S:g} s") from None
 
     async def confirm(self) -> bool:
         """Look into the store again, and return whether this cluster owns it. Return False if the store fails."""
@@ -188,14 +188,15 @@ class Ownership:
     def _token_obstacle(self) -> str:
         image, url, newest = self._context.image, self.store.url, self.newest
         if newest is None and not image.remote.has_records:
-            return f"{url} has no checkpoint of the controller yet: check that all nodes have the same, shared store"
+            return f"{url} has no checkpoint of the controller yet: check that all nodes share the same remote storage"
         if newest is None:
             return (
                 f"{url} is empty, although the cluster has stored records: check remote.storage.url, and that all "
-                "nodes share the folder. If the store is lost, switch remote.storage.enable off for all topics, then on"
+                "nodes share the folder. If the remote storage is lost, switch remote.storage.enable off for all "
+                "topics, then on"
             )
         if newest.token is None:
-            return f"{url} is a backup, not a cluster's store: give remote.storage.url another place"
+            return f"{url} is a backup, not a cluster's remote storage: give remote.storage.url another place"
         take_over = f"`kraft restore {shlex.quote(url)} --take-over`"
         if newest.cluster_id != image.cluster_id:
             advice = f"give remote.storage.url another place, or run {take_over} if this cluster replaces that one"

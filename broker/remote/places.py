@@ -76,7 +76,7 @@ class Places:
         voter_ids = self._node.quorum.status().voter_ids
         answers = await self._ask(voter_ids, AskPlacement(adopts=True), CONFIRM_TIMEOUT_S)
         if not answers:
-            reason = f"none of the voters {voter_ids} answers: start one of them, and try again"
+            reason = f"none of the voters {voter_ids} responds: start one of them, and try again"
             raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, reason)
         await self.check()
         return cluster_placement(answers, voters_count=len(voter_ids)) is Placement.MOVED

@@ -161,7 +161,7 @@ class StoredReads:
         node, name = self._context.node, download.log.name
         node.unserved.on_stall(
             f"store of {name}",
-            f"the store does not deliver the older records of {name}: it hangs, or is too slow",
+            f"remote storage does not deliver the older records of {name}: it hangs, or is too slow",
             lambda: self._downloads.get((source, offset)) is download,
             since_ms=node.clock.monotonic_ms(),
         )

@@ -158,7 +158,7 @@ class Repairs:
         if offset < led.log.log_start_offset:
             return []
         if storable_end(led.log) < lost.end_offset or not led.continues_store():
-            raise StoreError(f"the store has lost offsets from {offset} on, and the log can't replace them yet")
+            raise StoreError(f"remote storage has lost offsets from {offset} on, and the log can't replace them yet")
         while offset < lost.end_offset:
             size_bytes = None if lost.size_bytes == _UNKNOWN_BYTES else lost.size_bytes
             async with self._uploads.object_again(led, offset, lost.end_offset, size_bytes) as built:
@@ -195,8 +195,8 @@ class Repairs:
         offsets = f"{'some of the ' if len(gone) > 1 else ''}offsets {first_offset} to {end_offset - 1}"
         more = f", and {len(gone) - 1} more files are lost" if len(gone) > 1 else ""
         reason = (
-            f"{offsets} of {log.name} are on no disk, and {error}{more}. Put that back from a copy of the store, or "
-            f"give up all records before offset {end_offset} with {trim_command(log, end_offset)}"
+            f"{offsets} of {log.name} are on no disk, and {error}{more}. Restore that from a copy of the remote "
+            f"storage, or delete all records before offset {end_offset} with {trim_command(log, end_offset)}"
         )
         if led.loss is None or led.loss.reason != reason:
             logger().error("stored records lost", log=log.name, reason=reason)

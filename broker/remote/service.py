@@ -87,19 +87,19 @@ class StoreService:
             troubles.append(forgotten)
         # If the node can't use the store at all, that explains the troubles above, so it replaces them.
         if self.ownership.trouble is not None:
-            troubles = [f"nothing is stored and no disk is freed: {self.ownership.trouble}"]
+            troubles = [f"nothing is uploaded and no disk is freed: {self.ownership.trouble}"]
         if self.reads.trouble is not None:
             troubles.append(self.reads.trouble)
         notices = []
         if self._damaged and self._context.controller.is_active:
             others = f" and of {len(self._damaged) - 1} more topics" if len(self._damaged) > 1 else ""
             notices.append(
-                f"a take-over could not copy the records of {self._damaged[0]}{others}, because a file in the store is "
-                f"damaged. Such a topic is read-only, and `kraft topic delete {self._damaged[0]}` gives it up"
+                f"a take-over could not copy the records of {self._damaged[0]}{others}, because a file in remote "
+                f"storage is damaged. Such a topic is read-only, and `kraft topic delete {self._damaged[0]}` removes it"
             )
         if count := self.checkpoints.foreign_count:
             notices.append(
-                f"the store has {count} files that were written before a take-over or a recovery, after the last "
+                f"remote storage has {count} files that were written before a take-over or a recovery, after the last "
                 "checkpoint of that time; no reader gets their records, and they are deleted only with their topic"
             )
         return StoreReport(

@@ -113,13 +113,13 @@ class TakeOver:
         checkpoint = await read_checkpoint(store, plan.token.number) if is_there else None
         if checkpoint is None or checkpoint.token != plan.token.token:
             raise StoreConflictError(
-                f"node {self._context.node.broker_id} has another store, {store.url}: start all nodes with the URL of "
-                "the restore as remote.storage.url"
+                f"node {self._context.node.broker_id} uses other remote storage, {store.url}: start all nodes with the "
+                "URL of the restore as remote.storage.url"
             )
         if plan.is_after_rehearsal and not self._has_owned(checkpoint):
             raise StoreConflictError(
-                f"{store.url} was never this cluster's store, and --after-rehearsal would delete all that it has: "
-                "leave that option out to restore it"
+                f"{store.url} was never this cluster's remote storage, and --after-rehearsal would delete all that it "
+                "has: leave that option out to restore it"
             )
         return checkpoint
 
@@ -160,8 +160,8 @@ class TakeOver:
         ]
         if taken := [copy.name for copy in adopted if image.topic_ids.get(copy.name, copy.topic_id) != copy.topic_id]:
             raise StoreConflictError(
-                "this cluster has other topics under names that the store has too, and nothing was changed: give up "
-                f"the records here with `kraft topic delete {' '.join(taken[:10])}`, and run this again"
+                "this cluster has other topics under names that remote storage has too, and nothing was changed: "
+                f"delete the topics here with `kraft topic delete {' '.join(taken[:10])}`, and run this again"
             )
         step = self._validate if validate_only else self._adopt
         for some in steps.runs(adopted, TOPICS_AT_ONCE):

@@ -297,7 +297,9 @@ class Uploads:
         await self._memory.take(size_bytes)
         try:
             if (built := await self._build(led, base_offset, size_bytes, end_offset)) is None:
-                raise StoreError(f"the store has lost offsets from {base_offset} on, and the log can't replace them")
+                raise StoreError(
+                    f"remote storage has lost offsets from {base_offset} on, and the log can't replace them"
+                )
             yield built
             self.uploaded_bytes += built.head.size_bytes
         finally:

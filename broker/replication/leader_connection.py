@@ -95,7 +95,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
         if sent_s != self._sent_s:
             self._set_timer()
         elif not self._in_flight[1].done():
-            self._fail(TimeoutError(f"no answer within {self._timeout_s} s"))
+            self._fail(TimeoutError(f"no response within {self._timeout_s} s"))
             self.close()
 
     async def log_in(self, node_id: int, secret: bytes) -> None:
@@ -163,7 +163,7 @@ class LeaderConnection(asyncio.BufferedProtocol):
         try:
             answers = self._wire.received(nbytes)
         except ValueError as error:
-            self._fail(ConnectionAbortedError(f"invalid answer: {error}"))
+            self._fail(ConnectionAbortedError(f"invalid response: {error}"))
             self.close()
             return
         for correlation_id, response in answers:

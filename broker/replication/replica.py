@@ -400,7 +400,8 @@ class Replica(ReplicaRole):
         if not loading.done():
             raise RefusedError(
                 ErrorCode.KAFKA_STORAGE_ERROR,
-                f"the disk of {self.name} has not answered a read for {LOAD_WAIT_S:g} s: try again, and check the disk",
+                f"the disk of {self.name} has not completed a read for {LOAD_WAIT_S:g} s: "
+                "try again, and check the disk",
             )
 
     async def _wait_for_more(self, threshold: int, timeout_ms: float) -> bool:

@@ -213,7 +213,9 @@ class Deliveries:
                 return None
             owner = Identity(*schedule.owner)
             if not self._around.authorizer.may(owner, Operation.WRITE, ResourceType.TOPIC, topic.name):
-                reason = f"their owner {owner.principal} needs WRITE on the topic: `kraft acl grant` gives that right"
+                reason = (
+                    f"their owner {owner.principal} needs WRITE on the topic: `kraft acl grant` gives that permission"
+                )
                 self._postpone_one(topic.topic_id, digest, reason, Cause.PERMISSION)
                 return None
             check_size(schedule, limit_bytes)

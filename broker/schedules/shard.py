@@ -121,7 +121,7 @@ class ScheduleShard(Shard[ScheduleCore]):
         if code is ErrorCode.NOT_COORDINATOR:
             raise OutcomeUnknownError(code, f"the leader of {self.replica.name} is changing, or its disk is full")
         if code is not ErrorCode.NONE:
-            reason = f"{self.replica.name} takes no writes: start its brokers, or free space on their disks"
+            reason = f"{self.replica.name} accepts no writes: start its brokers, or free space on their disks"
             raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
 
     def on_image_change(self, delta: Delta) -> None:

@@ -82,7 +82,7 @@ async def read_presets(context: ShareContext, group_id: str, timeout_s: float) -
 
 
 async def _ask_coordinator(context: ShareContext, group_id: str, timeout_s: float) -> Presets | None:
-    budget, failure = RetryBudget(context.node, timeout_s), "it does not answer"
+    budget, failure = RetryBudget(context.node, timeout_s), "it does not respond"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             while True:

@@ -134,5 +134,5 @@ def _progress_of(replica: Replica, found: OpenTransaction) -> object:
 def _in_doubt_error(reason: str) -> RefusedError:
     return RefusedError(
         ErrorCode.COORDINATOR_NOT_AVAILABLE,
-        f"nothing was aborted, since the transaction may be committed: {reason}; mend that first, see `kraft status`",
+        f"nothing was aborted, since the transaction may be committed: {reason}; fix that first, see `kraft status`",
     )

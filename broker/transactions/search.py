@@ -105,7 +105,7 @@ async def call_briefly(calls: BrokerCalls, broker_id: int, call: BrokerCall[Answ
         async with asyncio.timeout(ANSWER_WAIT_S):
             return await calls.call(broker_id, call)
     except TimeoutError:
-        raise RefusedError(ErrorCode.NETWORK_EXCEPTION, f"broker {broker_id} does not answer") from None
+        raise RefusedError(ErrorCode.NETWORK_EXCEPTION, f"broker {broker_id} does not respond") from None
     except OutcomeUnknownError as error:
         raise RefusedError(error.code, error.message) from None
 

@@ -40,7 +40,7 @@ def checked_entity(names: Iterable[tuple[str, str | None]]) -> QuotaEntity:
     if not given:
         raise _invalid("the quota limits no client: name a user, a client-id or an ip")
     if "ip" in given and len(given) > 1:
-        raise _invalid("a quota for an ip cannot be for a user or client-id too: make two quotas")
+        raise _invalid("a quota for an ip cannot be for a user or client-id too: create two quotas")
     return QuotaEntity(**given)
 
 

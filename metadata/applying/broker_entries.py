@@ -94,7 +94,7 @@ def unregister(image: Image, index: int, command: UnregisterBroker) -> ApplyResu
     broker = registered_broker(image, command.broker_id, command.broker_epoch)
     if not broker.fenced:
         raise RefusedError(
-            ErrorCode.INVALID_REQUEST, f"broker {broker.broker_id} is in service: stop it before it is unregistered"
+            ErrorCode.INVALID_REQUEST, f"broker {broker.broker_id} is online: stop it before it is unregistered"
         )
     holds = [t.name for t in image.topics.values() if any(broker.broker_id in p.replicas for p in t.partitions)]
     if holds:

@@ -295,7 +295,7 @@ def _check_replication_factor(factor: int, context: DecisionContext) -> None:
     if not context.usable_brokers:
         raise RefusedError(
             ErrorCode.BROKER_NOT_AVAILABLE,
-            "no broker in service has sent the controller a heartbeat: retry when one is up",
+            "no online broker has sent the controller a heartbeat: retry when one is up",
         )
     if factor > len(context.image.brokers):
         raise RefusedError(
@@ -352,7 +352,7 @@ def _assignment_problem(replicas: tuple[int, ...], factor: int, context: Decisio
     if unknown:
         return f"broker {unknown[0]} is not registered; registered are {sorted(context.image.brokers)}"
     if not any(r in context.usable_brokers for r in replicas):
-        return f"none of the brokers {list(replicas)} is in service"
+        return f"none of the brokers {list(replicas)} is online"
     return None
 
 

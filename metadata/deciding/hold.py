@@ -18,7 +18,7 @@ def hold_reason(broker_ids: Sequence[int]) -> str:
     return (
         f"the cluster's metadata is older than the log directories of {nodes}, so nothing is served. Put the newest "
         f"metadata back. If the metadata is right and those directories are wrong, stop {nodes}: any other nodes then "
-        f"go on. If the newest metadata is lost, go on with this one: `{RECOVER_COMMAND}`"
+        f"resume. If the newest metadata is lost, continue with this one: `{RECOVER_COMMAND}`"
     )
 
 

@@ -155,7 +155,7 @@ def _waiting_notes(settings: KeepingSettings, down_ms: Mapping[int, int]) -> Ite
         left_s = -((max(down_ms.values()) - settings.lost_after_ms) // 1000)
         left = f"{left_s} s" if left_s < 120 else f"{left_s // 60} min"
         subject = f"node {min(down_ms)}" if len(down_ms) == 1 else f"the first of the nodes {sorted(down_ms)}"
-        yield f"{subject} counts as lost in {left} (broker.lost.after.ms); then other nodes take its place, if they can"
+        yield f"if {subject} is not back in {left} (broker.lost.after.ms), other nodes take its place, if they can"
 
 
 def _voter_notes(nodes: list[Candidate], chosen: set[int], wanted: int, quorum: QuorumView) -> Iterator[str]:

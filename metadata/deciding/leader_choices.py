@@ -137,8 +137,7 @@ def _preferred_leader(topic: Topic, partition: Partition, context: DecisionConte
     if first not in context.usable_brokers or not may_take_over(partition, first):
         raise RefusedError(
             ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
-            f"the preferred replica {first} is not in service and in sync; in sync are "
-            f"{list(partition.in_sync_replicas)}",
+            f"the preferred replica {first} is not online and in sync; in sync are {list(partition.in_sync_replicas)}",
         )
     _check_fitness(topic, partition, first, context, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE)
     return first
@@ -161,7 +160,7 @@ def _designated_leader(topic: Topic, partition: Partition, leader: int | None, c
         if not able:
             raise RefusedError(
                 ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
-                f"no other replica than the leader {partition.leader} is in service and in sync",
+                f"no other replica than the leader {partition.leader} is online and in sync",
             )
         leader = first_with_space(able, context.passed_over)
     if leader == partition.leader:
@@ -173,7 +172,7 @@ def _designated_leader(topic: Topic, partition: Partition, leader: int | None, c
     if leader not in able:
         raise RefusedError(
             ErrorCode.INELIGIBLE_REPLICA,
-            f"broker {leader} is not in service and in sync: it could lack acknowledged records; choose one of {able}",
+            f"broker {leader} is not online and in sync: it could lack acknowledged records; choose one of {able}",
         )
     _check_fitness(topic, partition, leader, context, ErrorCode.INELIGIBLE_REPLICA)
     return leader
@@ -184,15 +183,15 @@ def _unclean_leader(partition: Partition, leader: int | None, context: DecisionC
     if awaited := sorted(clean.intersection(context.usable_brokers)):
         raise RefusedError(
             ErrorCode.ELECTION_NOT_NEEDED,
-            f"brokers {awaited} are in service and hold all records: one of them is about to be elected",
+            f"brokers {awaited} are online and hold all records: one of them is about to be elected",
         )
     there = [r for r in partition.replicas if r in context.usable_brokers]
     chosen = last_resort(partition, there) if leader is None else leader
     if chosen not in there:
         raise RefusedError(
             ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
-            f"of the replicas {list(partition.replicas)} only {there} are in service"
+            f"of the replicas {list(partition.replicas)} only {there} are online"
             if there
-            else f"none of the replicas {list(partition.replicas)} is in service: start one",
+            else f"none of the replicas {list(partition.replicas)} is online: start one",
         )
     return chosen

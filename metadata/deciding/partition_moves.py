@@ -59,7 +59,7 @@ def _change(requested: PartitionReassignment, context: DecisionContext, *, may_r
         raise RefusedError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
             f"partition {requested.partition} of topic {topic.name!r} would have no leader: of the replicas "
-            f"{list(placement.replicas)} none is in service and in sync; wait until one is",
+            f"{list(placement.replicas)} none is online and in sync; wait until one is",
         )
     return change
 
@@ -78,7 +78,7 @@ def _requested_placement(requested: PartitionReassignment, partition: Partition,
     if absent:
         raise RefusedError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"broker {absent[0]} is not in service and could not catch up: bring it back first; in service are "
+            f"broker {absent[0]} is offline and could not catch up: bring it back first; online are "
             f"{list(context.usable_brokers)}",
         )
     return placement

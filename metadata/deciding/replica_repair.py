@@ -180,13 +180,13 @@ class _Planner:
     def _reason_to_wait(self) -> str | None:
         """Return why no move may begin now, in words for the operator, or None if moves may begin."""
         if self.mode == "off":
-            return "replicas do not move by themselves; to let them: `kraft partition keep repair`"
+            return "automatic repair is off; to turn it on: `kraft partition keep repair`"
         brokers = self.context.image.brokers.values()
         counted = [b for b in brokers if b.mark != "lost" and (not b.fenced or self.load[b.broker_id])]
         fenced = sum(broker.fenced for broker in counted)
         if 2 * fenced < len(counted):
             return None
-        return f"{fenced} of {len(counted)} brokers are out of service; bring them back, or add some"
+        return f"{fenced} of {len(counted)} brokers are offline; bring them back, or add some"
 
     def _is_void(self, place: _Place) -> bool:
         """Whether an automatic move must be cancelled.

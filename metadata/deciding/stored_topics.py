@@ -35,8 +35,8 @@ def check_new_configs(topic: Topic, configs: Mapping[str, str], context: Decisio
     if blind := sorted({broker_id for one in stored for broker_id in one.replicas} - {*remote.brokers_with_same_store}):
         raise RefusedError(
             ErrorCode.INVALID_CONFIG,
-            f"topic {topic.name!r} can't become compacted until brokers {blind} have seen the store: only then is it "
-            "known whether the disks have all its records",
+            f"topic {topic.name!r} can't become compacted until brokers {blind} have reached remote storage: only then "
+            "is it known whether the disks have all its records",
         )
 
 

@@ -40,8 +40,8 @@ def check_settings(before: Mapping[str, str], after: Mapping[str, str], defaults
             _check_local_retention(total_key, after, defaults)
     elif is_stored(before) and after.get(DELETE_ON_DISABLE) != "true":
         raise _invalid(
-            f"{STORAGE_ENABLE}=false deletes the topic's records in the store: set {DELETE_ON_DISABLE}=true with it, "
-            f"or keep them and stop copying with {COPY_DISABLE}=true"
+            f"{STORAGE_ENABLE}=false deletes the topic's records in remote storage: set {DELETE_ON_DISABLE}=true with "
+            f"it, or keep them and stop copying with {COPY_DISABLE}=true"
         )
 
 
@@ -67,8 +67,8 @@ def _check_local_retention(total_key: str, configs: Mapping[str, str], defaults:
 
 def compaction_refusal(name: str) -> RefusedError:
     return _invalid(
-        f"topic {name!r} can't become compacted: some of its records are only in the store, where the cleaner does not "
-        f"reach them; keep its {CLEANUP_POLICY}, or delete those records with `kraft topic trim`"
+        f"topic {name!r} can't become compacted: some of its records are only in remote storage, where the cleaner "
+        f"does not reach them; keep its {CLEANUP_POLICY}, or delete those records with `kraft topic trim`"
     )
 
 

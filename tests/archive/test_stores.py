@@ -120,7 +120,7 @@ async def test_a_server_that_is_down_is_named():
         ("http", 403, f"<Code>Denied</Code><Message>{' '.join(KEYS.values())}</Message>", r"\[hidden\] \[hidden\]$"),
         ("http", 502, "<html>", "answers 502 Bad Gateway$"),
         ("http", 301, "", "another region"),
-        ("http", 200, "<html>", "does not answer as S3 does"),
+        ("http", 200, "<html>", "does not respond as S3 does"),
         ("https", 200, "", "does not speak HTTPS"),
     ],
 )

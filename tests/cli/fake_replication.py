@@ -201,7 +201,7 @@ class FakeReplication:
 
     def _elect(self, document: Any) -> Answer:
         if document.get("dry_run"):
-            planned = {"leader_id": 1, "changed": False, "loss": "Any records from offset 6 on are given up."}
+            planned = {"leader_id": 1, "changed": False, "loss": "Any records from offset 6 on are lost."}
             return 207, {"successes": [named | planned for named in document["partitions"]], "failures": []}
         self.elections.append(document)
         successes, failures = [], []

@@ -271,7 +271,7 @@ def test_an_unclean_election_needs_a_confirmation(kraft, replication):
 def test_an_unclean_election_says_what_it_would_give_up_before_it_asks(kraft, replication):
     replication.place("a", *[(1, 2)] * 21, in_sync_replica_ids=[])
     lines = kraft("partition", "transfer-leader", "a", "--unclean").err.splitlines()
-    assert "a-0: broker 1 would lead. Any records from offset 6 on are given up." == lines[0]
+    assert "a-0: broker 1 would lead. Any records from offset 6 on are lost." == lines[0]
     assert "... and 1 more partition." == lines[20]
     assert [] == replication.elections
 
@@ -302,7 +302,7 @@ def test_an_unclean_election_takes_partitions_topics_or_all_without_a_leader(kra
 def test_an_unclean_election_takes_more_partitions_than_a_request(kraft, replication, monkeypatch):
     monkeypatch.setattr("cli.partitions.partition_leaders.PARTITIONS_A_REQUEST", 2)
     replication.place("a", *[(1, 2)] * 7, in_sync_replica_ids=[])
-    replication.refused["a", 1] = "none of the replicas [1, 2] is in service: start one"
+    replication.refused["a", 1] = "none of the replicas [1, 2] is online: start one"
     question = kraft("partition", "transfer-leader", "--unclean").err
     assert "Elect a leader for 7 partitions (a-0, a-1, a-2, a-3, a-4, ...) that" in question
     ended = kraft("partition", "transfer-leader", "--unclean", "-y")

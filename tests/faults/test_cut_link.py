@@ -44,7 +44,7 @@ class Cut:
         """Both directions; returns what health is to say of it."""
         first, second = sorted((one.node_id, other.node_id))
         self.network.cut([(first, second), (second, first)])
-        return f"nodes {first} and {second} do not reach each other: mend the network between them"
+        return f"nodes {first} and {second} can't reach each other: fix the network between them"
 
     def led_by(self, node: Node) -> int:
         return next(p for p in range(PARTITIONS) if self.cluster.leader_of("orders", p) is node)

@@ -117,7 +117,7 @@ def test_restarts_and_replaced_disks_and_machines_fail_no_request(follow):
             settings=LOGIN,
         ),
         "nsenter -t $(cat $HOSTS/kafka2/pid) -n ip route add blackhole 10.213.78.2/32  # kafka1",
-        "until (kraft doctor || [ $? = 5 ]) | grep 'nodes 1 and 2 do not reach each other'; do sleep 0.2; done",
+        "until (kraft doctor || [ $? = 5 ]) | grep 'nodes 1 and 2 can.t reach each other'; do sleep 0.2; done",
         timeout_s=390,
     )
     assert "each written and read once" in printed

@@ -384,7 +384,7 @@ def test_a_broker_is_not_unfenced_while_it_still_counts_as_in_sync(world):
 
 def test_only_a_stopped_and_empty_broker_can_be_forgotten(world):
     world.ask(CreateTopicRequest(name="t", replicas_assignments=((1,),)))
-    assert "in service" in world.ask(UnregisterBrokerRequest(broker_id=2)).message
+    assert "is online" in world.ask(UnregisterBrokerRequest(broker_id=2)).message
     world.pass_time(SESSION_MS + 500, alive=(3,))
     assert "'t'" in world.ask(UnregisterBrokerRequest(broker_id=1)).message
     assert isinstance(world.ask(UnregisterBrokerRequest(broker_id=2)), Done)

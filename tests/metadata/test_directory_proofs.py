@@ -159,7 +159,7 @@ def test_s22_any_other_unknown_timeline_holds_the_cluster(doubt):
         proof = structs.replace(proof, position=structs.replace(proof.position, first_timeline_id=None))
         request = structs.replace(request, directory_ids=(an_id(999),), proofs=(proof,))
     world.pass_time(SESSION_MS + 1000, alive=(2, 3))
-    with pytest.raises(RefusedError, match=r"stop node 1: any other nodes then go on.*`kraft quorum recover`"):
+    with pytest.raises(RefusedError, match=r"stop node 1: any other nodes then resume.*`kraft quorum recover`"):
         world.controller.register(world.image, request, now_ms=world.now_ms)
     assert (1,) == world.controller.hold.broker_ids(world.now_ms)
 

@@ -207,7 +207,7 @@ def test_the_replicas_of_a_lost_broker_are_restored_those_with_the_fewest_in_syn
     world.in_sync("t", 1, 3, index=5)
     world.die(3)
     assert not world.keep()
-    assert "node 3 counts as lost in 10 s" in world.notes
+    assert "if node 3 is not back in 10 s" in world.notes
     world.pass_time(LOST_AFTER_MS, alive=world.alive)
     assert world.keep()
     assert [True] * 3 + [False] * 2 + [True] == [one.is_reassigning for one in world.partitions()]
@@ -235,7 +235,7 @@ def test_a_broker_that_returns_keeps_its_replicas_but_an_operators_move_goes_on(
         (lambda world: world.configure(auto_replica_moves="off"), "kraft partition keep repair"),
         (lambda world: world.disk_percents.update({4: 81}), "the disks of brokers [4] are above"),
         (lambda world: world.ask(DrainBrokerRequest(broker_id=4)), "add a node"),
-        (lambda world: world.die(2), "2 of 4 brokers are out of service"),
+        (lambda world: world.die(2), "2 of 4 brokers are offline"),
     ],
 )
 def test_a_repair_waits_and_says_why(hindrance, note):
@@ -441,7 +441,7 @@ def test_v13_a_zone_that_returns_gets_its_replicas_back_but_an_operators_placeme
     command = "`kraft partition move chosen:0 moved:0 narrow:0 --to 1,2,3,4,5,6`"
     assert notice.endswith(f"to spread the replicas: {command}")
     world.die(5)
-    assert rack_notices(world)[0].endswith(f"once all brokers are in service: {command}")
+    assert rack_notices(world)[0].endswith(f"once all brokers are online: {command}")
 
 
 def test_the_spread_waits_for_space_and_begins_again_after_the_zone_is_lost_during_it():

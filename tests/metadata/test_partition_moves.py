@@ -233,7 +233,7 @@ def test_nothing_moves_to_a_broker_that_is_down(world):
     world.die(4)
     refused = move(world, (1, 2, 4))
     assert ErrorCode.INVALID_REPLICA_ASSIGNMENT == outcome(refused)
-    assert "in service are [1, 2, 3, 5]" in refused.refusals[0].message
+    assert "online are [1, 2, 3, 5]" in refused.refusals[0].message
     assert 1 == move(world, (2, 3, 1)).changed, "who is there already may be down"
 
 

@@ -236,7 +236,7 @@ def test_a_leader_whose_large_packets_vanish_hands_over_and_health_names_the_lin
         assert one.first != one.state.leader
         assert await one.keeps_leaders(2 * BALANCED_S)
         assert await one.write(2000)
-        assert f"large packets vanish between node {one.first} " in one.reasons()
+        assert f"large packets are dropped between node {one.first} " in one.reasons()
         assert f":{port_of(one.first)}" in one.reasons()
 
     play(story, minimum=minimum)

@@ -41,14 +41,14 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "No node answers Prometheus: all are down, or the scrapes fail"
+          summary: "No node responds to Prometheus: all are down, or the scrapes fail"
       - alert: KraftNodeDown
         # The second part is a node that comes and goes, which would otherwise start the five minutes again each time.
         expr: instance:kraft_up:max == 0 or resets(instance:kraft_up:max[1h]) >= 3
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus, or only at times"
+          summary: "{{ $labels.instance }} does not respond to Prometheus, or only intermittently"
       - alert: KraftNodeKeepsRestarting
         expr: changes(node:kraft_start_time_seconds:max[1h]) >= 3
         labels: {severity: warning}
@@ -58,7 +58,7 @@ groups:
         expr: min by (job, namespace, app_kubernetes_io_instance, instance) (kraft_certificate_expiry_time_seconds) - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "A certificate of {{ $labels.instance }}, or its authority, has {{ $value | humanizeDuration }} left"
+          summary: "A certificate of {{ $labels.instance }}, or its CA, expires in {{ $value | humanizeDuration }}"
 
       # ---- Health. These alerts take their severity from the condition, and skip conditions with an alert of their own.
 
@@ -71,14 +71,14 @@ groups:
         for: 2m
         keep_firing_for: 3m
         annotations:
-          summary: "The cluster has the condition {{ $labels.condition }}: `kraft status` says what helps"
+          summary: "The cluster is unhealthy ({{ $labels.condition }}): `kraft status` says what to do"
       - alert: KraftNodeOutOfService
         expr: |
           job:kraft_condition:max{condition=~"node_down|node_hangs|not_known_yet"} > 0
           unless on (job, namespace, app_kubernetes_io_instance) job:kraft_restarted_nodes:count
         for: 10m
         annotations:
-          summary: "The cluster waits for a node ({{ $labels.condition }}): `kraft status` names it"
+          summary: "A node is offline or does not report ({{ $labels.condition }}): `kraft status` names it"
       - alert: KraftFaultKeepsReturning
         # A fault that comes and goes never lasts for the time in `for`. This alert counts how often it has ended.
         expr: |
@@ -93,7 +93,7 @@ groups:
         annotations:
           summary: "`kraft status` has a notice: {{ $labels.condition }}"
 
-      # ---- Partitions, disks and the store
+      # ---- Partitions, disks and remote storage
 
       - alert: KraftPartitionsWithoutLeader
         expr: sum by (job, namespace, app_kubernetes_io_instance) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
@@ -121,7 +121,7 @@ groups:
         keep_firing_for: 3m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has lost {{ $value }} replicas with a log directory: mend the disk, then restart"
+          summary: "{{ $labels.instance }} has lost {{ $value }} replicas with a failed log directory: repair the disk, then restart the node"
       - alert: KraftRecordsMayBeLost
         expr: |
           increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0
@@ -151,7 +151,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions lack a replica in sync: another failure may stop writes"
+          summary: "{{ $value }} partitions are under-replicated: another failure may stop writes"
       - alert: KraftReplicasKeepDroppingOut
         # It counts minutes and not replicas, because one failure takes out the replicas of many partitions at once.
         expr: |
@@ -171,20 +171,20 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The store's last checkpoint is {{ $value | humanizeDuration }} old: a lost cluster would lose that much"
+          summary: "The last checkpoint in remote storage is {{ $value | humanizeDuration }} old: a lost cluster would lose that much"
       - alert: KraftDiskSlow
         expr: |
           max_over_time((rate(kraft_log_sync_seconds_sum[5m]) / rate(kraft_log_sync_seconds_count[5m]) > 0.25)[10m:1m])
         for: 20m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} to sync what was written: its disk is slow"
+          summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} for an fsync: its disk is slow"
       - alert: KraftDiskTooSlow
         expr: kraft_log_directory_slow > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Syncs in {{ $labels.path }} on {{ $labels.instance }} take over 0.5 s: `kraft status` says what the node has given up"
+          summary: "An fsync in {{ $labels.path }} on {{ $labels.instance }} takes over 0.5 s: `kraft status` says whether leaders have moved"
 
       # ---- Clients, groups and queues
 
@@ -196,7 +196,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Requests to {{ $labels.instance }} wait {{ $value | humanizeDuration }}: it has more work than it can do"
+          summary: "Requests to {{ $labels.instance }} wait {{ $value | humanizeDuration }}: the node is overloaded"
       - record: group:kraft_growing_lag:sum
         expr: |
           sum by (job, namespace, app_kubernetes_io_instance, consumergroup, topic) (kafka_consumergroup_lag) > 10000
@@ -206,7 +206,7 @@ groups:
         for: 20m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}, and loses ground"
+          summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}, and its lag is growing"
       - record: queue:kraft_oldest_job_age_seconds:max
         expr: max by (job, namespace, app_kubernetes_io_instance, sharegroup, topic) (max_over_time(kraft_share_group_oldest_job_age_seconds[5m]))
       # Only a paused queue has this series, and only if nothing but their age removes its jobs.

@@ -92,7 +92,7 @@ async def test_l1_other_reads_wait_for_the_disk_too_but_not_for_ever(cluster, ol
     leader = cluster.nodes[0].node.replica(old.topic_id, 0)
     with monkeypatch.context() as patch:
         patch.setattr(replica, "LOAD_WAIT_S", 0.01)
-        with pytest.raises(RefusedError, match="has not answered a read"):
+        with pytest.raises(RefusedError, match="has not completed a read"):
             await leader.fetch(0, max_bytes=1000)
     reading = asyncio.ensure_future(leader.fetch(0, max_bytes=1000))
     disk.answers.set()

@@ -96,7 +96,7 @@ async def test_the_calls_of_one_turn_are_one_write_each_way(pair, monkeypatch):
 async def test_a_deadline_a_cancellation_and_a_refusal_end_their_own_call_only(pair):
     patient, cancelled = pair.call(b"wait"), pair.call(b"wait")
     await until(lambda: 2 == len(pair.begun))
-    with pytest.raises(OutcomeUnknownError, match="did not answer"):
+    with pytest.raises(OutcomeUnknownError, match="did not respond"):
         await pair.call(b"wait", timeout_s=0.05)
     cancelled.cancel()
     with pytest.raises(RefusedError, match="as asked"):

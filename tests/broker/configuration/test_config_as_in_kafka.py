@@ -149,7 +149,7 @@ def test_a_name_server_that_hangs_does_not_hold_the_start_for_ever(tmp_path, mon
     for name in ("getfqdn", "getaddrinfo"):
         monkeypatch.setattr(socket, name, lambda *_: is_over.wait(20))
     try:
-        with pytest.raises(ConfigError, match=r"the name server has given no answer for 0\.01 s: state the host"):
+        with pytest.raises(ConfigError, match=r"the name server has not responded for 0\.01 s: state the host"):
             load(tmp_path, "listeners=PLAINTEXT://:9092", "insecure.listeners=true")
         config, _ = load(tmp_path, "max.connections.per.ip.overrides=a.test:5")
         assert "a.test:5 is left out" in config.unmet_prohibitions[0]

@@ -41,8 +41,8 @@ def test_an_intact_log_is_best_and_then_the_later_epoch_and_then_the_longer_log(
 def test_the_loss_names_a_longer_log_that_the_operator_passes_over():
     choice = Choice(leader=2, logs={1: log_end(25), 2: log_end(6), 3: None}, silent_ids=(), absent_ids=(4,))
     assert (
-        "Any records from offset 6 on are given up. Broker 2's log ends at 6. Broker 1's log ends at 25, and it sets "
-        "the rest aside. Broker 3 has no records. Broker 4 does not answer. If it returns with more records, it sets "
+        "Any records from offset 6 on are lost. Broker 2's log ends at 6. Broker 1's log ends at 25, and it sets "
+        "the rest aside. Broker 3 has no records. Broker 4 does not respond. If it returns with more records, it sets "
         "them aside."
     ) == choice.describe_loss()
 
@@ -91,11 +91,11 @@ async def test_l2_an_operator_gets_the_best_log_and_learns_what_is_given_up(tmp_
 
             patched.setattr(unclean_elections, "ask", ask_all_but_the_second)
             (failure,) = (await elect(accept_data_loss=True))["failures"]
-            assert "broker 2 is in service but does not say how long its log is" in failure["message"]
+            assert "broker 2 is online but does not say how long its log is" in failure["message"]
 
         (elected,) = (await elect(accept_data_loss=True))["successes"]
         assert (2, True) == (elected["leader_id"], elected["changed"])
-        assert elected["loss"].startswith("Any records from offset 3 on are given up.")
+        assert elected["loss"].startswith("Any records from offset 3 on are lost.")
         assert VALUES == await values(await three.leading(topic_id))
 
 

@@ -17,7 +17,7 @@ from metadata.broker_reports import (
 from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.metadata.world import SESSION_MS, World
 
-SILENT_3 = "node 3 does not answer: start it if it has stopped, or else check its network"
+SILENT_3 = "node 3 does not respond: start it if it has stopped, or else check its network"
 
 
 def cluster(**configs: str) -> World:
@@ -49,7 +49,7 @@ def test_partitions_of_users_are_named_before_internal_ones():
     world.create("pay", (1, 2, 3))
     world.die(2, 3)
     first, second, *_ = health(world).reasons
-    assert "nodes 2 and 3 do not answer: start them if they have stopped, or else check their network" == first
+    assert "nodes 2 and 3 do not respond: start them if they have stopped, or else check their network" == first
     assert "(pay-0, __consumer_offsets-0)" in second
 
 
@@ -118,7 +118,7 @@ def test_a_partition_that_lost_its_last_replica_needs_an_unclean_election():
     reasons = health(world).reasons
     assert "1 partition (pay-0) has no leader" == reasons[0]
     assert "kraft partition transfer-leader pay-0 --unclean" in reasons[1]
-    assert "the running replica with the best log" in reasons[1]
+    assert "the running replica with the most complete log" in reasons[1]
 
 
 @pytest.mark.parametrize(("topics", "command"), [(["pay"], "pay --unclean`"), (["pay", "log"], "--unclean`")])
@@ -156,8 +156,11 @@ def test_a_quorum_without_a_leader_and_an_offline_disk_are_named(leader_id):
         view=unreached,
     )
     assert [
-        "the metadata quorum has no leader: start the other voters, or mend the network; node 1 does not reach [2, 3]",
-        "only if a majority of the voters is lost for good: `kraft quorum recover --dry-run` shows what can be saved",
+        "the metadata quorum has no leader: start the other voters, or fix the network; node 1 can't reach [2, 3]",
+        (
+            "only if a majority of the voters is permanently lost: `kraft quorum recover --dry-run` shows what can be "
+            "saved"
+        ),
         "/data is offline",
     ] == found.reasons
     assert not found.healthy
@@ -183,7 +186,7 @@ def test_voters_that_reach_each_other_are_expected_to_elect_a_leader():
 def test_a_node_without_a_controller_session_names_the_broken_link(leader_id):
     """If the others had no leader, this node would get their vote requests; an observer learns the leader from them."""
     cut_off = view(unreached=(3,), has_controller_session=False)
-    expected = ["nodes 1 and 3 do not reach each other: mend the network between them"]
+    expected = ["nodes 1 and 3 can't reach each other: fix the network between them"]
     assert expected == health(cluster(), leader_id=leader_id, view=cut_off).reasons
 
 
@@ -202,17 +205,17 @@ def test_a_fenced_broker_that_others_reach_is_not_reported_as_stopped():
     stop_brokers(world, 3)
     partitions = "2 partitions (pay-0, pay-1) are under-replicated"
     for troubles, reason in (
-        (ClusterTroubles(cut_links=((1, 3),)), "nodes 1 and 3 do not reach each other: mend the network between them"),
+        (ClusterTroubles(cut_links=((1, 3),)), "nodes 1 and 3 can't reach each other: fix the network between them"),
         (
             ClusterTroubles(hanging=(3,)),
             (
-                "node 3 runs and is not in service: its log shows whether it is still starting; "
+                "node 3 is running but sends no heartbeats: its log shows whether it is still starting; "
                 "if not, it hangs, so restart it"
             ),
         ),
         (
             ClusterTroubles(without_disk=(3,)),
-            "node 3 has no log directory left: mend or replace its disk, then restart it",
+            "node 3 has no log directory left: repair or replace its disk, then restart it",
         ),
     ):
         assert [reason, partitions] == health(world, view=view(troubles=troubles)).reasons

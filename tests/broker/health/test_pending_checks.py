@@ -40,7 +40,9 @@ async def test_h4_every_broker_in_service_must_be_in_the_summary(tmp_path):
     newest_id = max(epochs, key=epochs.get)
     assert f"the state of node {newest_id}," in reasons(everyone, epochs | {newest_id: 0}), "it has restarted since"
     waiting = everyone | {2: replace(NO_REPORT, pending_checks=("store",))}
-    assert "not known yet: whether the store is this cluster's, on nodes 2, 9" == reasons(waiting, own=[Check.STORE])
+    assert "not known yet: whether the remote storage belongs to this cluster, on nodes 2, 9" == reasons(
+        waiting, own=[Check.STORE]
+    )
     assert ["not known yet: what the controller reports to node 1"] == [
         *pending_reasons(image, None, node_id=1, own=())
     ]
@@ -66,7 +68,7 @@ async def test_h4_a_restored_cluster_is_not_well_before_it_has_looked_into_its_s
         await until(lambda: not site.reasons() and len(site.node.reporter.pending_reasons()) == 1)
         status = await kraft(site, "status", "--timeout", "2", code=5)
         assert status.out.startswith("NOT KNOWN YET: 1 of 1 node ready")
-        assert "not known yet: whether the store is this cluster's, on node 1" in status.out
+        assert "not known yet: whether the remote storage belongs to this cluster, on node 1" in status.out
         store_answers.set()
         while "--take-over" not in " ".join((health := await site.http("GET", "/health"))["reasons"]):
             assert not health["healthy"]

@@ -96,7 +96,7 @@ async def test_r2_a_transaction_at_the_end_of_the_store_has_one_outcome(
     await site.end(8, commits=True)
     if (in_store, on_disks) == ("abort", "open"):  # it may still commit, and then does
         refusal = await kraft(site, "restore", site.node.config.remote.url, "--take-over", "-y", code=4)
-        assert "producer 7 is still open in t-0, but the store has it as aborted" in refusal.err
+        assert "producer 7 is still open in t-0, but remote storage has it as aborted" in refusal.err
         on_disks = "commit"
     if on_disks != "open":
         await site.end(7, commits=on_disks == "commit")

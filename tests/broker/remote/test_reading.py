@@ -198,7 +198,7 @@ async def test_h2_uploads_that_neither_end_nor_fail_make_the_cluster_not_well(si
         return await next_manifest(*arguments)
 
     def is_reported():
-        return any("no upload has ended" in reason for reason in site.node.remote.service.report().troubles)
+        return any("no upload has finished" in reason for reason in site.node.remote.service.report().troubles)
 
     monkeypatch.setattr(Uploads, "next_manifest", upload_slowly)
     monkeypatch.setattr(leaders, "UNSERVED_MS", 0)

@@ -100,7 +100,7 @@ async def test_a_take_over_is_refused_before_any_change(tmp_path, folder, kraft)
         await history(lost)
         await kraft(lost, "backup", tmp_path / "backup")
     async with stored_site(tmp_path / "other", tmp_path / "backup") as site:
-        assert "has another store" in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
+        assert "uses other remote storage" in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
         assert "is a backup" in (await kraft(site, "restore", tmp_path / "backup", "--take-over", "-y", code=4)).err
         await site.create("mine")
         await until(lambda: "is a backup" in site.reasons())

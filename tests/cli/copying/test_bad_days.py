@@ -199,7 +199,7 @@ async def test_a_partition_without_a_leader_keeps_its_last_copy_and_the_backup_s
             await site.fill(1, "t", partition)
         await site.cluster.leader(site.node.image.topic("t"), 1).leave()
         ended = await kraft(site, "backup", folder, "--timeout", 4, code=1)
-        assert "checkpoint 2 is incomplete\nkraft: t-1 may lack records: it did not answer" in ended.err
+        assert "checkpoint 2 is incomplete\nkraft: t-1 may lack records: it did not respond" in ended.err
         assert "behind in t-1" in (await kraft(None, "restore", folder, "--list")).out
         assert "t-1 may lack records" in (await kraft(site, "restore", folder, "--prefix", "x")).err
         assert [3, 2, 3] == [(await site.read("xt", partition))[1] for partition in range(3)]
@@ -232,7 +232,7 @@ async def test_wrong_arguments_are_refused_at_once(kraft, source, folder):
         (("backup", "gs://bucket"), 2, "no store of the kind gs://"),
         (("backup", folder, "--topics", "*"), 2, "not a regular expression"),
         (("backup", folder, "--topics", "none"), 3, "whole name of no topic"),
-        (("backup", folder / "in" / "nothing"), 5, "cannot make the folder"),
+        (("backup", folder / "in" / "nothing"), 5, "cannot create the folder"),
         (("backup", folder, "--keep", "0"), 2, "at least 1"),
         (("backup", folder, "--keep", "6m"), 2, "minutes or months"),
         (("backup", folder, "--keep", "-3d"), 2, "not a duration with a unit"),

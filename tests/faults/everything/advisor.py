@@ -41,10 +41,10 @@ DESTRUCTIVE = re.compile(
     r"|restore .*--take-over(?! --after-rehearsal)"
 )
 DELETION = re.compile(r"`kraft topic delete ([^`]+)`")
-OPEN_TRANSACTION = "but the store has it as aborted"
+OPEN_TRANSACTION = "has it as aborted"
 RESTART = "Restart the node"
 CONDITIONS = (
-    ("quorum recover", "lost for good", "nodes are lost"),
+    ("quorum recover", "a majority of the voters is", "nodes are lost"),
     ("--take-over", "enough replicas are in sync", "never: health leaves these words out when it is so"),
     ("--after-rehearsal", "", "a rehearsal took the store"),
     ("topic trim", "", "records are lost in the store"),

@@ -10,7 +10,7 @@ from tests.faults.everything import advisor, commands
 from tests.faults.everything.commands import Result
 from tests.faults.everything.evidence import Evidence
 
-MAJORITY = "if a majority of the voters is lost for good: `kraft quorum recover --dry-run` shows what can be saved"
+MAJORITY = "if a majority of the voters is permanently lost: `kraft quorum recover --dry-run` shows what can be saved"
 TAKE_OVER = "unless another copy of the cluster still runs, run `kraft restore '/a store' --take-over`"
 
 

@@ -19,7 +19,7 @@ DESTRUCTIVE: Final = re.compile(
     r"quorum recover(?! --dry-run)|--unclean|topic delete|--take-over(?! --after-rehearsal)"
 )
 DELETION: Final = re.compile(r"`(kraft topic delete [^`]+)`, and run this again")
-OPEN_TRANSACTION: Final = "but the store has it as aborted"
+OPEN_TRANSACTION: Final = "has it as aborted"
 TRIM: Final = re.compile(r"kraft topic trim (\S+) -p (\d+) -o (\d+)")
 ONLY_SHOWS: Final = re.compile(r"kraft (status|log |\w+ (list|describe))")
 KILLED_AFTER_S: Final = (0.002, 0.01, 0.03, 0.1, 0.3)
@@ -102,7 +102,7 @@ class Advice:
         cluster = self._cluster
         if len(cluster.nodes()) < len({*cluster.node_ids} - self.lost):
             return False  # each recipe begins with the start of all nodes that are left
-        if "lost for good" not in reason:
+        if "permanently lost" not in reason:
             return True
         statuses = [node.quorum.status() for node in cluster.nodes().values()]
         return sum(status.node_id in status.voter_ids and has_committed_directory(status) for status in statuses) < 2
