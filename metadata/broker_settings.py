@@ -139,11 +139,11 @@ _ALL: Final = (
            "Memory for the keys of one compaction, which takes 24 bytes for each key and leaves a quarter free. Keys "
            "that do not fit are compacted the next time."),
     _limit(CLEANER_RATE, 32 << 20, (1, MAX_INT64),
-           "The most bytes that the cleaner reads and writes in a second. Kafka's default is no limit."),
+           "Maximum bytes that the cleaner reads and writes in a second. Kafka's default is no limit."),
     _limit("max.connections", 10_000, (1, MAX_INT32),
-           "Most connections of all clients, HTTP and Kafka together. A further connection is closed, over HTTP with "
-           "429, unless it comes from a node, a probe or a scrape, or changes these limits over HTTP."),
-    _limit("max.connections.per.ip", 2_000, (1, MAX_INT32), "Most connections from one IP address."),
+           "Maximum connections of all clients, HTTP and Kafka together. A further connection is closed, over HTTP "
+           "with 429, unless it comes from a node, a probe or a scrape, or changes these limits over HTTP."),
+    _limit("max.connections.per.ip", 2_000, (1, MAX_INT32), "Maximum connections from one IP address."),
     _limit("producer.id.expiration.ms", 86_400_000, (1000, MAX_INT32),
            "A partition forgets an idempotent producer that has not written for this long. Only the time while the "
            "node runs counts."),
@@ -152,7 +152,7 @@ _ALL: Final = (
                    "written for ten minutes are forgotten. If the others take twice as much, new producers must wait."),
             metadata_version=LONGEVITY_METADATA_VERSION),
     _of_keeping(WANTED_VOTERS, ConfigType.STRING, "",
-                "How many voters the cluster maintains by itself: 1, 3 or 5. With 0, the voters change only on "
+                "How many voters the cluster maintains automatically: 1, 3 or 5. With 0, the voters change only on "
                 "request.",
                 choices=("0", "1", "3", "5")),
     _of_keeping(REPLICA_MOVES, ConfigType.STRING, "",
@@ -164,19 +164,17 @@ _ALL: Final = (
                 "vote.",
                 minimum=1000),
     _of_keeping(DISK_PERCENT_MAX, ConfigType.INT, "80",
-                "New topics and moves of replicas spare a broker whose disk is fuller than this percentage.",
+                "New topics and reassignments avoid a broker whose disk is fuller than this percentage.",
                 minimum=0, maximum=100),
     DynamicSetting(
         TopicConfig(name=PRESETS_FOR_ALL, type=ConfigType.BOOLEAN, default="false", broker_key=PRESETS_FOR_ALL,
-                    documentation="Whether new share groups of Kafka clients get the presets too, including a topic "
-                    "for dead letters; groups that have already had a worker do not change. Kafka does not have this "
-                    "setting."),
+                    documentation="Whether new share groups of Kafka clients get the presets too, including a "
+                    "dead-letter queue. Kafka does not have this setting."),
         None, is_of_one_broker=False, metadata_version=SAFEGUARDS_METADATA_VERSION),
     DynamicSetting(
         TopicConfig(name=SLOW_DISK_HANDOVER, type=ConfigType.BOOLEAN, default="true", broker_key=SLOW_DISK_HANDOVER,
-                    documentation="Whether a node with a much slower disk than the other replicas gives up its "
-                    "leaderships and leaves the in-sync replicas until the disk is fast again. Kafka does not have "
-                    "this setting."),
+                    documentation="Whether a node whose disk is much slower than the others hands over its leaderships "
+                    "and leaves the in-sync replicas until the disk recovers. Kafka does not have this setting."),
         None, is_of_one_broker=True, metadata_version=SAFEGUARDS_METADATA_VERSION),
     _rate(FOLLOWER_RATE, "How many bytes a second this broker fetches for replicas that are being added to it."),
     _rate(LEADER_RATE, "Accepted for Kafka's tools. Only the followers' rate throttles."),

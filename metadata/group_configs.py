@@ -94,8 +94,8 @@ _CONFIGS: Final = (
     _text(DEAD_LETTER_COPY, ConfigType.BOOLEAN, "false",
           "Whether a dead letter has the record's key and value, and not only headers."),
     _text(DEAD_LETTER_TOPIC, ConfigType.STRING, "",
-          "The topic for records that are rejected or have used up their deliveries; its name must begin with `dlq.`. "
-          "Without such a topic, these records are dropped."),
+          "The dead-letter queue, for records that are rejected or have used up their deliveries; its name must begin "
+          "with `dlq.`. Without such a topic, these records are dropped."),
     replace(_number("share.assignment.interval.ms", 0, (0, MAX_INT32),
                     "Accepted without effect. A member gets its partitions with each heartbeat."), has_effect=False),
     replace(_text("share.assignor.offload.enable", ConfigType.BOOLEAN, "true",
@@ -103,7 +103,7 @@ _CONFIGS: Final = (
     _text(SHARE_START, ConfigType.STRING, "latest",
           "Where the group starts in a topic: `latest`, `earliest`, or some time back. For example, `by_duration:PT1H` "
           "starts an hour back."),
-    _number(SHARE_DELIVERY_LIMIT, 5, (1, SHARE_DELIVERIES_MAX), "The most times that a record is given to a worker."),
+    _number(SHARE_DELIVERY_LIMIT, 5, (1, SHARE_DELIVERIES_MAX), "Maximum delivery attempts of a record."),
     _number(SHARE_HEARTBEAT_INTERVAL, 5_000, (TIME_MS_MIN, MAX_INT32),
             "How often members send a heartbeat. They send at least two in each session timeout, and one every 500 ms "
             "while they wait for partitions."),
@@ -112,20 +112,20 @@ _CONFIGS: Final = (
           "they get all records.",
           "read_committed read_uncommitted"),
     _number(SHARE_LOCKS_MAX, 2_000, (1, SHARE_UNFINISHED_MAX),
-            "The most records of a partition that may be locked, delayed or on their way to the dead letters at one "
-            "time. With 1, jobs run in the partition's order."),
+            "Maximum records of a partition that are locked, delayed or becoming dead letters at once. With 1, jobs "
+            "run in the partition's order."),
     replace(_text(SHARE_PAUSED, ConfigType.BOOLEAN, "false",
-                  "Whether the queue hands out no jobs. Running jobs finish. Kafka does not have this setting."),
+                  "Pause the queue: it delivers no jobs, but running jobs finish. Kafka does not have this setting."),
             metadata_version=LONGEVITY_METADATA_VERSION),
     replace(_text(SHARE_RATE_LIMIT, ConfigType.STRING, "",
-                  "The most deliveries over all workers and partitions, such as `20/s`, `100/min` or `500/h`. Kafka "
-                  "does not have this setting."), metadata_version=LONGEVITY_METADATA_VERSION),
+                  "The rate limit for deliveries over all workers and partitions, such as `20/s`, `100/min` or "
+                  "`500/h`. Kafka does not have this setting."), metadata_version=LONGEVITY_METADATA_VERSION),
     _number(SHARE_LOCK_DURATION, 30_000, (TIME_MS_MIN, WAIT_MS_MAX),
-            "How long a worker has for a record, unless it renews the lock."),
+            "The visibility timeout: how long a worker has for a record, unless it renews the lock."),
     _text(SHARE_RENEW, ConfigType.BOOLEAN, "true", "Whether members of Kafka's protocol may renew their locks."),
     replace(_text(SHARE_DELAYS, ConfigType.STRING, "",
-                  "How long a record waits after its first release, after its second and so on, separated by commas; "
-                  "the last delay repeats. Kafka does not have this setting."), lists_numbers=True),
+                  "The retry backoff after a record's first release, its second and so on, separated by commas; the "
+                  "last delay repeats. Kafka does not have this setting."), lists_numbers=True),
     _number(SHARE_SESSION_TIMEOUT, 45_000, (TIME_MS_MIN, MAX_INT32),
             "Remove a member that sends no heartbeat for this long."),
 )

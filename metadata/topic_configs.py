@@ -201,25 +201,25 @@ _CONFIGS: Final = (
     _topic_flag(VALUE_VALIDATION, "Refuse values that do not name a schema of the subject `TOPIC-value`.",
                 metadata_version=4),
     _number("delete.retention.ms", _DAY_MS, "log.cleaner.delete.retention.ms", (0, MAX_INT64),
-            "How long a compacted log keeps the markers of deleted keys (records with a null value)."),
+            "How long a compacted log keeps tombstones (records with a null value)."),
     _topic_flag(TAKES_DEAD_LETTERS, "Allow share groups to write their dead letters to this topic.",
                 metadata_version=4),
     _ignored(_number("file.delete.delay.ms", "60000", "log.segment.delete.delay.ms", (0, MAX_INT64),
                      "Brokers remove files of deleted segments at once.")),
     _number("flush.messages", "1", "log.flush.interval.messages", (1, MAX_INT64),
-            "Sync to disk after this many records. With 1, acknowledged records survive a power cut; Kafka's default "
-            "is never to sync."),
+            "Call fsync after this many records. With 1, acknowledged records survive a power cut; Kafka's default is "
+            "never to fsync."),
     _number("flush.ms", _FOREVER, "log.flush.interval.ms", (0, MAX_INT64),
-            "The longest time until a sync to disk if `flush.messages` is above 1."),
+            "The longest time until an fsync if `flush.messages` is above 1."),
     _ignored(_throttled("follower")),
     _number("index.interval.bytes", "4096", "log.index.interval.bytes", (0, MAX_INT32),
             "How many bytes of log one entry of the offset index covers."),
     _ignored(_throttled("leader")),
     _number("local.retention.bytes", "-2", "log.local.retention.bytes", (-2, MAX_INT64),
-            "How many bytes of a partition stay on the disks once the store has them. With -2, `retention.bytes` "
-            "applies."),
+            "How many bytes of a partition stay on local disks once they are in remote storage. With -2, "
+            "`retention.bytes` applies."),
     _number("local.retention.ms", "-2", "log.local.retention.ms", (-2, MAX_INT64),
-            "How long records stay on the disks once the store has them. With -2, `retention.ms` applies."),
+            "How long records stay on local disks once they are in remote storage. With -2, `retention.ms` applies."),
     _number("max.compaction.lag.ms", _FOREVER, "log.cleaner.max.compaction.lag.ms", (1, MAX_INT64),
             "Compact a log that has uncompacted records older than this, whatever `min.cleanable.dirty.ratio` says. A "
             "segment is also closed at this age."),
@@ -249,19 +249,20 @@ _CONFIGS: Final = (
                 "topic is read-only until `kraft mirror promote` or `kraft restore` deletes the setting."),
     _ignored(_flag("preallocate", "log.preallocate", "Segment files grow as records come.")),
     _topic_flag("remote.log.copy.disable",
-                "Copy no more records to the store. The records that are already there stay readable.",
+                "Stop uploading to remote storage. Uploaded records stay readable.",
                 metadata_version=1),
     _topic_flag("remote.log.delete.on.disable",
-                "Allow `remote.storage.enable=false`, which deletes the topic's records in the store.",
+                "Allow `remote.storage.enable=false`, which deletes the topic's records in remote storage.",
                 metadata_version=1),
     # Every release accepts `false`. `metadata/deciding/stored_topics.py` checks the version that `true` needs.
     _topic_flag("remote.storage.enable",
-                "Copy the records to the cluster's store. A new topic gets the value of `log.remote.storage.enable`.",
+                "Make this a tiered topic, whose records are uploaded to remote storage. A new topic gets the value of "
+                "`log.remote.storage.enable`.",
                 metadata_version=1),
     _number("retention.bytes", "-1", "log.retention.bytes", (-1, MAX_INT64),
-            "Drop the oldest segments when a partition is larger than this. -1 means no limit."),
+            "Delete the oldest segments when a partition is larger than this. -1 means no limit."),
     _number("retention.ms", _WEEK_MS, "log.retention.ms", (-1, MAX_INT64),
-            "Drop segments whose newest record is older than this; -1 means no limit. If that record's timestamp is "
+            "Delete segments whose newest record is older than this; -1 means no limit. If that record's timestamp is "
             "too far in the future (`message.timestamp.after.max.ms`), the time of the segment's file counts instead."),
     _topic_flag(PAYLOAD_VALIDATION,
                 "If keys or values must name a schema, also check that their content fits that schema.",

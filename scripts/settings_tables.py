@@ -32,8 +32,7 @@ def topic_row(name: str) -> str:
 
 
 def topic_default_row(name: str) -> str:
-    topic_key = KEYS[name].topic_key
-    return f"| `{name}` | `{topic_key}` | `{TOPIC_CONFIGS[topic_key].default}` |"
+    return f"| `{name}` | `{KEYS[name].topic_key}` |"
 
 
 def _text(value: object) -> str:

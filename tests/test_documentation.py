@@ -140,7 +140,7 @@ def test_the_page_has_the_limits_of_the_kafka_api():
     settings = KafkaSettings()
     wanted = {
         "size of a request (`socket.request.max.bytes`)": f"{settings.request_bytes_max // MIB} MiB",
-        "size of the answer to a fetch (`fetch.max.bytes`)": f"{settings.fetch_bytes_max // MIB} MiB",
+        "size of a fetch response (`fetch.max.bytes`)": f"{settings.fetch_bytes_max // MIB} MiB",
         "wait of a fetch for records": f"{settings.fetch_wait_ms_max // 1000} s",
         "wait of a write for its replicas": f"{settings.produce_timeout_ms_max // 1000} s",
         "requests in flight on a connection": str(settings.pipelined_requests_max),

@@ -95,19 +95,18 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Names of the entries in `listeners` that are for the link between nodes, as in Kafka's files.",
         field="controller_listener_names", kind="list"),
     Key("http.ssl.certificate", word,
-        "PEM certificate chain of `https://` listeners. If a private authority has signed it, put that authority's "
-        "certificate at the end.",
+        "PEM certificate chain of `https://` listeners. If a private CA has signed it, append the CA's certificate.",
         field="http_ssl_certificate", kind="path"),
     Key("http.ssl.key", word,
         "Key of `http.ssl.certificate`, in PEM without a passphrase.",
         field="http_ssl_key", kind="path"),
     Key("http.ssl.authorities", word,
-        "Authorities that sign the HTTPS certificates of the nodes to which this node forwards requests. By default "
-        "the node trusts the system's authorities, and those in `peer.ssl.authorities` and `http.ssl.certificate`.",
+        "CAs that sign the HTTPS certificates of the nodes to which this node forwards requests. By default the node "
+        "trusts the system's CAs, and those in `peer.ssl.authorities` and `http.ssl.certificate`.",
         field="http_ssl_authorities", kind="path"),
     Key("http.ssl.client.auth", choice("none", "requested", "required"),
-        "Whether clients of `https://` listeners must present a certificate that one of `http.ssl.authorities` has "
-        "signed.",
+        "Whether clients of `https://` listeners must present a certificate (mTLS) signed by one of "
+        "`http.ssl.authorities`.",
         default="none", field="http_ssl_client_auth", kind="choice"),
     Key("kafka.ssl.certificate", word,
         "PEM certificate chain of SSL listeners. If `kafka.ssl.authorities` is set, the certificate must also have the "
@@ -117,7 +116,7 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Key of `kafka.ssl.certificate`, in PEM without a passphrase.",
         field="kafka_ssl_key", kind="path"),
     Key("kafka.ssl.authorities", word,
-        "Authorities that sign the certificates of clients, and of other brokers on the replication listener.",
+        "CAs that sign the certificates of clients, and of other brokers on the replication listener.",
         field="kafka_ssl_authorities", kind="path"),
     Key("peer.ssl.certificate", word,
         "PEM certificate for the link between nodes, with the name `node-<id>`. Set all three `peer.ssl.*` keys or "
@@ -127,7 +126,7 @@ _COMBINED: Final = (  # `config_rules.py` combines them into fields
         "Key of `peer.ssl.certificate`.",
         field="peer_ssl_key", kind="path"),
     Key("peer.ssl.authorities", word,
-        "Authorities that sign the certificates of other nodes.",
+        "CAs that sign the certificates of other nodes.",
         field="peer_ssl_authorities", kind="path"),
 )
 _TOKENS: Final = (

@@ -31,13 +31,13 @@ _LISTENER_KEY: Final = re.compile(
 LISTENER_KEYS: Final = {key.name: key for key in (
     Key("sasl.enabled.mechanisms", split_texts,  # not checked here: a listener may not need them
 
-        "How clients of SASL listeners can log in: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER`.",
+        "The SASL mechanisms that listeners offer: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER`.",
         default_text="all; `OAUTHBEARER` if there are keys for tokens", part=PART, field="mechanisms", kind="list"),
     Key(REAUTHENTICATION, Integer(0, MAX_INT64),
         "Clients of SASL listeners must log in again after this time. With `0` they never have to.",
         default=0, part=PART, field="reauthentication_ms"),
     Key("connection.failed.authentication.delay.ms", Integer(0, MAX_INT32),
-        "How long the node waits before it answers a failed login.",
+        "How long the node waits before it responds to a failed login.",
         default=100, part=PART, field="failure_delay_ms"),
     Key("sasl.server.max.receive.size", Integer(1024, MAX_INT32),
         "Largest request of a client that has not logged in.",
@@ -79,7 +79,7 @@ LISTENER_KEYS: Final = {key.name: key for key in (
         "Kafka's name for `kafka.ssl.authorities`.",
         part=PART, field="truststore", kind="path"),
     Key("ssl.truststore.certificates", str,
-        "The authorities' certificates themselves, in PEM, instead of a file.",
+        "The CA certificates themselves, in PEM, instead of a file.",
         part=PART, field="authorities_text", kind="text"),
 )}
 # fmt: on

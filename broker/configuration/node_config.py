@@ -113,7 +113,7 @@ class NodeConfig:
     http_tls_choice: TlsChoice = field(default_factory=TlsChoice)
     unmet_prohibitions: tuple[str, ...] = ()  # settings that forbid what this node allows, one line each
     delete_topic_enable: bool = switch(
-        "delete.topic.enable", "Whether this node takes requests to delete topics. Set it on all nodes.", default=True,
+        "delete.topic.enable", "Whether this node accepts topic deletions. Set it on all nodes.", default=True,
     )
     max_connections_per_ip_overrides: Mapping[str, int] | None = setting(
         "max.connections.per.ip.overrides", address_limits, None,
@@ -122,7 +122,7 @@ class NodeConfig:
     )
     authorizer_class_name: str = setting(
         "authorizer.class.name", word, "",
-        "If this key of Kafka has any value, a new cluster applies ACLs from its start.", default_text="none",
+        "With any value, a new cluster enforces ACLs from the start.", default_text="none",
     )
     super_users: tuple[str, ...] = setting(
         "super.users", principals, (),
@@ -154,8 +154,8 @@ class NodeConfig:
     )
     http_receipt_timestamp_format: str = setting(
         "http.receipt.timestamp.format", choice("ms", "date-time"), "ms",
-        "The format of `timestamp` in the answer to a write: `ms` since 1970, or `date-time` (RFC 3339). Clients that "
-        "are generated from Confluent's OpenAPI document need `date-time`.", kind="choice",
+        "The format of `timestamp` in the response to a write: `ms` since 1970, or `date-time` (RFC 3339). Clients "
+        "that are generated from Confluent's OpenAPI document need `date-time`.", kind="choice",
     )
     schema_registry_url: str = setting(
         "schema.registry.url", http_url, "",
@@ -169,8 +169,8 @@ class NodeConfig:
     )
     http_body_timeout_ms: int = setting(
         "http.body.timeout.ms", Integer(100, 3_600_000), 30_000,
-        "Answer 408 if the body of a request has not arrived within this time. Kafka requests have the same limit, and "
-        "get more time if they exceed 16 MiB.",
+        "Respond with 408 if the body of a request has not arrived within this time. Kafka requests have the same "
+        "limit, and get more time if they exceed 16 MiB.",
     )
     connections_max_idle_ms: int | None = setting(
         "connections.max.idle.ms", Integer(100, MAX_INT64), None,
@@ -189,8 +189,8 @@ class NodeConfig:
     )
     queued_max_request_bytes: int = setting(
         "queued.max.request.bytes", Integer(1024, MAX_INT64), 256 * 2**20,
-        "Memory for the requests and unread answers of HTTP clients, who get 429 when it is used up. Kafka clients get "
-        "the same amount again, and wait when it is used up.",
+        "Memory for the requests and unread responses of HTTP clients, who get 429 when it is used up. Kafka clients "
+        "get the same amount again, and wait when it is used up.",
     )
     fetch_max_bytes: int = setting(  # Kafka: 55 MiB; as above
         "fetch.max.bytes", Integer(1024, MAX_INT32), 8 * 2**20,
@@ -198,8 +198,7 @@ class NodeConfig:
     )
     fetch_session_slots: int = setting(
         "max.incremental.fetch.session.cache.slots", Integer(0, 1_000_000), 1_000,
-        "Most fetch sessions (KIP-227) at a time. The sessions of brokers take precedence over the sessions of "
-        "clients.",
+        "Maximum fetch sessions (KIP-227). Brokers take precedence over clients.",
     )
 
     num_partitions: int = setting(
@@ -220,7 +219,7 @@ class NodeConfig:
 
     broker_session_timeout_ms: int | None = setting(
         "broker.session.timeout.ms", Integer(500, 600_000), None,
-        "Take a broker out of service after this long without a heartbeat. It must be at least twice the heartbeat "
+        "Fence a broker (take it offline) after this long without a heartbeat. It must be at least twice the heartbeat "
         "interval.",
         default_text="`3000`; `6000` in a cluster formed before 0.3.0",
     )
@@ -255,7 +254,7 @@ class NodeConfig:
     )
     leader_imbalance_per_broker_percentage: int = setting(
         "leader.imbalance.per.broker.percentage", Integer(0, 100), 10,
-        "Give a broker its leaderships back only if other brokers lead more than this percentage of its preferred "
+        "Rebalance a broker's leaderships only if other brokers lead more than this percentage of its preferred "
         "partitions.",
     )
 
@@ -269,7 +268,8 @@ class NodeConfig:
     )
     replica_rejoin_wait_max_ms: int = setting(
         "replica.rejoin.wait.max.ms", Integer(0, MAX_INT64), 60_000,
-        "The longest that a broker which keeps dropping out waits before it is in sync again. With 0 it never waits.",
+        "The longest that a broker which keeps dropping out waits to rejoin the in-sync replicas. With 0 it never "
+        "waits.",
     )
     fetching: FetchingSettings = field(default_factory=FetchingSettings)
 
@@ -279,14 +279,13 @@ class NodeConfig:
 
     log_dir_reserved_bytes: int = setting(
         "log.dir.reserved.bytes", Integer(0, MAX_INT64), 64 * 2**20,
-        "Refuse the records of clients when less space than this is free. The remaining space is for groups, "
-        "transactions and metadata.",
+        "Refuse clients' records when less space is free. The rest is reserved for groups, transactions and metadata.",
     )
     log_redo_bytes: int = setting(
         "log.redo.bytes", Integer(-1, 2**32), -1,
-        "Size of the redo log in each log directory, through which one write makes the small appends of all "
-        "partitions durable. 0 turns it off, and any other size is raised to at least 64 KiB. -1 means 64 MiB on "
-        "ext4 and XFS of at least 4 GiB, and off elsewhere.",
+        "Size of each log directory's redo log, a write-ahead log that lets all partitions share one fsync. 0 turns it "
+        "off, and any other size is raised to at least 64 KiB. -1 means 64 MiB on ext4 and XFS of at least 4 GiB, and "
+        "off elsewhere.",
     )
     log_retention_check_interval_ms: int = setting(
         "log.retention.check.interval.ms", Integer(100, MAX_INT64), 300_000,
@@ -294,12 +293,12 @@ class NodeConfig:
     )
     log_flush_offset_checkpoint_interval_ms: int = setting(
         "log.flush.offset.checkpoint.interval.ms", Integer(100, MAX_INT32), 60_000,
-        "How often the node notes how far each log is synced, which shortens the check after a crash. It also does so "
-        "after every 128 MiB.",
+        "How often the node records how far each log is on disk, which shortens crash recovery. It also does so after "
+        "every 128 MiB.",
     )
     log_max_open_files: int = setting(
         "log.max.open.files", Integer(16, 1_000_000), 1_000,
-        "Most open segment files in all log directories together. If this number plus `max.connections` plus 350 "
+        "Maximum open segment files in all log directories together. If this number plus `max.connections` plus 350 "
         "exceeds `ulimit -Hn`, the node lowers both settings and logs a warning.",
     )
     cleaning: CleaningSettings = field(default_factory=CleaningSettings)

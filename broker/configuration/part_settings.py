@@ -46,7 +46,7 @@ class GroupSettings:
     )
     members_max: int = setting(
         "group.max.size", Integer(1, MAX_INT32), 10_000,
-        "Most members of a group. Kafka's default is no limit.",
+        "Maximum members of a group. Kafka's default is no limit.",
     )
     consumer_session_timeout_ms: int = group_default(CONSUMER_SESSION_TIMEOUT)
     consumer_heartbeat_interval_ms: int = group_default(CONSUMER_HEARTBEAT_INTERVAL)
@@ -61,7 +61,7 @@ class GroupSettings:
     )
     share_sessions_max: int = setting(
         "group.share.max.share.sessions", Integer(1, MAX_INT32), 10_000,
-        "Most members of share groups that fetch from this node. Kafka's default is 2,000.",
+        "Maximum members of share groups that fetch from this node. Kafka's default is 2,000.",
     )
     member_metadata_bytes_max: int = 1 << 20
     """The most bytes of metadata that one member may have in all its protocols, enough for some ten thousand topics."""
@@ -90,8 +90,8 @@ class GroupSettings:
     )
     topic_replication_factor: int = setting(
         "offsets.topic.replication.factor", Integer(1, 32_767), 1,
-        "Replicas of `__consumer_offsets` (Kafka's default is 3). The topic is created only when enough brokers are in "
-        "service, and clients retry until then.", default_text="that of `default.replication.factor`",
+        "Replicas of `__consumer_offsets` (Kafka's default is 3). The topic is created only when enough brokers are "
+        "online, and clients retry until then.", default_text="that of `default.replication.factor`",
     )
     topic_segment_bytes: int = setting(
         "offsets.topic.segment.bytes", Integer(1024, MAX_INT32), 2**20,
@@ -119,7 +119,7 @@ class TransactionSettings:
     topic_replication_factor: int = setting(
         "transaction.state.log.replication.factor", Integer(1, 32_767), 1,
         "Replicas of `__transaction_state` (Kafka's default is 3). The topic is created only when enough brokers are "
-        "in service.",
+        "online.",
         default_text="that of `offsets.topic.replication.factor`",
     )
     topic_min_in_sync_replicas: int | None = setting(
@@ -139,20 +139,20 @@ class FetchingSettings:
 
     max_wait_ms: int = setting(
         "replica.fetch.wait.max.ms", Integer(1, 60_000), 500,
-        "How long a leader waits for `replica.fetch.min.bytes` before it answers a follower. An idle follower waits "
-        "for up to 5 s, and the leader wakes it at any change.",
+        "How long a leader waits for `replica.fetch.min.bytes` before it responds to a follower. An idle follower "
+        "waits for up to 5 s, and the leader wakes it at any change.",
     )
     min_bytes: int = setting(
         "replica.fetch.min.bytes", Integer(0, MAX_INT32), 1,
-        "How many new bytes a leader waits for before it answers a follower.",
+        "How many new bytes a leader waits for before it responds to a follower.",
     )
     partition_max_bytes: int = setting(
         "replica.fetch.max.bytes", Integer(1024, MAX_INT32), 2**20,
-        "Most bytes of one partition in a follower's fetch, up to 2 MiB; a larger batch is sent whole.",
+        "Maximum bytes of one partition in a follower's fetch, up to 2 MiB; a larger batch is sent whole.",
     )
     response_max_bytes: int = setting(
         "replica.fetch.response.max.bytes", Integer(1024, MAX_INT32), 8 * 2**20,
-        "Most bytes of all partitions in a follower's fetch; the leader's `fetch.max.bytes` applies too.",
+        "Maximum bytes of all partitions in a follower's fetch; the leader's `fetch.max.bytes` applies too.",
     )
     reconnect_ms: int = setting(  # Kafka: 1 s; a new leader is elected long before
         "replica.fetch.backoff.ms", Integer(1, 600_000), 200,
@@ -160,7 +160,7 @@ class FetchingSettings:
     )
     answer_timeout_ms: int = setting(
         "replica.socket.timeout.ms", Integer(1000, 3_600_000), 30_000,
-        "Close the connection to a leader that does not answer for this long. An unreachable leader is noticed after "
+        "Close the connection to a leader that does not respond for this long. An unreachable leader is noticed after "
         "3 s.",
     )
 

@@ -26,7 +26,7 @@ def store_url(text: str) -> str:
 class RemoteSettings:
     url: str = setting(
         "remote.storage.url", store_url, "",
-        "The cluster's store, which must be the same on all nodes. It is a folder that all nodes share, or "
+        "The cluster's remote storage, the same on all nodes: a shared folder, or object storage as "
         "`s3://BUCKET/PREFIX?endpoint=URL&region=NAME`.", default_text="none", kind="url",
     )
     stores_new_topics: bool = setting(
@@ -36,7 +36,7 @@ class RemoteSettings:
     )
     checkpoint_interval_ms: int = setting(
         "remote.checkpoint.interval.ms", Integer(100, MAX_INT32), 300_000,
-        "How often the cluster writes a checkpoint to its store. If the whole cluster is lost, so is what was written "
-        "after the last checkpoint.",
+        "How often the cluster writes a checkpoint to remote storage. If the whole cluster is lost, so is what was "
+        "written after the last checkpoint.",
     )
 # fmt: on

@@ -26,7 +26,7 @@ settings: {}
 settingsSecret: ""
 
 store:
-  # Where old records go, as `s3://BUCKET/PREFIX?region=NAME`. See docs/operate/tiered-storage.md.
+  # Object storage for tiered topics, as `s3://BUCKET/PREFIX?region=NAME`. See docs/operate/tiered-storage.md.
   url: ""
   # The name of a Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
   secret: ""
@@ -42,18 +42,18 @@ backup:
   schedule: "0 3 * * *"
   # The time zone of that cron line.
   timeZone: Etc/UTC
-  # The age or the number of the checkpoints that stay.
+  # Backup retention: the age or number of checkpoints to keep.
   keep: 30d
   # The requests and limits of the backup. Without them it gets 0.1 cores, and 256 MiB to 1 GiB.
   resources: {}
 
 tls:
-  # The name of a Secret with `tls.crt`, `tls.key` and `ca.crt`. It turns on encryption, logins and access control.
+  # The name of a Secret with `tls.crt`, `tls.key` and `ca.crt`. It turns on TLS, authentication and access control.
   secret: ""
   # The name of a Secret with the `password` of the user `admin`. Name both Secrets or neither, at the installation.
   adminSecret: ""
 
-# The requests and limits of each node. The processes that check schemas may together take half of the limit of memory.
+# The requests and limits of each node. The processes that check schemas may together take half of the memory limit.
 resources:
   requests: {cpu: 500m, memory: 512Mi}
   limits: {memory: 2Gi}

@@ -31,7 +31,7 @@ class Results:
 
 
 VERSION_ROW = "version"
-_NOTE = re.compile(r"^(\d+)\. [\w-]+: (.*)$", re.MULTILINE)
+_NOTE = re.compile(r"^(\d+)\. [\w, -]+: (.*)$", re.MULTILINE)
 NOT_RUN = Outcome("not run", "")
 
 
@@ -39,20 +39,23 @@ def render(results: Results) -> str:
     """The table and its notes."""
     rows = [["feature", *CLIENTS], ["---"] * (len(CLIENTS) + 1)]
     rows.append([VERSION_ROW, *(results.versions.get(client) or "-" for client in CLIENTS)])
-    notes: dict[str, int] = {}
+    notes: dict[str, list[str]] = {}
     for key, row in FEATURES.items():
         outcomes = [results.outcomes.get((client, key), NOT_RUN) for client in CLIENTS]
         rows.append([row, *(_cell(outcome, client, notes) for outcome, client in zip(outcomes, CLIENTS, strict=True))])
     lines = [f"| {' | '.join(row)} |" for row in rows]
     if notes:
         lines.append("")
-    lines += [f"{number}. {note}" for note, number in notes.items()]
+    lines += [f"{number}. {', '.join(clients)}: {reason}" for number, (reason, clients) in enumerate(notes.items(), 1)]
     return "\n".join(lines)
 
 
-def _cell(outcome: Outcome, client: str, notes: dict[str, int]) -> str:
+def _cell(outcome: Outcome, client: str, notes: dict[str, list[str]]) -> str:
+    """Return the text of a cell, and add its reason to `notes`. Clients with the same reason share a note."""
     if outcome.reason and outcome.verdict != NOT_RUN.verdict:
-        number = notes.setdefault(f"{client}: {outcome.reason}", len(notes) + 1)
+        if client not in (clients := notes.setdefault(outcome.reason, [])):
+            clients.append(client)
+        number = list(notes).index(outcome.reason) + 1
         return f"{outcome.verdict.replace('cannot', '-')} ({number})"
     return outcome.verdict
 

@@ -58,17 +58,17 @@ BY_SUBJECT: Final = {
         Metric(
             "kafka_server_brokertopicmetrics_failedproducerequests_total",
             Kind.COUNTER,
-            "Writes that failed by a fault of the broker.",
+            "Writes that failed with a broker error.",
             ["topic"],
         ),
         Metric(
             "kafka_server_brokertopicmetrics_failedfetchrequests_total",
             Kind.COUNTER,
-            "Reads that failed by a fault of the broker.",
+            "Reads that failed with a broker error.",
             ["topic"],
         ),
     ],
-    "The replicas of a broker": [
+    "Replication": [
         Metric("kafka_server_replicamanager_partitioncount", Kind.GAUGE, "Replicas on this broker."),
         Metric("kafka_server_replicamanager_leadercount", Kind.GAUGE, "Partitions that this broker leads."),
         Metric(
@@ -99,7 +99,7 @@ BY_SUBJECT: Final = {
         Metric(
             "kraft_replica_dropouts_total",
             Kind.COUNTER,
-            "Replicas that fell out of sync, without those that moved away.",
+            "Replicas that fell out of sync, except by reassignment.",
         ),
     ],
     "Topics and partitions": [
@@ -107,7 +107,7 @@ BY_SUBJECT: Final = {
         Metric(
             "kafka_topic_partition_current_offset",
             Kind.GAUGE,
-            "The offset after the last committed record.",
+            "The high watermark: the offset after the last committed record.",
             ["topic", "partition"],
         ),
         Metric(
@@ -145,11 +145,11 @@ BY_SUBJECT: Final = {
         ),
     ],
     "The controller and the quorum": [
-        Metric("kafka_brokers", Kind.GAUGE, "Brokers in service."),
+        Metric("kafka_brokers", Kind.GAUGE, "Online brokers."),
         Metric(
             "kafka_broker_info",
             Kind.GAUGE,
-            "1 for each broker in service, with the address for its followers.",
+            "1 for each online broker, with the address for its followers.",
             ["id", "address"],
         ),
         Metric(
@@ -161,13 +161,13 @@ BY_SUBJECT: Final = {
         Metric(
             "kafka_controller_controllerstats_uncleanleaderelections_total",
             Kind.COUNTER,
-            "Elections of a leader that may lack records, decided by this node.",
+            "Unclean leader elections on this node.",
         ),
         Metric("kafka_server_raftmetrics_current_leader", Kind.GAUGE, "Node id of the quorum's leader, or -1."),
         Metric(
             "kafka_server_raftmetrics_current_state",
             Kind.GAUGE,
-            "1, with this node's part in the quorum as the label.",
+            "1, with this node's role in the quorum as the label.",
             ["current_state"],
         ),
         Metric("kafka_server_raftmetrics_current_epoch", Kind.GAUGE, "Term of the metadata quorum."),
@@ -178,10 +178,10 @@ BY_SUBJECT: Final = {
         Metric(
             "kraft_quorum_commit_seconds",
             Kind.HISTOGRAM,
-            "How long changes of metadata took until a majority had them on disk; on the active controller.",
+            "Commit latency of metadata changes, on the active controller.",
         ),
     ],
-    "Consumer groups": [
+    "Consumer groups and lag": [
         Metric(
             "kafka_consumergroup_current_offset",
             Kind.GAUGE,
@@ -191,7 +191,7 @@ BY_SUBJECT: Final = {
         Metric(
             "kafka_consumergroup_lag",
             Kind.GAUGE,
-            "Committed records after the group's offset.",
+            "Consumer lag: committed records after the group's offset.",
             ["consumergroup", "topic", "partition"],
         ),
         Metric("kafka_consumergroup_members", Kind.GAUGE, "Members of a group that has any.", ["consumergroup"]),
@@ -246,13 +246,13 @@ BY_SUBJECT: Final = {
         Metric(
             "kraft_share_group_failed_jobs_total",
             Kind.COUNTER,
-            "Jobs by their end: dead, dropped or (at most) expired.",
+            "Failed jobs by outcome: dead, dropped or (at most) expired.",
             ["sharegroup", "topic", "end"],
         ),
         Metric(
             "kraft_share_group_dead_letters",
             Kind.GAUGE,
-            "Dead letters that were neither tried again nor discarded.",
+            "Dead letters that were neither retried nor discarded.",
             ["sharegroup", "topic"],
         ),
         Metric(
@@ -283,7 +283,7 @@ BY_SUBJECT: Final = {
         Metric(
             "kraft_schedules_delivered_total", Kind.COUNTER, "Due records that this node's coordinators have written."
         ),
-        Metric("kraft_schedules_missed_total", Kind.COUNTER, "Times of repeating schedules left out for a later one."),
+        Metric("kraft_schedules_missed_total", Kind.COUNTER, "Runs of recurring schedules that were skipped."),
     ],
     "Transactions": [
         Metric("kraft_transactions_open", Kind.GAUGE, "Ongoing and ending transactions of this coordinator."),
@@ -296,7 +296,7 @@ BY_SUBJECT: Final = {
         Metric(
             "kraft_transactions_hanging",
             Kind.GAUGE,
-            "Transactions that do not end by themselves.",
+            "Hanging transactions, which will not end without help.",
             ["cause"],
             page="docs/operate/hanging-transactions.md",
         ),
@@ -331,17 +331,17 @@ BY_SUBJECT: Final = {
         ),
     ],
     "Requests and connections": [
-        Metric("kafka_network_requestmetrics_requests_total", Kind.COUNTER, "Answered requests.", ["request"]),
+        Metric("kafka_network_requestmetrics_requests_total", Kind.COUNTER, "Completed requests.", ["request"]),
         Metric(
             "kafka_network_requestmetrics_totaltimems",
             Kind.GAUGE,
-            "Milliseconds until the answer, with waits for replicas or records; of the last 1,000 requests.",
+            "Latency of the last 1,000 requests in ms, including waits for replicas or records.",
             ["request", "quantile"],
         ),
         Metric(
             "kafka_network_requestmetrics_errors_total",
             Kind.COUNTER,
-            "Errors in answers, one for each partition.",
+            "Errors in responses, one for each partition.",
             ["request", "error"],
         ),
         Metric(
@@ -364,8 +364,8 @@ BY_SUBJECT: Final = {
         Metric(
             "kraft_requests_wait_seconds", Kind.GAUGE, "How long the oldest Kafka request has waited to be handled."
         ),
-        Metric("kraft_kafka_held_bytes", Kind.GAUGE, "Memory for Kafka requests and answers under way."),
-        Metric("kraft_http_held_bytes", Kind.GAUGE, "Memory for HTTP requests and answers under way."),
+        Metric("kraft_kafka_held_bytes", Kind.GAUGE, "Memory for Kafka requests and responses in flight."),
+        Metric("kraft_http_held_bytes", Kind.GAUGE, "Memory for HTTP requests and responses in flight."),
     ],
     "Disks": [
         Metric("kraft_log_directory_size_bytes", Kind.GAUGE, "Size of the file system.", ["path"]),
@@ -373,7 +373,7 @@ BY_SUBJECT: Final = {
         Metric(
             "kraft_log_directory_slow",
             Kind.GAUGE,
-            "1 after syncs have taken over 0.5 s for 10 s, until the disk counts as well again.",
+            "1 after fsyncs have taken over 0.5 s for 10 s, until the disk recovers.",
             ["path"],
             page="docs/operate/disk-failures.md#disk-slow",
         ),
@@ -399,7 +399,7 @@ BY_SUBJECT: Final = {
             ["path"],
             page="docs/reference/durability.md#how-long-producers-are-remembered",
         ),
-        Metric("kraft_log_sync_seconds", Kind.HISTOGRAM, "How long syncs and writes of the redo log took."),
+        Metric("kraft_log_sync_seconds", Kind.HISTOGRAM, "Latency of fsyncs and of redo log writes."),
         Metric(
             "kraft_redo_log_size_bytes",
             Kind.GAUGE,
@@ -410,7 +410,7 @@ BY_SUBJECT: Final = {
         Metric(
             "kraft_redo_log_used_bytes",
             Kind.GAUGE,
-            "The part of the redo log that waits for the syncs of partition files.",
+            "The part of the redo log that waits for fsyncs of partition files.",
             ["path"],
             page="docs/operate/sizing.md#disk-speed-fsync-latency-and-iops",
         ),
@@ -419,13 +419,13 @@ BY_SUBJECT: Final = {
         Metric(
             "kafka_server_brokertopicmetrics_remotelogsizebytes",
             Kind.GAUGE,
-            "Bytes in the store, of the partitions led here.",
+            "Bytes in remote storage, of the partitions led here.",
             ["topic"],
         ),
         Metric(
             "kafka_server_brokertopicmetrics_remotecopylagbytes",
             Kind.GAUGE,
-            "Bytes that wait for the store, of the partitions led here.",
+            "Bytes not yet uploaded, of the partitions led here.",
             ["topic"],
         ),
         Metric("kafka_server_brokertopicmetrics_remotecopybytes_total", Kind.COUNTER, "Bytes of batches uploaded."),
@@ -436,7 +436,7 @@ BY_SUBJECT: Final = {
             "Bytes of batches downloaded for readers.",
         ),
         Metric("kafka_server_brokertopicmetrics_remotefetcherrors_total", Kind.COUNTER, "Downloads that failed."),
-        Metric("kraft_store_in_use", Kind.GAUGE, "1 if the store answers this node and belongs to this cluster."),
+        Metric("kraft_store_in_use", Kind.GAUGE, "1 if remote storage is reachable and belongs to this cluster."),
         Metric(
             "kraft_store_checkpoint_age_seconds",
             Kind.GAUGE,
@@ -459,17 +459,17 @@ BY_SUBJECT: Final = {
             "When the certificate in use or its authority expires.",
             ["link"],
         ),
-        Metric("kraft_event_loop_delay_seconds", Kind.HISTOGRAM, "How late the event loop ran a timer."),
+        Metric("kraft_event_loop_delay_seconds", Kind.HISTOGRAM, "Event loop lag: how late a timer ran."),
         Metric(
             "kraft_setting_not_enforced",
             Kind.GAUGE,
-            "1 for each setting that forbids what this node allows.",
+            "1 for each restriction that this node does not enforce.",
             ["setting"],
             page="docs/reference/security-rules.md#settings-that-forbid-something",
         ),
         Metric("process_open_fds", Kind.GAUGE, "Open files and connections."),
         Metric("process_max_fds", Kind.GAUGE, "How many files and connections the process may have open."),
-        Metric("process_cpu_seconds_total", Kind.COUNTER, "User and system time."),
+        Metric("process_cpu_seconds_total", Kind.COUNTER, "User and system CPU time."),
         Metric("process_resident_memory_bytes", Kind.GAUGE, "Memory in use."),
     ],
 }
