@@ -410,10 +410,11 @@ def _lost_reason(partitions: list[NamedPartition]) -> str:
 
 
 def _silence_reason(node_ids: list[int], *, has_replicas: bool) -> str:
+    # `kraft status`, also that of 0.5.0, recognizes this reason by the words "does not answer" and "do not answer".
     if len(node_ids) == 1:
-        reason = f"{name_nodes(node_ids)} does not respond: start it if it has stopped, or else check its network"
+        reason = f"{name_nodes(node_ids)} does not answer: start it if it has stopped, or else check its network"
         return reason if has_replicas else f"{reason}; it has no replicas, so you can also remove it from the cluster"
-    reason = f"{name_nodes(node_ids)} do not respond: start them if they have stopped, or else check their network"
+    reason = f"{name_nodes(node_ids)} do not answer: start them if they have stopped, or else check their network"
     return reason if has_replicas else f"{reason}; they have no replicas, so you can also remove them from the cluster"
 
 

@@ -130,11 +130,11 @@ async def test_patience_ends_is_reported_once_and_returns_with_a_success(bucket,
     delays = []
     store = store_at(bucket.url, 0.3, on_delay=delays.append)
     bucket.rule = lambda _: refusal(503, "SlowDown")
-    with pytest.raises(StoreError, match="answers SlowDown"):
+    with pytest.raises(StoreError, match="responds with SlowDown"):
         await store.put("file", b"x")
     assert 1 == len(delays)
     bucket.requests.clear()
-    with pytest.raises(StoreError, match="answers SlowDown"):
+    with pytest.raises(StoreError, match="responds with SlowDown"):
         await store.put("file", b"x")
     assert 1 == len(bucket.requests)
     bucket.answers = [None, refusal(503, "SlowDown"), None]

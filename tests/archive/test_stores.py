@@ -116,9 +116,9 @@ async def test_a_server_that_is_down_is_named():
 @pytest.mark.parametrize(
     ("scheme", "status", "body", "cause"),
     [
-        ("http", 507, "<Error><Code>Full</Code><Message>no space</Message></Error>", "answers Full: no space$"),
+        ("http", 507, "<Error><Code>Full</Code><Message>no space</Message></Error>", "responds with Full: no space$"),
         ("http", 403, f"<Code>Denied</Code><Message>{' '.join(KEYS.values())}</Message>", r"\[hidden\] \[hidden\]$"),
-        ("http", 502, "<html>", "answers 502 Bad Gateway$"),
+        ("http", 502, "<html>", "responds with 502 Bad Gateway$"),
         ("http", 301, "", "another region"),
         ("http", 200, "<html>", "does not respond as S3 does"),
         ("https", 200, "", "does not speak HTTPS"),

@@ -27,5 +27,5 @@ def has_left(slow: Node, *, asked: Node) -> bool:
 
 def waits_long(slow: Node) -> bool:
     """Whether the node has had a relapse, and so waits for its return longer than a campaign can."""
-    wait = re.search(rf"the disk of node {slow.node_id} was slow.* stay fast for (\d+) s", health_text(slow))
+    wait = re.search(rf"the disk of node {slow.node_id} was slow.* stays fast for (\d+) s", health_text(slow))
     return wait is not None and int(wait[1]) > FIRST_WAIT_S

@@ -93,7 +93,7 @@ def test_settings_that_would_lose_records_are_refused(world, configs, message):
 def test_a_topic_becomes_compacted_only_when_all_its_brokers_have_seen_the_store(world):
     world.upload(1, 10)
     world.see(1)
-    with pytest.raises(RefusedError, match=r"until brokers \[2\] have seen"):
+    with pytest.raises(RefusedError, match=r"until brokers \[2\] have reached"):
         world.configure(cleanup_policy="compact")
     world.see(2)
     world.configure(cleanup_policy="compact")

@@ -17,7 +17,7 @@ from metadata.broker_reports import (
 from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.metadata.world import SESSION_MS, World
 
-SILENT_3 = "node 3 does not respond: start it if it has stopped, or else check its network"
+SILENT_3 = "node 3 does not answer: start it if it has stopped, or else check its network"
 
 
 def cluster(**configs: str) -> World:
@@ -49,7 +49,7 @@ def test_partitions_of_users_are_named_before_internal_ones():
     world.create("pay", (1, 2, 3))
     world.die(2, 3)
     first, second, *_ = health(world).reasons
-    assert "nodes 2 and 3 do not respond: start them if they have stopped, or else check their network" == first
+    assert "nodes 2 and 3 do not answer: start them if they have stopped, or else check their network" == first
     assert "(pay-0, __consumer_offsets-0)" in second
 
 

@@ -130,7 +130,7 @@ async def test_each_request_has_its_own_time_and_closes_the_connection_after_it(
         await skip_to(101)
         assert not second.done()
         await skip_to(161)
-        with pytest.raises(TimeoutError, match="no answer within 100 s"):
+        with pytest.raises(TimeoutError, match="no response within 100 s"):
             second.result()
         with pytest.raises(ConnectionResetError):
             await ask(timeout_s=100)
