@@ -31,7 +31,7 @@ async def test_a_checkpoint_now_needs_a_stored_topic(tmp_path, folder, kraft):
         assert "to remote storage: 1 topic with " in ended.out
         assert "lack remote.storage.enable: plain" in ended.err
         assert "is intact: 2 topics" in (await kraft(None, "restore", folder, "--dry-run")).out
-        assert "store" in (await kraft(site, "backup", folder, code=4)).err
+        assert "remote storage" in (await kraft(site, "backup", folder, code=4)).err
         folder.rename(tmp_path / "elsewhere")
         assert "does not exist" in (await kraft(site, "backup", code=5)).err
         assert not folder.exists()
