@@ -6,6 +6,7 @@ what is right in both:
 
 - A leader that is *cut off* (`replication/write_admission.py`) still serves its committed records, but refuses
   everything else with errors that make clients look for another node. This part ends the requests that already wait.
+- A follower sends its consumers to the leader (S31).
 - Its image is getting old, so it can only guess who leads. A wrong guess must not last, because librdkafka keeps asking
   the node with which it has spoken last. So it names the possible leaders in turns, and itself every second turn, for
   the readers that have no other node.
@@ -44,9 +45,11 @@ class LostContact:
         self._is_silent.set()
 
     async def run(self) -> None:
-        """While the session is over, end the waits at each leader as soon as it is cut off."""
+        """While the session is over, end the waits at each follower, and at each leader as soon as it is cut off."""
         while True:
             await self._is_silent.wait()
+            for replica in self._node.replicas():
+                replica.wake_follower_readers()
             known: set[object] = set()
             while self._overdue_ms() >= 0:
                 cut_off = [replica for replica in self._node.replicas() if replica.is_cut_off]

@@ -34,6 +34,7 @@ class TopicCounts:
         "failed_fetches",
         "failed_produces",
         "fetches",
+        "follower_bytes_out",
         "messages_in",
         "produces",
     )
@@ -42,6 +43,8 @@ class TopicCounts:
         self.bytes_in = 0
         self.bytes_out = 0
         """The bytes sent to consumers. Bytes sent to followers do not count."""
+        self.follower_bytes_out = 0
+        """The part of `bytes_out` that this broker has sent as a follower (KIP-392)."""
         self.messages_in = 0
         self.produces = 0
         self.fetches = 0
@@ -63,6 +66,7 @@ class TopicCounts:
     def add(self, other: "TopicCounts") -> None:
         self.bytes_in += other.bytes_in
         self.bytes_out += other.bytes_out
+        self.follower_bytes_out += other.follower_bytes_out
         self.messages_in += other.messages_in
         self.produces += other.produces
         self.fetches += other.fetches

@@ -45,6 +45,7 @@ LOST_AFTER: Final = "broker.lost.after.ms"
 DISK_PERCENT_MAX: Final = "auto.replica.moves.max.disk.percent"
 PRESETS_FOR_ALL: Final = "group.share.presets.enable"
 SLOW_DISK_HANDOVER: Final = "slow.disk.handover.enable"
+FOLLOWER_READS: Final = "follower.reads.enable"
 AUTOMATIC_BYTES_PER_S: Final = 50_000_000
 """The throttle for moves that the cluster makes by itself, unless the operator has set one."""
 LEADER_RATE: Final = "leader.replication.throttled.rate"
@@ -176,6 +177,11 @@ _ALL: Final = (
                     documentation="Whether a node whose disk is much slower than the others hands over its leaderships "
                     "and leaves the in-sync replicas until the disk recovers. Kafka does not have this setting."),
         None, is_of_one_broker=True, metadata_version=SAFEGUARDS_METADATA_VERSION),
+    DynamicSetting(
+        TopicConfig(name=FOLLOWER_READS, type=ConfigType.BOOLEAN, default="true", broker_key=FOLLOWER_READS,
+                    documentation="Whether a Kafka consumer with `client.rack` reads from a follower with the same "
+                    "`broker.rack`. Kafka uses `replica.selector.class` instead."),
+        None, is_of_one_broker=False, metadata_version=LONGEVITY_METADATA_VERSION),
     _rate(FOLLOWER_RATE, "How many bytes a second this broker fetches for replicas that are being added to it."),
     _rate(LEADER_RATE, "Accepted for Kafka's tools. Only the followers' rate throttles."),
     _ignored("background.threads", 10, THREADS),

@@ -49,6 +49,7 @@ from broker.calls.messages import CALLS_MECHANISM, RECORDS_MECHANISM
 from broker.event_log import logger
 from broker.fetches.fetch_set import FetchSet  # noqa: TC001 - the compiler needs it
 from broker.fetches.kept_fetch_set import KeptFetchSet
+from broker.fetches.rack_reader import RackReader  # noqa: TC001 - the compiler needs it
 from broker.fetches.refills import WINDOW_REQUESTS
 from broker.metrics import FOLLOWERS
 from kraft.peers.mutual_tls import is_certificate_of
@@ -117,6 +118,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self.record_checks = RecordChecks()
         self.kept_fetch_set = KeptFetchSet(context.node.purgatory, context.kept_partitions)
         self.last_long_poll: FetchSet | None = None
+        self.rack_reader: RackReader | None = None
         self.throttle = Throttle(context.node.quota_usage, on_change=self._on_throttle_change)
         self._context = context
         self._settings: KafkaSettings = context.settings

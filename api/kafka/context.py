@@ -26,6 +26,7 @@ from broker.fetches.fetch_set import FetchSet
 from broker.fetches.fetch_values import Follower
 from broker.fetches.kept_fetch_set import KeptFetchSet, KeptPartitions
 from broker.fetches.partition_fetches import PartitionFetches
+from broker.fetches.rack_reader import RackReader
 from broker.node import Node
 from broker.shares.sessions import ShareSessions
 from metadata.image import Broker, Endpoint
@@ -212,6 +213,8 @@ class Caller(Protocol):
     record_checks: RecordChecks
     throttle: Throttle
     kept_fetch_set: KeptFetchSet
+    rack_reader: RackReader | None
+    """Decides where the consumer of this connection reads. It is None until a fetch names a rack."""
     last_long_poll: FetchSet | None
     """The partitions of the latest consumer fetch that had to wait on this connection. That wait may have ended."""
 

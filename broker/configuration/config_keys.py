@@ -23,6 +23,7 @@ from broker.configuration.config_values import (
     word,
 )
 from broker.configuration.declaration import Key, declared_keys
+from broker.configuration.kafka_defaults import REPLICA_SELECTOR
 from broker.configuration.listener_keys import LISTENER_KEYS
 from broker.configuration.node_config import PARTS, NodeConfig
 from metadata.broker_settings import (
@@ -203,6 +204,13 @@ KEYS: Final = {
         _keeping_key(REPLICA_MOVES, "`repair`; `off` after an upgrade"),
         _keeping_key(LOST_AFTER),
         _keeping_key(DISK_PERCENT_MAX),
+        Key(
+            REPLICA_SELECTOR,
+            str,
+            "Kafka's way to set `follower.reads.enable`: `RackAwareReplicaSelector` means `true`, and `LeaderSelector` "
+            "means `false`. Any other class is ignored with a warning.",
+            default_text="none",
+        ),
         *declared_keys(NodeConfig),
         *(key for part, settings in PARTS.items() for key in declared_keys(settings, part)),
         *(key for config in _WITH_DEFAULTS for key in _topic_default_keys(config)),
@@ -248,7 +256,7 @@ offsets.topic.compression.codec password.encoder.cipher.algorithm password.encod
 password.encoder.key.length password.encoder.keyfactory.algorithm password.encoder.old.secret
 password.encoder.secret port host.name principal.builder.class producer.id.expiration.check.interval.ms
 producer.purgatory.purge.interval.requests queued.max.requests
-remote.fetch.max.wait.ms replica.high.watermark.checkpoint.interval.ms replica.selector.class
+remote.fetch.max.wait.ms replica.high.watermark.checkpoint.interval.ms
 replica.socket.receive.buffer.bytes replication.quota.window.num replication.quota.window.size.seconds
 request.timeout.ms reserved.broker.max.id security.inter.broker.protocol security.providers
 server.max.startup.time.ms socket.connection.setup.timeout.max.ms socket.connection.setup.timeout.ms

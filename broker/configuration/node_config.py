@@ -35,7 +35,7 @@ from broker.configuration.part_settings import (
 )
 from broker.configuration.store_settings import RemoteSettings
 from broker.configuration.tls_choice import TlsChoice
-from metadata.broker_settings import DYNAMIC_SETTINGS, SLOW_DISK_HANDOVER
+from metadata.broker_settings import DYNAMIC_SETTINGS, FOLLOWER_READS, SLOW_DISK_HANDOVER
 from metadata.integers import MAX_INT32, MAX_INT64
 
 
@@ -83,8 +83,9 @@ class NodeConfig:
     rack: str | None = setting(
         "broker.rack", word, None,
         "The rack of this node. The replicas of a new partition are spread over racks, as in Kafka, and over the "
-        "machines within a rack.",
+        "machines within a rack. A consumer whose `client.rack` is this rack reads from the replica in it.",
     )
+    follower_reads_enable: bool = switch(FOLLOWER_READS, DYNAMIC_SETTINGS[FOLLOWER_READS].documentation, default=True)
 
     node_directory: Path  # meta.properties, formation.properties, kraft.log
     metadata_directory: Path  # the quorum's journal, vote and snapshots

@@ -75,7 +75,9 @@ class FetchMetadata:
 def has_changed(partition: FetchedPartition, answered: FetchResult) -> bool:
     """Whether an incremental answer must include this partition."""
     found = answered.fetched
-    return found is None or found.diverging is not None or len(found.slice.data) > 0 or partition.is_behind(found)
+    if found is None or found.diverging is not None or found.preferred_id >= 0:
+        return True
+    return len(found.slice.data) > 0 or partition.is_behind(found)
 
 
 def note_sent(partition: FetchedPartition, answered: FetchResult) -> None:

@@ -9,6 +9,7 @@ from uuid import UUID
 from broker.access.identity import Identity
 from broker.async_purgatory import AsyncPurgatory
 from broker.fetches.fetch_values import Follower, ReadPosition
+from broker.fetches.rack_reader import RackReader  # noqa: TC001 - the compiler needs it
 from broker.fetches.refills import Refills
 from broker.replication.fetched import Load
 from broker.replication.replica import Fetched, Replica
@@ -75,6 +76,11 @@ class FetchedPartition:
             fetched.high_watermark != self.sent_high_watermark or fetched.log_start_offset != self.sent_log_start_offset
         )
 
+    def awaits(self, high_watermark: int) -> bool:
+        """Whether the client is a follower that lacks this high watermark, and whose consumers wait for it."""
+        known = self.position.high_watermark
+        return known is not None and high_watermark > max(known, self.sent_high_watermark)
+
     def count_if_at_rest(self, follower: Follower) -> bool:
         """If the follower has all records and offsets of this partition, count its fetch without reading the log.
 
@@ -115,7 +121,7 @@ class FetchedPartition:
         """Note a change that a follower can get with its next answer, such as a new high watermark.
 
         A waiting fetch is not woken, unless it is the wait of an idle follower, whose next answer would be seconds
-        away.
+        away, or of a follower with consumers.
         """
         fetched, follower, replica, position = self._fetch_set, self._fetch_set.follower, self.replica, self.position
         if (
@@ -126,7 +132,7 @@ class FetchedPartition:
             fetched.moved[self] = None
         else:
             fetched.unread.setdefault(self)
-        if fetched.waiting is not None and fetched.waiting.is_idle:
+        if fetched.waiting is not None and (fetched.waiting.is_idle or position.high_watermark is not None):
             fetched.waiting.end_soon()
 
 
@@ -143,6 +149,8 @@ class FetchSet:
         self.follower = follower
         self.identity = identity
         self.committed_only = False
+        self.rack_reader: RackReader | None = None
+        """Set if the consumer's current request names a rack."""
         self.unread: dict[FetchedPartition, None] = {}
         """Partitions that may have changed since their last read, the longest waiting first."""
         self.moved: dict[FetchedPartition, None] = {}

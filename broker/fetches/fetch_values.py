@@ -17,6 +17,8 @@ class ReadPosition:
     last_fetched_epoch: int = -1
     log_start_offset: int = -1
     """The follower's log start offset, or -1 if it is unknown."""
+    high_watermark: int | None = None
+    """The high watermark that a follower with consumers knows. It must get a newer one at once (KIP-1166)."""
 
 
 class Follower(NamedTuple):

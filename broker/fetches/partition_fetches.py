@@ -5,8 +5,9 @@ what its bounds allow, at once or after one wait for `min_bytes`. A partition th
 caller checks who may fetch as a follower (S9). This module checks what consumers may read, because a fetch session or a
 wait can outlive the ACLs that allowed it. Invariants:
 
-- A fetch is answered once, at its deadline at the latest (L1). An error or a diverging epoch ends the wait at once. If
-  a follower's fetch is waiting for refills (`Refills`), it is answered when that short wait ends.
+- A fetch is answered once, at its deadline at the latest (L1). An error, a diverging epoch or a preferred read
+  replica (`RackReader`) ends the wait at once. So does a new high watermark for a follower with consumers. If a
+  follower's fetch is waiting for refills (`Refills`), it is answered when that short wait ends.
 - A consumer's fetch waits for the leader's sync, if it would be empty only because acknowledged records (acks=1) are
   not synced yet.
 - A consumer learns that its offset is beyond the log only after the leader has confirmed that it still leads (S23). The
@@ -149,7 +150,7 @@ class PartitionFetches:
 
         `is_read_again` says that the same request has read before and has been waiting since.
         """
-        follower = fetched.follower
+        follower, rack_reader = fetched.follower, fetched.rack_reader
         position = partition.position
         offset, partition_max_bytes = position.fetch_offset, position.max_bytes
         current_leader_epoch, last_fetched_epoch = position.current_leader_epoch, position.last_fetched_epoch
@@ -161,7 +162,18 @@ class PartitionFetches:
             replica = partition.replica
             if replica is None or not replica.is_leader:
                 replica = self._find(partition, fetched)
-            if follower is None:
+            in_rack = None
+            if rack_reader is not None:
+                in_rack = rack_reader.read(
+                    replica,
+                    position,
+                    max_bytes=read_bytes,
+                    at_least_one=takes_first,
+                    committed_only=fetched.committed_only,
+                )
+            if in_rack is not None:
+                found = in_rack
+            elif follower is None:
                 found = replica.fetch_now(
                     offset,
                     max_bytes=read_bytes,
@@ -188,7 +200,10 @@ class PartitionFetches:
                     is_read_again=is_read_again,
                 )
         except RefusedError as refused:
-            return FetchResult(None, refused.with_traceback(None))  # its frames take ten times the memory
+            refused.with_traceback(None)  # its frames take ten times the memory
+            if rack_reader is not None:
+                return rack_reader.refuse(refused, partition.topic, partition.index, position, partition.replica)
+            return FetchResult(None, refused)
         if not at_least_one and len(found.slice.data) > allowed_bytes:
             found = replace(found, slice=LogSlice(b"", offset, offset), aborted=())
         return FetchResult(found, None)
@@ -348,16 +363,18 @@ class _Reading:
             is_read_again=self._has_read,
         )
         found = answered.fetched
-        if found is None or found.diverging is not None:
+        if found is None or found.diverging is not None or found.preferred_id >= 0:
             if isinstance(answered.refused, CutOffError):
                 self.is_cut_off = True
             else:
                 self.must_answer = True
-            if not is_follower:
+            if not is_follower and (found is None or found.diverging is not None):
                 self._doubt(partition, answered)
             # The partition stays unread, so that the next request tries it again.
             fetched.on_read(partition, had_its_turn=True, has_more=True)
             return 0
+        if is_follower and partition.awaits(found.high_watermark):
+            self.must_answer = True
         size_bytes = len(found.slice.data)
         self._size_bytes += size_bytes
         readable_end = found.last_stable_offset if fetched.committed_only else found.high_watermark
@@ -384,6 +401,7 @@ class _Reading:
             replica = partition.replica
             if replica is not None and partition not in self.fetched.unread:
                 self.answers[partition] = FetchResult(replica.offsets_only(partition.position.fetch_offset), None)
+                self.must_answer = self.must_answer or partition.awaits(replica.high_watermark)
 
     def _doubt(self, partition: FetchedPartition, answered: FetchResult) -> None:
         """Begin to confirm the leadership if the result says that a consumer's position is not in this log (S23).

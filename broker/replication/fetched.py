@@ -30,6 +30,8 @@ class Fetched:
     """(producer id, first offset) of the aborted transactions in the slice, for a fetch of committed records."""
     loading: Load | None = None
     """Set if the slice is empty because its records are still being loaded. Read again when the load is done."""
+    preferred_id: int = -1
+    """The broker from which the consumer should read instead (KIP-392), or -1. The slice is then empty."""
 
 
 def visible_batches(fetched: Fetched) -> Iterator[RecordBatch]:

@@ -7,17 +7,22 @@ slices, and waits until all changed logs are synced. The next Fetch then acknowl
 - S2: the fetch offset is always a synced end of the log. A partition with unsynced records is not fetched.
 - S11: only the answer to the request in flight is used. `follow`, `unfollow` and a new connection make that answer
   stale.
+- S31: consumers may read a partition here only while it is in sync and is being copied (`_is_copying`).
 - A partition that has an error, is fenced or is throttled does not delay the other partitions.
 
 After an empty answer, the next fetch is a long poll of several seconds, because each pair of brokers repeats that fetch
 for as long as the cluster is idle. The leader ends the poll when something changes on its side, and this fetcher ends
 it when something changes on this broker.
+
+A new high watermark usually comes with the next records, or at the end of the poll. For a partition that consumers read
+here, the fetch asks the leader to send it at once (KIP-1166), which can cost a further round for each write.
 """
 
 import asyncio
 import heapq
 from collections import defaultdict
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 from uuid import UUID
 
@@ -47,6 +52,7 @@ from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey
 from wire.messages.fetch import (
+    UNKNOWN_HIGH_WATERMARK,
     FetchPartition,
     FetchRequest,
     FetchResponse,
@@ -57,7 +63,7 @@ from wire.messages.fetch import (
 )
 from wire.record_batch import LENGTH_END
 
-FETCH_VERSION: Final = 17
+FETCH_VERSION: Final = 18
 STARTS_AT_ONCE: Final = 16
 """How many new log starts share a checkpoint and a turn of the loop. Each may need a file of its own to be fsynced."""
 SLICE_S: Final = 0.005
@@ -193,7 +199,18 @@ class LeaderFetcher:
         """Start copying this partition; answers to earlier requests for it are ignored."""
         self._followed[followed.key] = followed
         followed.replica.on_durable = self._on_synced
+        followed.replica.is_copying = partial(self._is_copying, followed)
         self.fetch_soon(followed.key)
+
+    def _is_copying(self, followed: FollowedPartition) -> bool:
+        """Whether the partition is in sync, has agreed with the leader's log in this epoch, and still gets records."""
+        return (
+            followed.is_in_sync
+            and followed.core.leader_high_watermark >= 0
+            and followed.takes_records
+            and followed.key in self._session.wanted
+            and not self.is_unanswered
+        )
 
     def fetch_soon(self, key: Key) -> None:
         """Include this partition in the next request, and end a long poll that would delay that request."""
@@ -206,7 +223,8 @@ class LeaderFetcher:
         key = followed.key
         if self._followed.get(key) is followed:
             del self._followed[key]
-            followed.replica.on_durable = None
+            followed.replica.on_durable = followed.replica.is_copying = None
+            followed.replica.wake_follower_readers()
             self._session.drop(key)
             self._due.pop(key, None)
             self._mark_synced(key)
@@ -232,7 +250,7 @@ class LeaderFetcher:
                 if self._reconnects_at_once:
                     self._reconnects_at_once = False
                 else:
-                    self._fail_writers()
+                    self._end_waits()
                     await self._back_off(self._endpoint, error)
 
     async def _fetch_from(self, endpoint: Endpoint) -> None:
@@ -523,6 +541,9 @@ class LeaderFetcher:
         bite_bytes = min(settings.throttle.partition_bytes_max(len(throttled)), settings.bounds.partition_max_bytes)
         for key, position in asked.changed.items():
             topic_id, partition = key
+            followed = self._followed[key]
+            until_ms = followed.replica.read_until_ms
+            has_consumers = until_ms > 0 and settings.clock.monotonic_ms() < until_ms
             max_bytes = bite_bytes if key in throttled else settings.bounds.partition_max_bytes
             one = FetchPartition(
                 partition=partition,
@@ -531,7 +552,8 @@ class LeaderFetcher:
                 last_fetched_epoch=position.last_fetched_epoch,
                 log_start_offset=position.log_start_offset,
                 # A limit of 0 bytes shows the leader that this replica's disk is full (S19).
-                partition_max_bytes=max_bytes if self._followed[key].takes_records else 0,
+                partition_max_bytes=max_bytes if followed.takes_records else 0,
+                high_watermark=followed.core.leader_high_watermark if has_consumers else UNKNOWN_HIGH_WATERMARK,
             )
             topics[topic_id].append(one)
         forgotten: defaultdict[int, list[int]] = defaultdict(list)
@@ -643,12 +665,14 @@ class LeaderFetcher:
             return
         self._soon.clear()
 
-    def _fail_writers(self) -> None:
-        """Answer the writers that still wait from this broker's own leadership, with an unknown outcome.
+    def _end_waits(self) -> None:
+        """End the waits of consumers and writers, because the leader can't be reached (L6).
 
-        Only the new leader could say what has become of their records, and it can't be reached (L6).
+        Writers may still wait from this broker's own leadership. They get an unknown outcome, because only the new
+        leader could say what has become of their records.
         """
         for followed in self._followed.values():
+            followed.replica.wake_follower_readers()
             if followed.replica.log.high_watermark < followed.replica.log.log_end_offset:
                 followed.replica.fail_writers()
 

@@ -39,6 +39,7 @@ class Fetchers:
             core = known.core
             if (core.leader_epoch, core.leader_id) == (state.leader_epoch, leader.broker_id):
                 known.is_in_sync = is_in_sync
+                replica.wake_follower_readers()
                 if known.is_throttled != is_throttled:
                     known.is_throttled = is_throttled
                     self._fetchers[core.leader_id].fetch_soon(known.key)

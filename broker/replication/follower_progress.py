@@ -16,9 +16,11 @@ class FollowerProgress:
     __slots__ = (
         "broker_epoch",
         "broker_id",
+        "fetches_count",
         "is_blocked",
         "is_disconnected",
         "is_held_back",
+        "joined_ms",
         "last_caught_up_ms",
         "left_ms",
         "log_end_offset",
@@ -37,6 +39,9 @@ class FollowerProgress:
         self.log_start_offset = UNKNOWN
         """The follower has deleted all records below this offset (KIP-107)."""
         self.last_caught_up_ms = caught_up_ms
+        self.fetches_count = 0
+        self.joined_ms: float | None = None
+        """When the leader last asked that the follower join the in-sync replicas, or None if it has not asked."""
         self.previous_fetch_ms: float | None = None
         self.previous_leader_end_offset = UNKNOWN
         self.left_ms: float | None = None
@@ -77,6 +82,7 @@ class FollowerProgress:
         elif self.previous_fetch_ms is not None and fetch_offset >= self.previous_leader_end_offset:
             self.last_caught_up_ms = self.previous_fetch_ms
         self.broker_epoch = broker_epoch
+        self.fetches_count += 1
         # A follower whose answers vanish reconnects and asks for the same records again, which is no return.
         if not (self.is_blocked and self.log_end_offset == fetch_offset < leader_end_offset):
             self.left_ms, self.is_disconnected, self.is_blocked = None, False, False

@@ -52,6 +52,8 @@ FOLLOWER_SILENT_MS: Final = 6_500
 
 The time is above 5 s, because a fetch session reads all its partitions every 5 s, even if the follower is idle.
 """
+JOINER_INFORMED_MS: Final = 1_000
+"""A follower gets no consumers for this long after it has joined, because its image may not have it in sync yet."""
 
 EpochInService = Callable[[int], int | None]
 """Returns the broker epoch of the given broker if it is registered and in service, and None otherwise."""
@@ -252,6 +254,25 @@ class PartitionLeader:
         follower.on_fetch(
             broker_epoch=follower.broker_epoch, fetch_offset=end_offset, leader_end_offset=end_offset, now_ms=now_ms
         )
+
+    def readable_followers(self, offset: int, *, now_ms: float) -> list[int]:
+        """Return the followers to which a consumer at `offset` may be sent (KIP-392).
+
+        They are in sync, in service and fetching, and have that offset. They also know that they may serve it: only a
+        follower's second fetch shows that it has got a response, and so knows that its log agrees with the leader's.
+        """
+        return [
+            one.broker_id
+            for one in self._followers.values()
+            if one.broker_id in self._state.in_sync_replicas
+            and self._is_in_service(one)
+            and one.takes_records
+            and one.left_ms is None
+            and not one.is_silent(now_ms=now_ms, for_ms=FOLLOWER_SILENT_MS)
+            and one.log_start_offset <= offset <= one.log_end_offset
+            and one.fetches_count > 1
+            and (one.joined_ms is None or now_ms - one.joined_ms >= JOINER_INFORMED_MS)
+        ]
 
     def follower_states(self) -> tuple[FollowerState, ...]:
         """Return the state of each follower, in the order of the partition's replicas."""
@@ -462,9 +483,9 @@ class PartitionLeader:
         if wanted == self._in_sync_order(self._state.in_sync_replicas) and not self._changes.has_unknown:
             return None
         for joiner in set(wanted).difference(self._state.in_sync_replicas):
-            self._followers[
-                joiner
-            ].last_caught_up_ms = now_ms  # else one that never was at the log's end leaves at once
+            follower = self._followers[joiner]
+            follower.joined_ms = now_ms
+            follower.last_caught_up_ms = now_ms  # else one that never was at the log's end leaves at once
         change = ChangeInSyncReplicas(
             leader_epoch=self.leader_epoch,
             partition_epoch=self.partition_epoch,

@@ -1,7 +1,8 @@
 """A partition's replica on this broker, with the appends and fetches of clients, coordinators and followers.
 
-Appends and fetches are refused unless this broker leads the partition. An append is checked, stamped, written and
-synced, and is answered when the high watermark passes it. Invariants:
+Appends and fetches are refused unless this broker leads the partition. Only `fetch_from_follower` reads from a
+follower. An append is checked, stamped, written and synced, and is answered when the high watermark passes it.
+Invariants:
 
 - S2, S12: clients read only below the high watermark.
 - T1: with `committed_only`, clients read only below the last stable offset.
@@ -13,6 +14,7 @@ synced, and is answered when the high watermark passes it. Invariants:
 - L6: a leader that is cut off serves its committed records, but refuses to say that there are no more. Callers of
   `fetch_now` must ask `refuses_reader_at` themselves.
 - R4: below the start of a tiered log, a read waits for the store or fails with a retriable error.
+- S31: a follower serves only records that it knows to be committed, and leaves every other case to the leader.
 """
 
 import asyncio
@@ -65,6 +67,8 @@ STORE_WAIT_MS: Final = 8_000
 STORE_POLL_S: Final = 0.5
 LOAD_WAIT_S: Final = 5.0
 """How long a read waits for a thread that loads its records from the disk (L1)."""
+FOLLOWER_READ_MS: Final = 70_000
+"""How long after a read a follower counts as having consumers. A waiting consumer's next read comes sooner."""
 
 Result = TypeVar("Result")
 
@@ -466,6 +470,31 @@ class Replica(ReplicaRole):
             is_consumer=True,
             max_offsets=max_offsets,
             cached_only=cached_only,
+        )
+        fetched.log_start_offset = earliest
+        return fetched
+
+    def fetch_from_follower(
+        self, offset: int, *, max_bytes: int, at_least_one: bool, committed_only: bool
+    ) -> Fetched | None:
+        """Return this follower's committed records from `offset` on, or None if the consumer must ask the leader (S31).
+
+        Records that are not in the page cache come with a later call (`Fetched.loading`). Raise RefusedError if the log
+        is damaged or its disk fails.
+        """
+        log, earliest = self.log, self.earliest_offset
+        # A trim of a tiered topic moves only `earliest`, and the records below the log's start are in the store.
+        if not (self.is_readable_follower and max(earliest, log.log_start_offset) <= offset <= log.log_end_offset):
+            return None
+        self.read_until_ms = self._now_ms() + FOLLOWER_READ_MS
+        fetched = self._read(
+            offset,
+            max_bytes,
+            upper_offset=log.readable_end_offset(committed_only=committed_only),
+            at_least_one=at_least_one,
+            lists_aborted=committed_only,
+            is_consumer=True,
+            cached_only=True,
         )
         fetched.log_start_offset = earliest
         return fetched

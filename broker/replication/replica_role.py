@@ -71,18 +71,21 @@ class ReplicaRole:
         "cut_epoch",
         "doubtful_epoch",
         "high_watermark_key",
+        "is_copying",
         "is_electable",
         "log",
         "log_end_key",
         "must_be_copied",
         "on_durable",
+        "rack_bytes_out",
+        "read_until_ms",
         "safe_key",
     )
 
     def __init__(self, log: PartitionLog, context: ReplicaContext) -> None:
         self.log = log
         self.high_watermark_key = object()  # its hash costs nothing, that of a topic id does
-        """The purgatory key under which readers wait for this leader's high watermark."""
+        """The purgatory key under which readers wait for this replica's high watermark."""
         self.safe_key = f"{log.topic_id}-{log.partition} safe"  # the same for each `Replica` of this partition
         """The purgatory key under which writers with acks=all wait until their last offset is committed.
 
@@ -92,6 +95,10 @@ class ReplicaRole:
         """The purgatory key under which followers wait for new records at the log's end."""
         self.on_durable: Callable[[ReplicaRole], None] | None = None
         """Called when a follower's log has been synced."""
+        self.is_copying: Callable[[], bool] | None = None
+        """Returns whether a follower is in sync and gets the records of its leader. None if it follows no leader."""
+        self.read_until_ms = 0
+        """The monotonic time until which a follower counts as having consumers, or 0 if it never had any."""
         self.awaits_store = False
         """Whether the store may have records before this leader's log that the metadata has forgotten (R4)."""
         self.is_electable = False
@@ -107,6 +114,8 @@ class ReplicaRole:
         self.bytes_in = 0
         self.bytes_out = 0
         """This partition's part of the topic's `counts`, from which `kraft partition balance` computes its traffic."""
+        self.rack_bytes_out = 0
+        """The part of `bytes_out` for consumers in this broker's rack, who stay here whichever replica leads."""
         self._leader: PartitionLeader | None = None
         self._holders: tuple[object, ...] = ()
         """The handovers that hold this leader's writes. Several can be under way at once."""
@@ -250,6 +259,20 @@ class ReplicaRole:
         """Return the progress of each follower as this leader sees it, or nothing if this broker does not lead."""
         return () if self._leader is None else self._leader.follower_states()
 
+    def readable_followers(self, offset: int) -> list[int]:
+        """Return the followers to which this leader may send a consumer at `offset` (KIP-392).
+
+        A leader without contact to the controller names none, because its followers probably lack that contact too.
+        """
+        if self._leader is None or not self._context.is_up_to_date():
+            return []
+        return self._leader.readable_followers(offset, now_ms=self._now_ms())
+
+    @property
+    def is_readable_follower(self) -> bool:
+        """Whether this replica may serve consumers as a follower: it hears from its leader and the controller (S31)."""
+        return self.is_copying is not None and self.is_copying() and self._context.is_up_to_date()
+
     # ---- roles
 
     def lead(self, state: Partition, *, min_in_sync_replicas: int) -> None:
@@ -325,13 +348,20 @@ class ReplicaRole:
     # ---- following
 
     def advance_high_watermark(self, high_watermark: int) -> None:
-        """Raise a follower's high watermark, and answer the writers that still wait from this broker's leadership.
+        """Raise a follower's high watermark, and wake its consumers and the writers from this broker's leadership.
 
         The follower's log must be a prefix of the leader's log.
         """
         assert self._leader is None, self
         if self.log.advance_high_watermark(high_watermark):
             self._context.purgatory.advance(self.safe_key, self.log.high_watermark)
+            if self.read_until_ms:
+                self.announce_change()
+
+    def wake_follower_readers(self) -> None:
+        """Make the consumers that wait at this follower read again, because it may have to send them to the leader."""
+        if self.read_until_ms and self._leader is None:
+            self.announce_change()
 
     def truncate_to(self, offset: int, *, may_be_committed: bool = False, leader_start_offset: int = -1) -> None:
         """Remove a follower's records from `offset` on, because the leader lacks them.

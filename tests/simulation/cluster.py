@@ -13,6 +13,7 @@ from random import Random
 from typing import Final
 from unittest.mock import patch
 
+from broker.configuration.node_config import NodeConfig
 from broker.errors import OutcomeUnknownError
 from broker.replication.replica import Replica
 from metadata.image import Partition, Topic
@@ -21,7 +22,7 @@ from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.machine import SimulatedMachine
 from tests.simulation.network import Network
 from tests.simulation.partition_checkers import PartitionCheckers
-from tests.simulation.process import SHORT_TIMES, SimulatedProcess
+from tests.simulation.process import SHORT_TIMES, SimulatedProcess, config_of
 from tests.simulation.quorum import MetadataLog
 from tests.simulation.virtual_loop import VirtualLoop, virtual_loop
 from tests.simulation.watch import TOPIC, Watch
@@ -104,6 +105,9 @@ class SimulatedCluster:
         return self.watch.of((topic_id, partition))
 
     # ---- processes
+
+    def config_of(self, node_id: int) -> NodeConfig:
+        return config_of(node_id, self.voters, (self.redo_setting, *self.settings))
 
     def start(self, node_id: int) -> None:
         if node_id not in self.processes:

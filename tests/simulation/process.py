@@ -117,9 +117,7 @@ class SimulatedProcess:
         cluster, node_id = self._cluster, self.machine.address
         ports = self.machine.ports(lambda *of: SimulatedQuorum(cluster.metadata, node_id, of[-1]), cluster.store)
         identity = MetaProperties(cluster.cluster_id, node_id, ports.new_id())
-        return Node(
-            config_of(node_id, cluster.voters, (cluster.redo_setting, *cluster.settings)), identity, None, ports
-        )
+        return Node(cluster.config_of(node_id), identity, None, ports)
 
     def _new_http_listeners(self) -> tuple[Any, ...]:
         """None in most kinds of runs."""

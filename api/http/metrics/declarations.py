@@ -44,6 +44,12 @@ BY_SUBJECT: Final = {
             ["topic"],
         ),
         Metric(
+            "kraft_follower_read_bytes_total",
+            Kind.COUNTER,
+            "Bytes of record batches that this node has served as a follower, to consumers in its rack.",
+            ["topic"],
+        ),
+        Metric(
             "kafka_server_brokertopicmetrics_totalproducerequests_total",
             Kind.COUNTER,
             "Writes to partitions.",

@@ -27,6 +27,7 @@ TRAFFIC: Final = {
     "messages_in": "kafka_server_brokertopicmetrics_messagesin_total",
     "bytes_in": "kafka_server_brokertopicmetrics_bytesin_total",
     "bytes_out": "kafka_server_brokertopicmetrics_bytesout_total",
+    "follower_bytes_out": "kraft_follower_read_bytes_total",
     "produces": "kafka_server_brokertopicmetrics_totalproducerequests_total",
     "fetches": "kafka_server_brokertopicmetrics_totalfetchrequests_total",
     "failed_produces": "kafka_server_brokertopicmetrics_failedproducerequests_total",
@@ -170,7 +171,7 @@ class _Walk:
 
 
 async def _traffic(node: Node, led_topics: set[str], turns: LoopTurns) -> list[Family]:
-    """Return this broker's traffic counters: the totals, and series for the topics that it leads or has led."""
+    """Return this broker's traffic counters: the totals, and series for the topics that it leads or has served."""
     by_topic = node.counts.by_topic(node.image.topic_ids)
     families = []
     for attribute, name in TRAFFIC.items():

@@ -1,6 +1,6 @@
 """The routes for each topic's records and bytes per second: now, and for the busiest topics over the last hour.
 
-A topic's rates are the sums over the brokers that lead its partitions, so this node asks all other brokers.
+A topic's rates are the sums over the brokers that serve its partitions, so this node asks all other brokers.
 """
 
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""Fetch (versions 4-18) gives consumers and followers record batches from the partitions that this broker leads.
+"""Fetch (versions 4-18) gives consumers and followers record batches from the partitions of this broker.
 
 Consumers read up to the high watermark. With read_committed they read up to the last stable offset, and they drop the
 batches of the aborted transactions that the answer lists (T1).
@@ -10,11 +10,11 @@ effect, and is logged once. Each partition also checks that the follower is one 
 
 What the versions add:
 - 4: the isolation level (KIP-98). 5: log start offsets. 7: fetch sessions (KIP-227).
-- 9: the client's leader epoch (KIP-320). 11: the client's rack, which has no effect because only leaders serve reads.
+- 9: the client's leader epoch (KIP-320). 11: the client's rack, with which it may read from a follower (KIP-392).
 - 12: the flexible encoding, and diverging epochs (KIP-595). 13: topic ids instead of names (KIP-516).
 - 15: the follower's id and broker epoch (KIP-903). 16: the current leader (KIP-951). 17: directory ids, which are
   ignored.
-- 18: the follower's high watermark (KIP-1166), which does not make this broker answer sooner.
+- 18: the follower's high watermark (KIP-1166). A follower that sends it gets a newer one at once.
 """
 
 import asyncio
@@ -44,6 +44,7 @@ from broker.fetches.fetch_sessions import (
 from broker.fetches.fetch_set import FetchedPartition, FetchSet, TopicKey
 from broker.fetches.fetch_values import FetchBounds, FetchResult, Follower, ReadPosition
 from broker.fetches.partition_fetches import Answers
+from broker.fetches.rack_reader import RackReader
 from broker.replication.replica import Fetched
 from broker.steps import Pace, runs
 from logstore.log_answers import OffsetOutOfRangeError
@@ -54,6 +55,7 @@ from wire.connection import EncodedAnswer
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_OFFSET
 from wire.messages.fetch import (
+    UNKNOWN_HIGH_WATERMARK,
     AbortedTransaction,
     EpochEndOffset,
     FetchableTopicResponse,
@@ -214,6 +216,7 @@ class _Fetch:
         max_bytes = min(request.max_bytes, context.settings.fetch_bytes_max)
         if self.fetched.follower is None:
             self.fetched.set_isolation(committed_only=request.isolation_level == READ_COMMITTED)
+            self.fetched.rack_reader = self._rack_reader() if request.rack_id else None
             max_bytes = min(max_bytes, context.bytes_in_flight.answer_bytes_max)
             if context.node.quota_usage.is_active:
                 client = quota_client(self._caller.identity, self._header.client_id)
@@ -237,6 +240,13 @@ class _Fetch:
             if self._session is None and not self._is_kept:
                 answer.add_done_callback(self._on_done)  # also if it is cancelled
         return answer
+
+    def _rack_reader(self) -> RackReader:
+        """Return the connection's `RackReader`, which is created for its first fetch with this rack."""
+        reader, node = self._caller.rack_reader, self._context.node
+        if reader is None or reader.rack != self._request.rack_id:
+            reader = self._caller.rack_reader = RackReader(node, node.dynamic_config, self._request.rack_id)
+        return reader
 
     def _on_done(self, _: object) -> None:
         self._forget()
@@ -326,6 +336,8 @@ class _Fetch:
             if read_bytes:
                 replica.counts.bytes_out += read_bytes
                 replica.bytes_out += read_bytes
+            if self.fetched.rack_reader is not None:
+                self.fetched.rack_reader.on_sent(replica, found)
         return True
 
     async def _answer_in_steps(self, read: Answers | asyncio.Future[Answers]) -> Message:
@@ -402,6 +414,7 @@ class _Fetch:
             fetched.log_start_offset,
             NO_DIVERGENCE if diverging is None else EpochEndOffset(diverging.epoch, diverging.end_offset),
             aborted_transactions=self._aborted_transactions(fetched.aborted),
+            preferred_read_replica=fetched.preferred_id,
             records=fetched.slice.data,
         )
 
@@ -450,6 +463,7 @@ def _add_partitions(fetched: FetchSet, topics: Iterable[FetchTopic], *, uses_ids
                     query.current_leader_epoch,
                     query.last_fetched_epoch,
                     query.log_start_offset,
+                    None if query.high_watermark == UNKNOWN_HIGH_WATERMARK else query.high_watermark,
                 ),
             )
             for query in topic.partitions

@@ -36,7 +36,7 @@ def is_plain(answers: Answers) -> bool:
     """Return whether `encode_plain` can express these results."""
     for answered in answers.values():
         found = answered.fetched
-        if found is None or found.diverging is not None or len(found.aborted):
+        if found is None or found.diverging is not None or len(found.aborted) or found.preferred_id >= 0:
             return False
     return True
 

@@ -72,9 +72,10 @@ def test_a_result_with_more_than_offsets_and_records_is_not_plain():
     assert not is_plain({None: FetchResult(None, RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "no"))})
     assert not is_plain({None: FetchResult(Fetched(empty, 0, 0, 0, diverging=EpochEnd(0, 0)), None)})
     assert not is_plain({None: FetchResult(Fetched(empty, 0, 0, 0, aborted=((1, 0),)), None)})
+    assert not is_plain({None: FetchResult(Fetched(empty, 0, 0, 0, preferred_id=0), None)})
     encoded = {"slice", "high_watermark", "log_start_offset", "last_stable_offset"}
-    not_sent, not_plain = {"log_end_offset", "loading"}, {"diverging", "aborted"}
-    # A new field, such as a preferred read replica, must be encoded by `encode_plain` or refused by `is_plain`.
+    not_sent, not_plain = {"log_end_offset", "loading"}, {"diverging", "aborted", "preferred_id"}
+    # A new field must be encoded by `encode_plain` or refused by `is_plain`.
     assert encoded | not_sent | not_plain == {field.name for field in fields(Fetched)}
     assert {"fetched", "refused"} == {field.name for field in fields(FetchResult)}
 

@@ -256,3 +256,19 @@ def test_a_setting_that_older_nodes_do_not_know_waits_for_the_upgrade():
         alter(World(brokers=2, releases={2: 3}), config, 1, name, "58000")
     alter(world := upgraded_world(), config, 1, name, "58000")
     assert {1: {name: "58000"}} == world.image.broker_configs
+
+
+@pytest.mark.parametrize(
+    ("selector", "other", "is_on", "warnings_count"),
+    [
+        ("org.apache.kafka.common.replica.RackAwareReplicaSelector", "", True, 0),
+        ("org.apache.kafka.common.replica.LeaderSelector", "", False, 0),
+        ("org.apache.kafka.common.replica.LeaderSelector", "follower.reads.enable=true", True, 0),
+        ("com.example.OwnSelector", "", True, 1),
+        ("com.example.OwnSelector", "follower.reads.enable=false", False, 1),
+        ("", "", True, 0),
+    ],
+)
+def test_the_replica_selector_turns_follower_reads_on_or_off(tmp_path, selector, other, is_on, warnings_count):
+    config, warnings = load(tmp_path, f"replica.selector.class={selector}\n{other}")
+    assert (is_on, warnings_count) == (config.follower_reads_enable, len(warnings))

@@ -1,0 +1,257 @@
+"""Which node serves a consumer with a rack, and how soon (KIP-392, S31).
+
+A name such as KAFKA-14372 is the bug of another broker that a test guards against.
+"""
+
+import asyncio
+
+import pytest
+
+from broker.replication.replica import ACKS_LEADER
+from metadata.broker_settings import CLUSTER_WIDE, FOLLOWER_READS
+from metadata.deciding import controller
+from metadata.image import LONGEVITY_METADATA_VERSION
+from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
+from tests.simulation.process import port_of
+from tests.simulation.racks.zones import (
+    FAR,
+    LEADER,
+    LONG_WAIT_MS,
+    NEAR,
+    PROMPT_S,
+    RETURN_S,
+    SPARE,
+    WRITTEN,
+    Consumer,
+    InRacks,
+    election_of,
+    scenario,
+)
+from wire.errors import RefusedError
+
+END = len(WRITTEN)
+NOT_LEADER = "NOT_LEADER_OR_FOLLOWER"
+both_kinds_of_clients = pytest.mark.parametrize("has_session", [False, True])
+
+
+def turn(value):
+    return AlterBrokerConfigsRequest(broker_id=CLUSTER_WIDE, changes=(ConfigChange(name=FOLLOWER_READS, value=value),))
+
+
+# ---- the leader's choice
+
+
+@scenario()
+async def test_the_leader_names_the_follower_in_the_consumers_rack_and_serves_all_others(zones):
+    racks = ["rack-2", "rack-3", "rack-1", "elsewhere", ""]
+    assert [NEAR, FAR, WRITTEN, WRITTEN, WRITTEN] == [await zones.fetch(LEADER, 0, rack=rack) for rack in racks]
+    assert NEAR == await zones.fetch(LEADER, 0, version=11)
+    assert NEAR == await asyncio.wait_for(zones.fetch(LEADER, END, wait_ms=LONG_WAIT_MS), PROMPT_S), "KAFKA-13767"
+    assert "OFFSET_OUT_OF_RANGE" == await zones.fetch(LEADER, END + 1)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@both_kinds_of_clients
+@scenario()
+async def test_a_consumer_that_comes_back_is_served_and_is_sent_away_again_after_a_minute(zones, has_session):
+    consumer = Consumer(zones, has_session=has_session)
+    assert [NEAR, WRITTEN, []] == [await consumer.fetch(LEADER, offset) for offset in (0, 0, END)]
+    await zones.run_for(RETURN_S - 6)
+    assert [] == await consumer.fetch(LEADER, END)
+    await zones.run_for(6)
+    assert NEAR == await consumer.fetch(LEADER, END), "Redpanda 11748: nothing else is new to the session"
+    assert [] == await consumer.fetch(LEADER, END)
+
+
+@scenario("replica.lag.time.max.ms=1000")
+async def test_a_follower_that_is_out_of_sync_is_not_named_and_does_not_serve(zones):
+    """KAFKA-14372. The follower still has the consumer's offset, and a live session."""
+    waiting = await Consumer(zones, has_session=True).begin_wait(NEAR, END)
+    zones.cluster.machines[NEAR].sync_s = (2.5, 2.5)
+    await zones.write(b"slow")
+    assert NEAR not in zones.state.in_sync_replicas
+    assert LEADER == await asyncio.wait_for(waiting, 0.3)
+    assert ([*WRITTEN, b"slow"], LEADER) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))
+
+
+@pytest.mark.parametrize("ends", ["killed", "stopping", "without power"])
+@scenario()
+async def test_a_follower_that_is_dead_or_fenced_is_not_named(zones, ends):
+    """Redpanda 11767 and KAFKA-15390."""
+    cluster = zones.cluster
+    if ends == "killed":
+        cluster.kill(NEAR)
+        await zones.run_for(0.002)
+        assert NEAR in zones.state.in_sync_replicas
+    else:
+        cluster.cut_power(NEAR) if ends == "without power" else cluster.processes[NEAR].terminate()
+        await zones.until(lambda: not zones.node(LEADER).image.brokers[NEAR].in_service)
+    assert WRITTEN == await zones.fetch(LEADER, 0)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("event", ["election", "restart"])
+@scenario()
+async def test_a_follower_is_named_only_once_it_serves(zones, event):
+    """A consumer that was sent there too early would stay at the leader for a minute."""
+    if event == "election":
+        zones.cluster.ask(LEADER, election_of(FAR))
+        await zones.until(lambda: zones.replica(FAR).is_leader)
+    else:
+        zones.cluster.kill(NEAR)
+        await zones.until(lambda: NEAR not in zones.state.in_sync_replicas)
+        zones.cluster.start(NEAR)
+    async with asyncio.timeout(15):
+        while NEAR != await zones.fetch(zones.state.leader, 0):
+            await zones.run_for(0.05)
+    assert WRITTEN == await zones.fetch(NEAR, 0)
+
+
+# ---- what a follower serves
+
+
+@scenario(nodes_count=4)
+async def test_a_follower_serves_only_its_own_rack_and_every_other_node_names_the_leader(zones):
+    assert WRITTEN == await zones.fetch(NEAR, 0) == await zones.fetch(NEAR, 0, version=11)
+    assert LEADER == await zones.fetch(FAR, 0), "KAFKA-13778: a follower never names a follower"
+    assert LEADER == await zones.fetch(SPARE, 0, rack="rack-4")
+    assert NOT_LEADER == await zones.fetch(NEAR, 0, version=10), "KAFKA-9004"
+    assert NOT_LEADER == await zones.fetch(NEAR, 0, rack="") == await zones.fetch(SPARE, 0, rack="")
+    assert "UNKNOWN_TOPIC_OR_PARTITION" == await zones.fetch(NEAR, 0, partition=1)
+
+
+@both_kinds_of_clients
+@scenario()
+async def test_s31_a_follower_serves_nothing_beyond_its_high_watermark(zones, has_session):
+    consumer, far = Consumer(zones, has_session=has_session), zones.cluster.processes[FAR].os_process
+    far.stop()
+    await zones.write(b"uncommitted", acks=ACKS_LEADER)
+    await zones.until(lambda: zones.replica(NEAR).log.durable_end_offset == END + 1)
+    assert WRITTEN == await consumer.fetch(NEAR, 0)
+    waiting = await consumer.begin_wait(NEAR, END)
+    far.resume()
+    assert [b"uncommitted"] == await asyncio.wait_for(waiting, 0.5 + PROMPT_S), "KAFKA-14334"
+
+
+@scenario()
+async def test_s31_a_lagging_follower_makes_no_consumer_reset_its_position(zones):
+    """Redpanda 16146. The consumer has read more at the leader than the follower knows to be committed."""
+    await zones.write(b"new")
+    assert (END + 1, END) == (zones.replica(LEADER).high_watermark, zones.replica(NEAR).high_watermark)
+    assert [[], LEADER, LEADER] == [await zones.fetch(NEAR, offset) for offset in (END + 1, END + 2, -1)]
+
+
+@scenario()
+async def test_a_follower_leaves_epochs_that_may_not_fit_to_the_leader(zones):
+    await zones.admin(election_of(FAR))
+    await zones.write(b"new", b"newer")
+    await zones.run_for(1)
+    now = zones.state.leader_epoch
+
+    async def outcomes(offset, **epochs):
+        return await zones.fetch(NEAR, offset, **epochs), await zones.fetch(FAR, offset, **epochs)
+
+    assert ([b"new", b"newer"], NEAR) == await outcomes(END, current_leader_epoch=now, last_fetched_epoch=now - 1)
+    assert ([b"newer"], NEAR) == await outcomes(END + 1, last_fetched_epoch=now)
+    assert (FAR, "FENCED_LEADER_EPOCH") == await outcomes(END, current_leader_epoch=now - 1)
+    assert (NOT_LEADER, "UNKNOWN_LEADER_EPOCH") == await outcomes(END, current_leader_epoch=now + 1)
+    assert FAR == await zones.fetch(NEAR, END + 1, last_fetched_epoch=now - 1)
+    assert END == (await Consumer(zones).data(FAR, END + 1, last_fetched_epoch=now - 1)).diverging_epoch.end_offset
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("lost", ["all", "leader's port", "controller"])
+@scenario()
+async def test_l6_a_follower_that_loses_contact_sends_its_waiting_consumers_on(zones, lost):
+    waiting = await Consumer(zones, has_session=True).begin_wait(NEAR, END)
+    if lost == "all":
+        zones.cut(NEAR, LEADER, FAR)
+    elif lost == "leader's port":
+        zones.cluster.network.block_port(NEAR, port_of(LEADER), rejects=True)
+    else:
+        zones.cluster.metadata.rejected |= {(NEAR, LEADER), (NEAR, FAR)}
+    assert LEADER == await asyncio.wait_for(waiting, PROMPT_S if lost == "leader's port" else 4)
+    assert LEADER == await zones.fetch(NEAR, 0)
+
+
+@scenario()
+async def test_a_waiting_consumer_follows_the_leadership(zones):
+    waiting = await Consumer(zones, has_session=True).begin_wait(NEAR, END)
+    await zones.admin(election_of(FAR))
+    assert FAR == waiting.result()
+
+
+# ---- the rounds of replication
+
+
+async def requests_for_single_writes(zones, consumer=None):
+    """Write one record a second, and return the followers' requests. The consumer must get each record at once."""
+    await zones.write(b"first")
+    await zones.run_for(1.2)
+    before = zones.replication_requests()
+    for _ in range(5):
+        await zones.write(b"single")
+        await zones.run_for(0.015)
+        assert consumer is None or zones.replica(LEADER).high_watermark == len(consumer.seen)
+        await zones.run_for(1)
+    return zones.replication_requests() - before
+
+
+@scenario()
+async def test_only_a_follower_with_consumers_gets_each_high_watermark_at_once(zones):
+    """KAFKA-9731. Without consumers a write costs each follower three rounds: the record, and the ends of two polls."""
+    assert 2 * 3 * 5 == await requests_for_single_writes(zones)
+    consumer = Consumer(zones, has_session=True).start()
+    assert 2 * 3 * 5 + 5 >= await requests_for_single_writes(zones, consumer)
+    assert {NEAR} == {*consumer.served_by}
+    consumer.os_process.kill()
+    await zones.run_for(75)
+    assert 2 * 3 * 5 == await requests_for_single_writes(zones)
+
+
+class WithoutSessions(InRacks):
+    def start(self, node_id):
+        super().start(node_id)
+        self.loop.call_later(0.5, lambda: setattr(self.processes[node_id].kafka.sessions, "_slots", 0))
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@scenario(make=WithoutSessions)
+async def test_a_follower_without_a_fetch_session_gets_them_at_once_too_and_does_not_spin(zones):
+    assert 0 == len(zones.cluster.processes[LEADER].kafka.sessions)
+    assert await requests_for_single_writes(zones, Consumer(zones).start()) <= 2 * 4 * 5
+
+
+# ---- turning it on and off
+
+
+@scenario()
+async def test_the_setting_brings_consumers_back_to_the_leader_without_an_error(zones):
+    consumer = Consumer(zones, has_session=True).start()
+    await consumer.gets(WRITTEN)
+    await zones.admin(turn("false"))
+    assert (LEADER, WRITTEN) == (await zones.fetch(NEAR, 0), await zones.fetch(LEADER, 0))
+    await zones.write(b"off")
+    await consumer.gets([*WRITTEN, b"off"])
+    assert [NEAR, NEAR, NEAR, LEADER] == consumer.served_by
+    await zones.admin(turn(None))
+    assert ([*WRITTEN, b"off"], NEAR) == (await zones.fetch(NEAR, 0), await zones.fetch(LEADER, 0))
+
+
+@pytest.fixture
+def _older_cluster(monkeypatch):
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", LONGEVITY_METADATA_VERSION - 1)
+
+
+@pytest.mark.usefixtures("_older_cluster")
+@scenario()
+async def test_only_leaders_serve_until_the_cluster_has_metadata_version_8(zones):
+    assert (WRITTEN, NOT_LEADER) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))
+    with pytest.raises(RefusedError, match="metadata version 8"):
+        await zones.admin(turn("false"))
+    await zones.admin(SetMetadataVersionRequest(version=LONGEVITY_METADATA_VERSION))
+    assert (NEAR, WRITTEN) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))
