@@ -1678,7 +1678,7 @@ class PartitionData(TypedDict):
     bytes_in: int | None
     """Counts the bytes that were written at this leader. Two values of the same `leader_epoch` give a rate."""
     bytes_out: int | None
-    """Counts the bytes that this leader has read for consumers, in the same way."""
+    """Counts the bytes that this leader has read for consumers, in the same way. Reads from followers do not count."""
     remote: StoredState | None
     """What tiered storage holds of the partition. Null without `remote.storage.enable`, or if no leader answers."""
     followers: list[FollowerState] | None
@@ -2272,6 +2272,20 @@ class QuotaDataList(TypedDict):
     kind: Literal["KraftQuotaList"]
     metadata: ListMetadata
     data: list[QuotaData]
+
+
+class RackRead(TypedDict):
+    topic_name: str
+    partition_id: int
+    bytes_out: int
+    """Counts the bytes that the replica has served to its rack, as leader or follower. Two values give a rate."""
+
+
+class RackReadList(TypedDict):
+    kind: Literal["KraftRackReadList"]
+    metadata: ListMetadata
+    data: list[RackRead]
+    """The replicas that have served such consumers since the broker started."""
 
 
 class ReplicaDataList(TypedDict):

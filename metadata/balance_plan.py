@@ -8,6 +8,9 @@ for each copied byte.
 A plan aims at a band of half the `TOLERANCE`, and a cluster within the tolerance gets no plan. So the noise of a second
 measurement moves nothing.
 
+Consumers that read in their own rack (KIP-392) stay with that rack's replica when the leadership moves. They follow the
+replica within its rack, and no move takes the replica out of their rack, because their reads would then cross zones.
+
 Invariants: No move changes a replication factor, puts a partition on fewer racks or machines, or copies more to a disk
 than that disk has space for.
 """
@@ -37,11 +40,19 @@ class PartitionLoad(NamedTuple):
     size_bytes: int
     bytes_in_per_s: float
     bytes_out_per_s: float
+    """What the leader sends to consumers, except to those in its own rack."""
+    rack_bytes_per_s: tuple[float, ...] = ()
+    """What each of the `replicas` sends to the consumers in its own rack. It may be empty if there are none."""
 
     @property
     def leading_bytes_per_s(self) -> float:
         """The traffic that only the leader has: what it sends to consumers and to followers."""
         return self.bytes_out_per_s + self.bytes_in_per_s * (len(self.replicas) - 1)
+
+    @property
+    def leader_bytes_per_s(self) -> float:
+        """All traffic of the present leader."""
+        return self.bytes_in_per_s + self.leading_bytes_per_s + sum(self.rack_bytes_per_s[:1])
 
 
 class BrokerSpace(NamedTuple):
@@ -83,9 +94,7 @@ def plan_balance(partitions: Sequence[PartitionLoad], brokers: Mapping[int, Brok
     distances = zip(planner.distances(before), planner.distances(after), strict=True)
     if not any(old > TOLERANCE and old - new > PROGRESS_MIN for old, new in distances):
         after, moves = before, []
-    hot = [
-        one for one in partitions if planner.traffic.excess(one.bytes_in_per_s + one.leading_bytes_per_s) > TOLERANCE
-    ]
+    hot = [one for one in partitions if planner.traffic.excess(one.leader_bytes_per_s) > TOLERANCE]
     return BalancePlan(moves, before, after, planner.is_balanced(after), hot)
 
 
@@ -134,9 +143,17 @@ class _Draft:
     load: PartitionLoad
     replicas: tuple[int, ...]
     leading: float
+    rack_reads: dict[int, float]
+    """The bytes per second for the consumers in a replica's own rack, by broker. Only replicas with any are listed."""
+
+    @classmethod
+    def of(cls, load: PartitionLoad) -> "_Draft":
+        rack_reads = {broker: rate for broker, rate in zip(load.replicas, load.rack_bytes_per_s, strict=False) if rate}
+        return cls(load, load.replicas, load.leading_bytes_per_s, rack_reads)
 
     def traffic_at(self, broker: int) -> float:
-        return self.load.bytes_in_per_s + (self.leading if self.replicas[0] == broker else 0)
+        own = self.load.bytes_in_per_s + self.rack_reads.get(broker, 0)
+        return own + (self.leading if self.replicas[0] == broker else 0)
 
     def copied_bytes(self, broker: int) -> int:
         return 0 if broker in self.load.replicas else self.load.size_bytes
@@ -146,8 +163,7 @@ class _Planner:
     def __init__(self, partitions: Sequence[PartitionLoad], brokers: Mapping[int, BrokerSpace]) -> None:
         self._brokers = brokers
         self._space = {one.disk: one.space_bytes for one in sorted(brokers.values(), key=lambda one: -one.space_bytes)}
-        drafts = (_Draft(one, one.replicas, one.leading_bytes_per_s) for one in partitions)
-        self._drafts = sorted(drafts, key=lambda draft: -draft.leading)
+        self._drafts = sorted(map(_Draft.of, partitions), key=lambda draft: -draft.leading)
         self._held: dict[int, dict[_Draft, None]] = {broker: {} for broker in brokers}
         for draft in self._drafts:
             for broker in draft.replicas:
@@ -155,7 +171,7 @@ class _Planner:
         self.traffic = _Measure(
             {broker: sum(draft.traffic_at(broker) for draft in held) for broker, held in self._held.items()},
             quiet=QUIET.bytes_per_s,
-            largest=max((draft.traffic_at(draft.replicas[0]) for draft in self._drafts), default=0),
+            largest=max((draft.traffic_at(one) for draft in self._drafts for one in draft.replicas), default=0),
         )
         self.disk = _Measure(
             {broker: sum(draft.load.size_bytes for draft in held) for broker, held in self._held.items()},
@@ -251,6 +267,8 @@ class _Planner:
     def _candidates(self, donor: int, receiver: int, gain_min: float) -> list[_Draft]:
         """Return the donor's replicas that could gain enough, and can go to `receiver` without a loss of spread."""
         drafts = [draft for draft in self._held[donor] if receiver not in draft.replicas]
+        if self._brokers[donor].location.rack != self._brokers[receiver].location.rack:
+            drafts = [draft for draft in drafts if donor not in draft.rack_reads]
         for neighbours in self._neighbours:
             # The spread stays if the partition is new to the receiver's place, or keeps a replica in the donor's.
             there, here = neighbours[receiver] - {donor}, neighbours[donor] - {donor}
@@ -266,4 +284,6 @@ class _Planner:
         self._space[self._brokers[donor].disk] += draft.copied_bytes(donor)
         self._space[self._brokers[receiver].disk] -= draft.copied_bytes(receiver)
         self._held[receiver][draft] = self._held[donor].pop(draft)
+        if donor in draft.rack_reads:
+            draft.rack_reads[receiver] = draft.rack_reads.pop(donor)
         draft.replicas = tuple(receiver if one == donor else one for one in draft.replicas)

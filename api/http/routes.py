@@ -63,7 +63,7 @@ def routes() -> list[Route]:
     from api.http.consumers import consumer_instances, instance_records
     from api.http.copying import batches, mirrored_groups, named_groups, state
     from api.http.groups import consumer_groups, group_configs, group_lags, group_listing, group_offsets, topic_lags
-    from api.http.metrics import broker_rates, topic_rates
+    from api.http.metrics import broker_rates, rack_reads, topic_rates
     from api.http.openapi import served_documents
     from api.http.schedules import changes, owners, views
     from api.http.schemas import registry_copies, registry_settings, subjects
@@ -75,7 +75,7 @@ def routes() -> list[Route]:
         acknowledge, acquire, dead_letters, jobs, restore, share_groups, access_control, acls, broker_versions,
         log_directories, quotas, remote_storage, console_files, consumer_instances, instance_records, batches,
         mirrored_groups, named_groups, state, consumer_groups, group_configs, group_lags, group_listing, group_offsets,
-        topic_lags, broker_rates, topic_rates, served_documents, changes, owners, views, registry_copies,
+        topic_lags, broker_rates, rack_reads, topic_rates, served_documents, changes, owners, views, registry_copies,
         registry_settings, subjects, topic_summaries, hanging_transactions, transactional_ids, v2_topics, manual_pages,
     )  # fmt: skip
     return [*_state_and_record_routes(), *other_routes]

@@ -5,6 +5,7 @@ that is changing, or whose load it can't see whole, because a plan from such fig
 """
 
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, TypeVar
 
@@ -19,9 +20,10 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_document, size, table_lines
 from cli.terminal.setting_units import parse_seconds
-from kraft_log.api_types import PartitionData
+from kraft_log.api_types import BrokerData, PartitionData
 from metadata.balance_plan import TOLERANCE, BalancePlan, BrokerSpace, PartitionLoad, plan_balance
 from metadata.broker_settings import DISK_PERCENT_MAX
+from metadata.image import LONGEVITY_METADATA_VERSION
 from metadata.reassignment_plan import Move
 
 ATTEMPTS_MAX: Final = 10
@@ -60,7 +62,7 @@ def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> No
         raise Failure(f"the load of {hidden} is hidden from you: you need describe on all topics", ExitCode.DENIED)
     brokers = [one for one in list_brokers(client) if in_service(one) and not one["is_drained"]]
     ids = {one["broker_id"] for one in brokers}
-    partitions = _measure(client, ids, sample_s)
+    partitions = _measure(client, brokers, sample_s)
     spaces = _ask_until_whole(lambda: read_spaces(client, brokers), ids.issubset)
     if not spaces or ids - spaces.keys():
         raise Failure("not every broker has reported its disks: see kraft status", ExitCode.CONFLICT)
@@ -80,26 +82,49 @@ def balance(*, sample_s: float, throttle: int | str | None, dry_run: bool) -> No
         run_moves(invocation, client, plan.moves, throttle=throttle, waits=True)
 
 
-def _measure(client: HttpClient, broker_ids: Collection[int], sample_s: float) -> list[PartitionLoad]:
-    """Return each partition's load, from two samples of its leader's counters."""
+def _measure(client: HttpClient, brokers: Sequence[BrokerData], sample_s: float) -> list[PartitionLoad]:
+    """Return each partition's load, from two samples of its replicas' counters."""
+    broker_ids, with_racks = {one["broker_id"] for one in brokers}, _brokers_with_rack_reads(client, brokers)
     first, began_s = _sample(client, broker_ids), time.monotonic()
+    first_reads = _rack_reads(client, with_racks)
     current().notice(f"Measuring the traffic of {count(len(first), 'partition')} for {sample_s:g} s.")
     time.sleep(sample_s)
     second, seconds, loads = _sample(client, broker_ids), time.monotonic() - began_s, []
+    rack_reads = _rack_reads(client, with_racks) - first_reads
     for key, row in second.items():
         earlier = first.get(key, row)
         bytes_in = (row["bytes_in"] or 0) - (earlier["bytes_in"] or 0)
         bytes_out = (row["bytes_out"] or 0) - (earlier["bytes_out"] or 0)
         if earlier["leader_epoch"] != row["leader_epoch"] or min(bytes_in, bytes_out) < 0:
             raise Failure(f"the leader of {name_of(row)} has just changed: run the command again", ExitCode.CONFLICT)
+        replicas = tuple(row["replica_ids"])
+        bytes_out = max(0, bytes_out - rack_reads[key, row["leader_id"]])
         rates = bytes_in / seconds, bytes_out / seconds
-        loads.append(PartitionLoad(*key, tuple(row["replica_ids"]), row["size_bytes"] or 0, *rates))
+        rack_rates = tuple(rack_reads[key, one] / seconds for one in replicas)
+        loads.append(PartitionLoad(*key, replicas, row["size_bytes"] or 0, *rates, rack_rates))
     if others_count := sum(not row["is_preferred_leader"] for row in second.values()):
         current().notice(
             f"The figures are for the preferred leaders, which do not lead {count(others_count, 'partition')} now. To "
             "elect them: kraft partition transfer-leader --preferred"
         )
     return loads
+
+
+def _brokers_with_rack_reads(client: HttpClient, brokers: Sequence[BrokerData]) -> list[int]:
+    """Return the brokers that may serve consumers in their own rack (KIP-392)."""
+    ids = [one["broker_id"] for one in brokers if one["rack"] is not None]
+    return ids if ids and client.api.get_metadata_version()["version"] >= LONGEVITY_METADATA_VERSION else []
+
+
+def _rack_reads(client: HttpClient, broker_ids: Collection[int]) -> Counter[tuple[tuple[str, int], int | None]]:
+    """Return the bytes that these brokers have served to consumers in their own rack, by partition and broker."""
+    return Counter(
+        {
+            ((one["topic_name"], one["partition_id"]), broker_id): one["bytes_out"]
+            for broker_id in broker_ids
+            for one in client.api.list_rack_reads(broker_id)["data"]
+        }
+    )
 
 
 def _ask_until_whole(ask: Callable[[], T], is_whole: Callable[[T], bool]) -> T:
@@ -167,7 +192,7 @@ def _notes(plan: BalancePlan, spaces: Mapping[int, BrokerSpace]) -> Iterator[str
     for one in plan.too_hot:
         yield (
             f"{one.topic}-{one.partition} alone is too hot for an even load: its leader has "
-            f"{size(round(one.bytes_in_per_s + one.leading_bytes_per_s))}/s. Spread its records over more partitions."
+            f"{size(round(one.leader_bytes_per_s))}/s. Spread its records over more partitions."
         )
     if crowded := sorted(broker_id for broker_id, one in spaces.items() if one.space_bytes < 0):
         yield f"Nothing is copied to {brokers_text(crowded)}, where a disk is past {DISK_PERCENT_MAX}."

@@ -1287,6 +1287,11 @@ class Routes:
         return build("GET /v3/clusters/-/quotas", shapes=("kind metadata data",))
 
     @route
+    def list_rack_reads(self, broker_id: int) -> Call[api_types.RackReadList]:
+        """Show how much each replica of a broker has served to the consumers in its own rack."""
+        return build(f"GET /v3/clusters/-/brokers/{segment(broker_id)}/rack-reads", shapes=("kind metadata data",))
+
+    @route
     def list_reassignments_by_topic(
         self, topic: str, *, limit: int | None = None, after: str | None = None
     ) -> Call[api_types.ReassignmentDataList]:

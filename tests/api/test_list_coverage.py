@@ -15,7 +15,7 @@ ANSWERED_IN_STEPS = """
     /consumer-groups/{group}/lags /consumer-groups/{group}/offsets /consumer-groups/{group}/offsets:commit
     /consumer-groups/{group}/offsets:reset /consumer-groups/{group}/offsets:delete
     /share-groups /share-groups/{group} /share-groups/{group}/offsets:reset
-    /schedules /schedule-owners
+    /schedules /schedule-owners /brokers/{broker_id}/rack-reads
     /subjects /schemas/ids/{schema_id}/subjects /schemas/ids/{schema_id}/versions
 """
 ANSWERED_UP_TO_A_LIMIT = """

@@ -92,3 +92,21 @@ def test_a_partition_that_is_too_hot_is_named_and_its_leader_leads_nothing_else(
 
 def test_a_nearly_idle_cluster_stays_as_it_is():
     assert [] == plan_balance([PartitionLoad("t", at, (0,), 1000, 10, 10) for at in range(50)], brokers_of(3)).moves
+
+
+def in_racks(racks):
+    return {one: BrokerSpace(Location(rack, str(one)), one, 10**18) for one, rack in enumerate(racks)}
+
+
+def test_reads_in_a_brokers_own_rack_stay_there_whoever_leads():
+    partitions = [PartitionLoad("t", at, (0, 1, 2), MB, 0, MB, (0, 2 * MB, 0)) for at in range(12)]
+    plan = plan_balance(partitions, in_racks("abc"))
+    assert [12 * MB, 24 * MB, 0] == [load.bytes_per_s for load in plan.before.values()]
+    assert [6 * MB, 24 * MB, 6 * MB] == [load.bytes_per_s for load in plan.after.values()]
+
+
+def test_a_replica_takes_the_consumers_of_its_rack_along_and_never_leaves_that_rack():
+    partitions = [PartitionLoad("t", at, (0, 1), 0, 0, 0, (0, MB)) for at in range(12)]
+    assert [] == plan_balance(partitions, in_racks("abc")).moves
+    plan = plan_balance(partitions, in_racks("abb"))
+    assert [0, 6 * MB, 6 * MB] == [load.bytes_per_s for load in plan.after.values()]

@@ -51,7 +51,7 @@ class PartitionData(Resource, tag="KafkaPartition"):
     bytes_in: int | None
     """Counts the bytes that were written at this leader. Two values of the same `leader_epoch` give a rate."""
     bytes_out: int | None
-    """Counts the bytes that this leader has read for consumers, in the same way."""
+    """Counts the bytes that this leader has read for consumers, in the same way. Reads from followers do not count."""
     remote: StoredState | None
     """What tiered storage holds of the partition. Null without `remote.storage.enable`, or if no leader answers."""
     followers: list[FollowerState] | None

@@ -75,6 +75,9 @@ class World:
         if route.path.endswith("/topics/-/rates"):  # which has only topics that are being written or read
             answer = await self.api("POST", f"{C}/topics/{NAMES.topic}/records", json={}, headers=ROOT, node=2)
             assert 200 == answer.status, answer
+        if route.path.endswith("/rack-reads"):  # which has only replicas that have served their rack
+            node = self.api.cluster.members[1].node
+            node.replica(node.image.topic_ids[NAMES.topic], 0).rack_bytes_out = 1
         if route.path.endswith(("}/schedules", "/schedules:export", "-owners")):  # only topics with schedules
             later = {"id": "later", "delay_s": 3_600}
             await self.api("POST", f"{C}/topics/{NAMES.topic}/schedules", json=later, headers=ROOT, node=2)
