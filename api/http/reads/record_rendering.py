@@ -1,10 +1,11 @@
 """Converts records to the structs that are sent as JSON or MessagePack.
 
 Keys and values have one of these formats: `auto`, `string`, `json` or `binary`. `auto` gives text for valid UTF-8, and
-base64 otherwise. `json` is refused for bytes that are not JSON, and `string` for bytes that are not UTF-8.
+base64 otherwise. `string` is refused for bytes that are not UTF-8, and `json` for a value that is not JSON. In v3, a
+key that is not JSON is returned as with `auto`. The v2 API refuses such a key, because its keys have no `type`.
 
-The refusal is a 422 that names the topic, the partition and the offset, and has the `next_offset` at which to continue.
-It is raised only for the first record of an answer. At a later record, the answer just ends before it.
+The refusal is a 422 that names the record and its key or value, and has the `next_offset` at which to continue. It is
+raised only for the first record of a response. At a later record, the response just ends before it.
 """
 
 from collections.abc import Callable, Iterator
@@ -169,6 +170,18 @@ def as_json(content: bytes, offset: int) -> FetchedData:
     return FetchedData("JSON", json)
 
 
+def _as_json_or_auto(content: bytes, offset: int) -> FetchedData:
+    try:
+        return as_json(content, offset)
+    except FormatMismatchError:
+        return as_auto(content, offset)
+
+
+def form_of_keys(form: Form) -> Form:
+    """Return the form for keys that goes with this form for values. Most JSON values have a key of plain text."""
+    return _as_json_or_auto if form is as_json else form
+
+
 def as_schema(content: bytes, offset: int) -> FetchedData:
     """Write a key or value that has passed through a `RecordDecoder`: as decoded JSON, or else as with `auto`."""
     if not isinstance(content, FramedBytes):
@@ -241,11 +254,21 @@ def convert_records(
             return convert(before), offset
         topic, partition = where
         message = (
-            f"the record at offset {offset} of partition {partition} of topic {topic!r} is not {refused.form}: read it"
-            f" with {refused.fix}, or read on at offset {offset + 1}"
+            f"the {_mismatched_part(runs, convert)} of the record at offset {offset} of partition {partition} of topic"
+            f" {topic!r} is not {refused.form}: read it with {refused.fix}, or continue at offset {offset + 1}"
         )
         details = {"offset": offset, "next_offset": offset + 1}
         raise ApiError(422, SERIALIZATION, message, details=details) from None
+
+
+def _mismatched_part(runs: RecordRuns, convert: Callable[[RecordRuns], object]) -> str:
+    """Return whether the "key" or the "value" has made `convert` refuse the first record. It converts keys first."""
+    timestamp_type, record = next(_flatten(runs))
+    try:
+        convert([(timestamp_type, [record._replace(value=None)])])
+    except FormatMismatchError:
+        return "key"
+    return "value"
 
 
 FormatName: TypeAlias = Literal["auto", "string", "json", "binary", "schema"]
@@ -275,6 +298,7 @@ def records_v3(runs: RecordRuns, partition: int, form: Form) -> list[FetchedReco
             pass
     elif isinstance(form, DecodedForm):
         runs = [(kind, [form.decode(record) for record in records]) for kind, records in runs]
+    key_form = form_of_keys(form)
     return [
         FetchedRecord(
             partition,
@@ -282,7 +306,7 @@ def records_v3(runs: RecordRuns, partition: int, form: Form) -> list[FetchedReco
             timestamp,
             timestamp_type,
             [FetchedHeader(name, content) for name, content in headers] if headers else _NO_HEADERS,
-            None if key is None else form(key, offset),
+            None if key is None else key_form(key, offset),
             None if value is None else form(value, offset),
         )
         for timestamp_type, records in runs

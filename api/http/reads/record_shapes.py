@@ -25,6 +25,7 @@ from api.http.reads.record_rendering import (
     as_binary,
     as_string,
     decoded_records_v2,
+    form_of_keys,
     json_text,
     records_packed,
     records_v2,
@@ -62,6 +63,7 @@ class JsonShape(Shape):
     def __init__(self, topic: str, partition: int, form: Form) -> None:
         super().__init__(topic, partition, can_build=not isinstance(form, DecodedForm))
         self._form = form
+        self._key_form = form_of_keys(form)
         self._expects_text = form is as_auto or form is as_string
         self._is_binary = form is as_binary
 
@@ -71,11 +73,11 @@ class JsonShape(Shape):
     def build(
         self, offset: int, timestamp: int, timestamp_type: str, headers: object, key: bytes | None, value: bytes | None
     ) -> object:
-        key_data = None if key is None else self._write(key, offset)
-        value_data = None if value is None else self._write(value, offset)
+        key_data = None if key is None else self._write(self._key_form, key, offset)
+        value_data = None if value is None else self._write(self._form, value, offset)
         return _new_record(self.partition, offset, timestamp, timestamp_type, headers, key_data, value_data)
 
-    def _write(self, content: bytes, offset: int) -> object:
+    def _write(self, form: Form, content: bytes, offset: int) -> object:
         """Write a key or value as the form does. The usual forms are not called, because they are not compiled."""
         if self._expects_text:
             try:
@@ -83,7 +85,7 @@ class JsonShape(Shape):
             except UnicodeDecodeError:
                 # An exception costs more in compiled code than a call of the form, so the form writes all others too.
                 self._expects_text = False
-        return _new_data("BINARY", content) if self._is_binary else self._form(content, offset)
+        return _new_data("BINARY", content) if self._is_binary else form(content, offset)
 
 
 class PackedShape(Shape):
