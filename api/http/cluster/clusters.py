@@ -7,6 +7,7 @@ from api.http.protocol.answers import Answer, Listing, ListMetadata, Relationshi
 from api.http.routing.context import context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import CLUSTER
+from api.http.routing.public_url import public_url
 from api.http.routing.resources import Links
 from broker.configuration.config_values import Listener, format_endpoint
 from broker.configuration.listener_tls import ClientAuth
@@ -14,9 +15,13 @@ from broker.node import Node
 
 
 class ApiRoot(Answer):
-    """The answer at `/`, which links to the list of clusters."""
+    """The response at `/`, which links to the list of clusters and to the pages for a browser."""
 
     clusters: Relationship
+    console: Relationship
+    """The web console."""
+    docs: Relationship
+    """The documentation of this API."""
 
 
 class ListenerData(Answer):
@@ -56,8 +61,13 @@ class ClusterDataList(Listing, tag="KafkaClusterList"):
 
 @route("GET", "/", "getRoot", needs=LOGIN)
 async def get_root(request: web.Request) -> ApiRoot:
-    """Show where the API begins."""
-    return ApiRoot(clusters=Relationship(related=Links(request).clusters_url))
+    """Get the links to the API, the console and the API's documentation."""
+    root = public_url(request)
+    return ApiRoot(
+        clusters=Relationship(related=Links(request).clusters_url),
+        console=Relationship(related=f"{root}/console"),
+        docs=Relationship(related=f"{root}/docs"),
+    )
 
 
 @route("GET", "/v3/clusters", "listKafkaClusters", needs=LOGIN)

@@ -29,6 +29,13 @@ async def test_links_begin_with_the_announced_url_if_it_is_valid(api, headers, r
     assert answer.body["metadata"]["self"].startswith(f"{root}/v3/clusters/")
 
 
+async def test_the_root_links_to_the_api_the_console_and_the_documentation(api):
+    paths = {"clusters": "/v3/clusters", "console": "/console", "docs": "/docs"}
+    links = (await api("GET", "/", headers=ANNOUNCED)).body
+    assert {name: {"related": f"https://front/a/b{path}"} for name, path in paths.items()} == links
+    assert [200, 200, 302] == [(await api("GET", path)).status for path in paths.values()]
+
+
 async def test_an_announced_url_passes_no_check_of_host_or_origin(api):
     assert 403 == (await api("GET", f"{C}/topics", headers=ANNOUNCED | {"Host": "foreign.example"})).status
     assert 403 == (await api("POST", f"{C}/topics", json={}, headers=ANNOUNCED | {"Origin": "https://front"})).status
