@@ -16,7 +16,7 @@ from api.http.access.needs import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import bad_request
 from api.http.protocol.long_lists import ListReply
-from api.http.protocol.query import SHOWN_MAX, Query
+from api.http.protocol.query import SHOWN_MAX, Query, fields_of
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
 from api.http.routing.declared_input import query_of
@@ -189,7 +189,8 @@ async def post_acls(context: Context, body: NewAcls) -> web.Response:
 async def delete_acls(request: web.Request, context: Context) -> ListReply[AclDataList]:
     """Delete the ACLs that a filter finds; the answer lists them."""
     missing = {"resource_type", "pattern_type", "operation", "permission"} - set(request.query)
-    if missing:
+    # A misspelled parameter gets the parser's error instead, which lists the valid ones.
+    if missing and request.query.keys() <= fields_of(AclDeletionQuery).keys():
         raise bad_request(f"the query must have {', '.join(sorted(missing))}: ANY matches all")
     acl_filter = _filter(query_of(request, AclDeletionQuery))
     (removed,) = await remove_acls(context.admin, lambda: context.node.image.access.acls, [acl_filter])

@@ -15,7 +15,7 @@ raw text is later returned inside other JSON documents.
 import re
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from typing import Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
@@ -23,6 +23,7 @@ from api.http.protocol import list_limits
 from api.http.protocol.errors import BAD_REQUEST, ApiError, SchemaDataError, bad_request
 from api.http.protocol.json_outline import without_strings
 from api.http.protocol.repeated_fields import encodes_as_given, repeated_field
+from api.http.protocol.valid_fields import valid_fields
 from broker.steps import Pace
 
 T = TypeVar("T")
@@ -43,20 +44,26 @@ _SAMPLED_DIGITS: Final = b"0" * (DIGITS_MAX // _SAMPLED)
 _MANY_DIGITS: Final = b"0" * (DIGITS_MAX + 1)
 _SCHEMA_DATA: Final = re.compile(
     r"(Object missing required field `type`|Invalid value '(AVRO|JSONSCHEMA|PROTOBUF)'|Expected `str`, got `null`"
-    r"|Object contains unknown field `(subject|schema)\w*`) - at `[^`]*\.(key|value)(\.type)?`"
+    r"|Object contains unknown field `[^`]*`) - at `[^`]*\.(key|value)(\.type)?`"
 )
-"""Matches the messages with which the fast decoder of records fails on a key or value that needs a schema."""
+"""Matches the messages with which the fast decoder of records fails on a key or value that needs a schema.
+
+Any unknown field counts, because only the decoder for schemas knows all the valid fields that the error must list.
+"""
 _raw: Final = msgspec.json.Decoder(msgspec.Raw)
 _TRAILING: Final = re.compile(r"trailing characters \(byte (?P<byte>\d+)\)")
 _AT: Final = re.compile(r" - at (?P<key>`key` in )?`(?P<path>[^`]*)`$")
 _EXPECTED: Final = re.compile(r"^Expected `(?P<wanted>[^`]*)`, got `(?P<found>[^`]*)`$")
 _MISSING: Final = re.compile(r"^Object missing required field `(?P<field>[^`]*)`$")
 _CHOICE: Final = re.compile(r"^Invalid (?:enum )?value (?P<found>'.*')$", re.DOTALL)
-_UNKNOWN: Final = re.compile(r"^Object contains unknown field `(?P<field>[^`]*)`$")
+_UNKNOWN: Final = re.compile(r"^Object contains unknown field `(?P<field>.*)`$", re.DOTALL)
 
 
 class Decoder(Protocol[T_co]):
-    """The one method of a msgspec decoder that this module calls."""
+    """The part of a msgspec decoder that this module uses."""
+
+    @property
+    def type(self) -> Any: ...
 
     def decode(self, body: bytes, /) -> T_co: ...
 
@@ -126,7 +133,7 @@ async def _decode(decoder: Decoder[T], body: bytes, pace: Pace) -> T:
     try:
         value = decoder.decode(body)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        raise _decoding_error(error) from None
+        raise _decoding_error(error, decoder.type) from None
     await _check_digits(body, pace)
     return value
 
@@ -156,10 +163,10 @@ async def _check_digits(body: bytes, pace: Pace) -> None:
     await pace.pause_if_due()
 
 
-def _decoding_error(error: Exception) -> ApiError:
+def _decoding_error(error: Exception, body_type: Any = Any) -> ApiError:
     if isinstance(error, msgspec.ValidationError):
         kind = SchemaDataError if _SCHEMA_DATA.fullmatch(str(error)) else ApiError
-        return kind(400, BAD_REQUEST, explain(str(error)))
+        return kind(400, BAD_REQUEST, explain(str(error), body_type))
     if isinstance(error, RecursionError):
         return too_deep_error()
     return bad_request(f"the body is not valid JSON: {_syntax(str(error))}")
@@ -241,7 +248,7 @@ async def decode_msgpack(decoder: msgspec.msgpack.Decoder[T], body: bytes) -> T:
     try:
         value = decoder.decode(body)
     except msgspec.ValidationError as error:
-        raise bad_request(explain(str(error))) from None
+        raise bad_request(explain(str(error), decoder.type)) from None
     except RecursionError:
         raise bad_request("the body is nested too deeply: use fewer levels of maps and arrays") from None
     except (msgspec.DecodeError, ValueError) as error:  # UnicodeDecodeError is a ValueError
@@ -260,7 +267,7 @@ def _syntax(message: str) -> str:
     return message.removeprefix("JSON is malformed: ")
 
 
-def explain(message: str) -> str:
+def explain(message: str, body_type: Any = Any) -> str:
     """Translate msgspec's message about an invalid body to a message that names the field and says how to fix it."""
     where = _AT.search(message)
     path = where["path"].removeprefix("$").removeprefix(".") if where else ""
@@ -268,7 +275,7 @@ def explain(message: str) -> str:
     subject = f"each name in {path}" if where and where["key"] else path or "the body"
     if expected := _EXPECTED.match(said):
         return f"{subject} must be {_type_words(expected['wanted'])}, not {_type_words(expected['found'])}"
-    if field_error := _explain_field(path, said):
+    if field_error := _explain_field(path, said, body_type):
         return field_error
     if (choice := _CHOICE.match(said)) and path.endswith("type"):
         kinds = "BINARY, JSON or STRING, or the type of its schema" if path.endswith(".type") else "another one"
@@ -277,14 +284,15 @@ def explain(message: str) -> str:
     return f"{subject}: {said.replace('`', '')}"
 
 
-def _explain_field(path: str, said: str) -> str | None:
+def _explain_field(path: str, said: str, body_type: Any) -> str | None:
     """Return our message for a missing or an unknown field, or None if msgspec's message is about something else."""
     if missing := _MISSING.match(said):
         name = _join(path, missing["field"])
         return f"{name} is missing: it is required"
     if unknown := _UNKNOWN.match(said):
         name = _join(path, _shorten(unknown["field"]))
-        return f"{name} is not a field of this request: check its spelling or leave it out"
+        valid = ", ".join(valid_fields(body_type, path)) or "none"
+        return f"{name} is not a field of this request: {path or 'the body'} takes {valid}"
     return None
 
 

@@ -210,7 +210,7 @@ def _plain(data: SchemaData, part: str) -> Data:
     try:
         return _plain_data.decode(msgspec.json.encode({"type": data.type, "data": data.data}))
     except msgspec.ValidationError as error:
-        raise bad_request(f"{part}.{json_guard.explain(str(error))}") from None
+        raise bad_request(f"{part}.{json_guard.explain(str(error), Data)}") from None
 
 
 def stored_bytes(records: Sequence[RecordFields]) -> int:

@@ -69,7 +69,10 @@ def _check_unnamed(name: str, *, has_value: bool, accepts_any: bool) -> None:
     if meant := get_close_matches(folded, fields_of(WebhookQuery), n=1, cutoff=0.8):
         raise bad_request(f"{unknown}: write {meant[0]}, or if it is the sender's own, add its name to params=")
     if folded in _PARAMETERS_OF_OTHER_WRITES:
-        raise bad_request(f"{unknown}: a webhook has no such option. If it is the sender's, add its name to params=")
+        raise bad_request(
+            f"{unknown}: a webhook takes only headers, key_header and params. If it is the sender's own, add its name "
+            "to params="
+        )
     if _SECRET_NAME.search(folded):
         raise bad_request(
             f"{unknown}, which may be a secret: put a login before the URL's host instead. To store it where every "
