@@ -29,7 +29,7 @@ class PositionReset(TypedDict):
 
 
 class Error(TypedDict):
-    """The answer to a request that failed; `message` says what to do."""
+    """The response to a request that failed; `message` says what to do."""
 
     error_code: int
     message: str
@@ -54,7 +54,7 @@ class Error(TypedDict):
     """The partition that failed, if the request was about several partitions."""
     offset: NotRequired[int]
     next_offset: NotRequired[int]
-    """Where a reader can go on."""
+    """The offset at which a reader can continue."""
     cause: NotRequired[str]
     """Why a batch can't be read although it is intact on the disk: `too_large` to decompress, or `malformed`."""
     topic: NotRequired[str]
@@ -126,7 +126,7 @@ class AcknowledgeRequest(TypedDict):
     release: NotRequired[Sequence[str]]
     """The receipts of the jobs that are to be delivered again after a delay."""
     reject: NotRequired[Sequence[str]]
-    """The receipts of the jobs that no worker can do. These jobs go to the dead letters."""
+    """The receipts of the jobs that no worker can do. These jobs go to the dead-letter queue."""
     renew: NotRequired[Sequence[str]]
     """The receipts of the jobs whose lock time is to start again.
 
@@ -165,7 +165,7 @@ class AcknowledgeFailure(TypedDict):
     """Why the receipt has failed.
 
     40004: it is not a receipt of this group. 40909: its lock has ended. 40401: its topic was deleted. 50003: the
-    failure is temporary, so try again.
+    failure is temporary, so retry.
     """
     message: str
     outcome: NotRequired[str]
@@ -189,8 +189,8 @@ class AcquireRequest(TypedDict):
     renews_first: NotRequired[bool]
     """Set this if the worker begins a job only after it has renewed the job's lock.
 
-    A lock that expires without a renewal, as after a lost answer, then does not count as a delivery. This has no
-    effect before metadata version 7.
+    A lock that expires without a renewal, as after a lost response, then does not count as a delivery. This has
+    no effect before metadata version 7.
     """
 
 
@@ -247,7 +247,7 @@ class AcquiredRecords(TypedDict):
     Ask again when the other jobs have ended.
     """
     must_run_alone: bool
-    """Whether the answer's only job is at its last delivery and may crash its worker. Run no other job beside it."""
+    """Whether the response's only job is at its last delivery and may crash its worker. Run no other job beside it."""
     is_paused: bool
     """Whether the queue is paused. Keep asking: a waiting request gets jobs as soon as the queue is resumed."""
 
@@ -264,23 +264,23 @@ class Adoption(TypedDict):
     checkpoint: int
     token: str
     newest_checkpoint: NotRequired[int | None]
-    """The number of the store's newest checkpoint, if `checkpoint` is an earlier one."""
+    """The number of the newest checkpoint in remote storage, if `checkpoint` is an earlier one."""
     after_rehearsal: NotRequired[bool]
-    """Set it to take back a store that this cluster has owned before.
+    """Set it to take back remote storage that this cluster has owned before.
 
-    The cluster keeps its topics as they are, and gives up what the store's last owner has written.
+    The cluster keeps its topics as they are, and discards what the last owner has written there.
     """
     replication_factor: NotRequired[int | None]
     """The replication factor of the topics that are created. Null keeps the factor that each topic had."""
     configs: NotRequired[Mapping[str, str]]
     """Settings for the topics that are created."""
     damaged_topics: NotRequired[Mapping[str, str]]
-    """Maps each compacted topic that can't be copied to a new name, under which it stays in the store, read-only."""
+    """Maps each compacted topic that can't be copied to a new name, under which it is a read-only tiered topic."""
     validate_only: NotRequired[bool]
 
 
 class UnreadablePartition(TypedDict):
-    """A partition whose records before `readable_offset` are neither on a disk nor in the store."""
+    """A partition whose records before `readable_offset` are neither on a disk nor in remote storage."""
 
     topic_name: str
     partition_id: int
@@ -290,11 +290,11 @@ class UnreadablePartition(TypedDict):
 class AdoptionData(TypedDict):
     kind: Literal["KraftAdoption"]
     topics: list[str]
-    """The adopted topics, whose records stay in the store."""
+    """The adopted topics, whose records stay in remote storage."""
     unreadable_partitions: list[UnreadablePartition]
-    """With `validate_only`, this cluster's partitions whose stored records the store's last owner has deleted."""
+    """With `validate_only`, this cluster's partitions whose records the last owner has deleted from remote storage."""
     is_owner: bool
-    """True if an interrupted take-over has already made this cluster the store's owner.
+    """True if an interrupted take-over has already made this cluster the owner of the remote storage.
 
     The only step left is then to open the copied topics for writes.
     """
@@ -356,7 +356,7 @@ class AclData(TypedDict):
 
 class AclDecision(TypedDict):
     is_allowed: bool
-    """Whether the ACLs allow the operation. The answer is the same whether access control is on or not."""
+    """Whether the ACLs allow the operation. The response is the same whether access control is on or not."""
     is_super_user: bool
     acl: AclData | None
     """The ACL that decides. Null if no ACL matches, or if the user is a super user."""
@@ -435,7 +435,7 @@ class OffsetToCommit(TypedDict):
 class GroupOffsetCommit(TypedDict):
     offsets: Sequence[OffsetToCommit]
     only_forward: NotRequired[bool]
-    """If true, offsets that the group has already reached are not committed. The answer lists the committed offsets."""
+    """If true, offsets that the group has already reached are skipped. The response lists the committed offsets."""
 
 
 class ListMetadata(TypedDict):
@@ -475,7 +475,7 @@ class InstanceOffsets(TypedDict):
 class NamedOffsetCommit(TypedDict):
     offsets: Sequence[OffsetToCommit]
     only_forward: NotRequired[bool]
-    """If true, offsets that the group has already reached are not committed. The answer lists the committed offsets."""
+    """If true, offsets that the group has already reached are skipped. The response lists the committed offsets."""
     group_id: str
 
 
@@ -486,7 +486,7 @@ class ComparedReplica(TypedDict):
     records_count: int
     """How many records the other offsets have."""
     checksum: str
-    """It is equal for replicas that have the same records."""
+    """A hash that is equal for replicas that have the same records."""
 
 
 class ReplicaComparisonData(TypedDict):
@@ -621,7 +621,7 @@ class ScheduleCountList(TypedDict):
 
 
 class CheckpointData(TypedDict):
-    """A checkpoint in the cluster's store."""
+    """A checkpoint in the cluster's remote storage."""
 
     kind: Literal["KraftCheckpoint"]
     number: int
@@ -636,7 +636,7 @@ class CheckpointData(TypedDict):
     has_stale_groups: bool
     """True if the groups' offsets come from an earlier checkpoint.
 
-    That happens if this checkpoint lacks records, or if a coordinator did not answer.
+    That happens if this checkpoint lacks records, or if a coordinator did not respond.
     """
     lacks: list[str]
     """Sentences that say what the checkpoint lacks and why. Empty if the checkpoint is complete."""
@@ -663,7 +663,7 @@ NewInstance = TypedDict(
 
 `auto.offset.reset`: Where to start without a valid committed offset: `earliest`, `latest`, or `none` (an error).
 
-`auto.commit.enable`: Whether the instance commits by itself.
+`auto.commit.enable`: Whether the instance commits automatically.
 
 Every 5 s, a request for records then commits what earlier ones returned.
 
@@ -747,7 +747,7 @@ class NewSchedule(TypedDict):
     id: NotRequired[str | None]
     """The schedule's id within its topic, which replaces a pending schedule with that id.
 
-    A repeating schedule needs an id. For any other schedule the node makes one up.
+    A repeating schedule needs an id. For any other schedule the node generates one.
     """
     delay_s: NotRequired[float | None]
     """The seconds from now until the record is written, or is first written."""
@@ -898,13 +898,13 @@ class Election(TypedDict):
     accept_data_loss: NotRequired[bool]
     """Must be true for an UNCLEAN election, which may lose acknowledged records."""
     dry_run: NotRequired[bool]
-    """Whether an UNCLEAN election only says which leaders it would elect, and what that would give up."""
+    """Whether an UNCLEAN election only says which leaders it would elect, and which records would be lost."""
 
 
 class ReplicaLogEnd(TypedDict):
     broker_id: int
     end_offset: int | None
-    """The offset after the last record of the broker's log, or null if the broker does not answer."""
+    """The offset after the last record of the broker's log, or null if the broker does not respond."""
 
 
 class ElectedLeader(TypedDict):
@@ -915,7 +915,7 @@ class ElectedLeader(TypedDict):
     message: NotRequired[str]
     """Why the leader has not changed. Only present if `changed` is false."""
     loss: NotRequired[str]
-    """Which records an UNCLEAN election gives up, in sentences for an operator."""
+    """Which records an UNCLEAN election loses, in sentences for an operator."""
     logs: NotRequired[list[ReplicaLogEnd]]
     """Where the log of each replica ended before an UNCLEAN election. Only present together with `loss`."""
 
@@ -1070,9 +1070,8 @@ class AccessControlData(TypedDict):
     control: Literal["off", "report", "on"]
     acls_count: int
     refusals: list[Refusal]
-    """The requests that nodes have refused lately, or in the mode `report` would have refused.
-
-    The most frequent first.
+    """The requests that nodes have denied recently, or in the mode `report` would have denied. The most frequent
+    first.
     """
 
 
@@ -1093,7 +1092,7 @@ class BrokerData(TypedDict):
     broker_epoch: int
     """The number of the broker's registration, which grows with each start of the broker."""
     is_fenced: bool
-    """Whether the broker is out of service, because it has stopped or the controller does not get its heartbeats."""
+    """Whether the broker is offline, because it has stopped or the controller does not get its heartbeats."""
     is_draining: bool
     """Whether the broker is shutting down and is handing its leaderships to other brokers."""
     is_drained: bool
@@ -1279,7 +1278,7 @@ class ConsumerData(TypedDict):
     rebalance_timeout_ms: int
     assignments: Relationship
     awaited_step: Literal["ASSIGN", "HEARTBEAT", "JOIN", "REVOKE"] | None
-    """What the member must do before the group's rebalance can go on, or null if no rebalance waits for it."""
+    """What the member must do before the group's rebalance can continue, or null if no rebalance waits for it."""
 
 
 class ConsumerAssignmentData(TypedDict):
@@ -1337,7 +1336,7 @@ class ConsumerGroupData(TypedDict):
 class QueueCounts(TypedDict):
     """The numbers of a share group's jobs by state.
 
-    `lag`, its four parts and the three times are null while a partition's leader does not answer.
+    `lag`, its four parts and the three times are null while a partition's leader does not respond.
     """
 
     lag: int | None
@@ -1347,7 +1346,7 @@ class QueueCounts(TypedDict):
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
-    """How many jobs were rejected or have used up their deliveries, and are not yet copied to the dead letters."""
+    """How many jobs were rejected or have used up their deliveries, and are not yet copied to the dead-letter queue."""
     oldest_timestamp: int | None
     """The timestamp of the oldest record that is not finished, in ms since 1970. Null if there is no such record."""
     oldest_age_ms: int | None
@@ -1357,7 +1356,7 @@ class QueueCounts(TypedDict):
     The time starts again when the job's partition gets a new leader.
     """
     dead_count: int
-    """How many dead letters wait for an operator, because they were neither tried again nor discarded."""
+    """How many dead letters wait for an operator, because they were neither retried nor discarded."""
     dropped_count: int
     """How many jobs were given up without a dead letter, since the group began or was last reset."""
     expired_count: int
@@ -1391,7 +1390,7 @@ class ConsumerGroupLagSummaryData(TypedDict):
     """The sum of the lags of all partitions whose lag is known."""
     partitions_count: int
     unknown_count: int
-    """How many partitions have an unknown lag, because nothing is committed or their leader does not answer."""
+    """How many partitions have an unknown lag, because nothing is committed or their leader does not respond."""
     queue: NotRequired[QueueCounts]
     """The numbers of jobs by state. Only a share group has this field."""
 
@@ -1444,7 +1443,7 @@ class ConsumerLagData(TypedDict):
     """The text that the consumer committed together with the offset."""
     log_start_offset: int | None
     log_end_offset: int | None
-    """The offset after the last record that consumers can read. Null if the partition's leader does not answer."""
+    """The offset after the last record that consumers can read. Null if the partition's leader does not respond."""
     lag: int | None
     """The number of offsets from `current_offset` to `log_end_offset`. Null if either is unknown."""
 
@@ -1485,24 +1484,24 @@ class ConditionData(TypedDict):
     name: str
     """The name of the condition, such as `disk_full`. It stays the same in later releases."""
     severity: Literal["critical", "notice", "warning"]
-    """`critical` and `warning` make the cluster unwell, and `notice` does not."""
+    """`critical` and `warning` make the cluster unhealthy, and `notice` does not."""
     message: str
-    """The sentence that `reasons` or `notices` has too."""
+    """The same sentence as in `reasons` or `notices`."""
     recipe: str
     """The path of the condition's runbook. To open it at a node, replace `docs/` by `/console/manual/`."""
 
 
 class StoreData(TypedDict):
-    """The state of the cluster's store for tiered storage."""
+    """The state of the cluster's remote storage, which tiered topics use."""
 
     checkpoint: int | None
     """The number of the newest checkpoint. Null if none has been written yet."""
     checkpoint_age_ms: int | None
     """The age of the newest checkpoint. If the whole cluster were lost, the changes of this time would be lost too."""
     size_bytes: int
-    """The size of the records in the store."""
+    """The size of the records in remote storage."""
     waiting_bytes: int
-    """The size of the records in stored topics that are not uploaded to the store yet."""
+    """The size of the records in tiered topics that are not uploaded to remote storage yet."""
 
 
 class HealthData(TypedDict):
@@ -1521,7 +1520,7 @@ class HealthData(TypedDict):
     conditions: list[ConditionData]
     """All reasons and notices, with names that a program can rely on."""
     keeping: list[str]
-    """Sentences on the cluster's automatic upkeep of voters and replicas.
+    """Sentences on the cluster's automatic repair of voters and replicas.
 
     They say what the cluster is moving or waiting for and why, and what it would need to survive the loss of a
     node.
@@ -1532,7 +1531,7 @@ class HealthData(TypedDict):
     topics_count: int
     partitions_count: int
     internal_topics_count: int
-    """How many of the topics are the cluster's own, such as `__consumer_offsets`."""
+    """How many of the topics are internal, such as `__consumer_offsets`."""
     internal_partitions_count: int
     leaderless_partitions_count: int
     leaderless_partitions: list[NamedPartition]
@@ -1550,9 +1549,9 @@ class HealthData(TypedDict):
     """How many replicas are on fenced brokers."""
     one_machine_partitions_count: int
     one_machine_partitions: list[NamedPartition]
-    """The partitions whose replicas are all on one machine, although brokers on other machines are in service."""
+    """The partitions whose replicas are all on one machine, although brokers on other machines are online."""
     remote_storage: StoreData | None
-    """The state of tiered storage. Null while no topic uses the store."""
+    """The state of tiered storage. Null while no topic is tiered."""
 
 
 class HighestSchemaId(TypedDict):
@@ -1561,14 +1560,14 @@ class HighestSchemaId(TypedDict):
 
 
 class KeepingData(TypedDict):
-    """The settings for the automatic upkeep of voters and replicas. The cluster's health shows what the upkeep does."""
+    """The settings for the automatic repair of voters and replicas. The cluster's health shows its progress."""
 
     kind: Literal["KraftKeeping"]
     cluster_id: str
     wanted_voters: int
     """How many voters the cluster maintains (`controller.quorum.wanted.voters`). With 0 they change only on request."""
     replica_moves: str
-    """Which moves of replicas the cluster makes by itself (`auto.replica.moves`): `off`, `repair` or `balance`."""
+    """Which reassignments the cluster starts automatically (`auto.replica.moves`): `off`, `repair` or `balance`."""
     lost_after_ms: int
     """How long a broker must be down before the cluster may replace it (`broker.lost.after.ms`)."""
     disk_percent_max: int
@@ -1582,7 +1581,7 @@ class Liveness(TypedDict):
 class LogDirectory(TypedDict):
     path: str
     is_offline: bool
-    """Whether the directory has failed. The broker then goes on with its other directories."""
+    """Whether the directory has failed. The broker then continues with its other directories."""
     total_bytes: int | None
     """The size of the directory's file system. Null if it cannot be read."""
     usable_bytes: int | None
@@ -1598,7 +1597,7 @@ class LogDirectoriesData(TypedDict):
     cluster_id: str
     broker_id: int
     log_directories: list[LogDirectory] | None
-    """The broker's log directories. Null if the broker did not answer."""
+    """The broker's log directories. Null if the broker did not respond."""
 
 
 class MetadataVersionData(TypedDict):
@@ -1607,7 +1606,7 @@ class MetadataVersionData(TypedDict):
     cluster_id: str
     version: int
     latest_version: int
-    """The highest metadata version that the answering node supports."""
+    """The highest metadata version that the responding node supports."""
     older_broker_ids: list[int]
     """The brokers whose release does not support `latest_version`."""
 
@@ -1617,11 +1616,11 @@ class StoredState(TypedDict):
 
     size_bytes: int
     end_offset: int
-    """The offset below which the store has the partition's records."""
+    """The offset below which remote storage has the partition's records."""
     local_start_offset: int
-    """The first offset on the leader's disk. Earlier records are only in the store."""
+    """The first offset on the leader's disk. Earlier records are only in remote storage."""
     waiting_bytes: int
-    """The size of the records on the leader's disk that the store does not have yet."""
+    """The size of the records on the leader's disk that remote storage does not have yet."""
 
 
 class FollowerState(TypedDict):
@@ -1637,7 +1636,7 @@ class FollowerState(TypedDict):
 
 
 class PartitionData(TypedDict):
-    """A partition. Its offsets, size and followers come from its leader, and are null if the leader does not answer."""
+    """A partition. Its offsets, size and followers come from its leader, and are null if it does not respond."""
 
     kind: Literal["KafkaPartition"]
     metadata: ResourceMetadata
@@ -1645,7 +1644,7 @@ class PartitionData(TypedDict):
     topic_name: str
     partition_id: int
     leader_id: int | None
-    """The id of the broker that leads the partition, or null if it has no leader in service."""
+    """The id of the broker that leads the partition, or null if it has no online leader."""
     leader_epoch: int
     """A number that grows with each election of a leader."""
     partition_epoch: int
@@ -1680,7 +1679,7 @@ class PartitionData(TypedDict):
     bytes_out: int | None
     """Counts the bytes that this leader has read for consumers, in the same way. Reads from followers do not count."""
     remote: StoredState | None
-    """What tiered storage holds of the partition. Null without `remote.storage.enable`, or if no leader answers."""
+    """What tiered storage holds of the partition. Null without `remote.storage.enable`, or if no leader responds."""
     followers: list[FollowerState] | None
     leader: Relationship | None
     replicas: Relationship
@@ -1707,7 +1706,7 @@ class PartitionV2(TypedDict):
 
 
 class VoterData(TypedDict):
-    """A voter of the metadata quorum. Its progress is null unless the answer comes from the quorum's leader."""
+    """A voter of the metadata quorum. Its progress is null unless the response comes from the quorum's leader."""
 
     node_id: int
     host: str
@@ -1717,7 +1716,7 @@ class VoterData(TypedDict):
     lag: int | None
     """How many entries of the leader's log the voter lacks."""
     last_heard_ms: int | None
-    """How many ms ago the voter last answered the leader."""
+    """How many ms ago the voter last responded to the leader."""
     directory_ok: bool
     """Whether the voter still has the metadata directory with which it became a voter."""
     directory_id: str | None
@@ -1737,7 +1736,7 @@ class ObserverData(TypedDict):
 
 
 class QuorumData(TypedDict):
-    """The state of the metadata quorum as its leader sees it, or as the asked node does if no leader answers."""
+    """The state of the metadata quorum as its leader sees it, or as this node does if no leader responds."""
 
     kind: Literal["KraftQuorum"]
     cluster_id: str
@@ -1761,7 +1760,7 @@ class QuorumData(TypedDict):
 
 
 class ReassignmentData(TypedDict):
-    """A move in progress. The offsets, the size and `followers` are null if the partition's leader does not answer."""
+    """A reassignment in progress. The offsets, the size and `followers` are null if the leader does not respond."""
 
     kind: Literal["KafkaReassignment"]
     metadata: ResourceMetadata
@@ -1770,9 +1769,9 @@ class ReassignmentData(TypedDict):
     partition_id: int
     leader_id: int | None
     replica_ids: list[int]
-    """All brokers that have or get a replica during the move."""
+    """All brokers that have or get a replica during the reassignment."""
     target_replica_ids: list[int]
-    """The replicas after the move, the preferred leader first."""
+    """The replicas after the reassignment, the preferred leader first."""
     adding_replica_ids: list[int]
     removing_replica_ids: list[int]
     adding_replicas: list[int]
@@ -1825,7 +1824,7 @@ class RegistryVersion(TypedDict):
 
 
 class ReplicaData(TypedDict):
-    """A replica, as the partition's leader knows it. Its offsets are null if the leader does not answer."""
+    """A replica, as the partition's leader knows it. Its offsets are null if the leader does not respond."""
 
     kind: Literal["KafkaReplica"]
     metadata: ResourceMetadata
@@ -1859,9 +1858,13 @@ class ReplicationThrottleData(TypedDict):
 
 
 class ApiRoot(TypedDict):
-    """The answer at `/`, which links to the list of clusters."""
+    """The response at `/`, which links to the list of clusters and to the pages for a browser."""
 
     clusters: Relationship
+    console: Relationship
+    """The web console."""
+    docs: Relationship
+    """The documentation of this API."""
 
 
 class ScheduleWithRecord(TypedDict):
@@ -1880,7 +1883,7 @@ class ScheduleWithRecord(TypedDict):
     partition_id: int | None
     """The partition that the client has named, or null if the partition is chosen when the record is due."""
     owner: str
-    """The principal that has made the schedule, or has been given it. Each delivery needs its right to write."""
+    """The principal that owns the schedule. Each delivery needs its permission to write."""
     size_bytes: int
     """The size of the record's key, value and headers."""
     missed_count: int
@@ -1924,7 +1927,7 @@ class SharePartitionData(TypedDict):
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
-    """How many jobs were rejected or have used up their deliveries, and are not yet copied to the dead letters."""
+    """How many jobs were rejected or have used up their deliveries, and are not yet copied to the dead-letter queue."""
     oldest_timestamp: int | None
     """The timestamp of the oldest record that is not finished, in ms since 1970. Null if there is no such record."""
     oldest_age_ms: int | None
@@ -1934,7 +1937,7 @@ class SharePartitionData(TypedDict):
     The time starts again when the job's partition gets a new leader.
     """
     dead_count: int
-    """How many dead letters wait for an operator, because they were neither tried again nor discarded."""
+    """How many dead letters wait for an operator, because they were neither retried nor discarded."""
     dropped_count: int
     """How many jobs were given up without a dead letter, since the group began or was last reset."""
     expired_count: int
@@ -1953,7 +1956,7 @@ class SharePartitionData(TypedDict):
     """The first offset that is not finished, or null until the group has started to read this partition."""
     log_end_offset: int | None
     copy_failure: str | None
-    """Why failed jobs can't be copied to the topic of dead letters at the moment, or null if there is no failure."""
+    """Why failed jobs can't be copied to the dead-letter queue at the moment, or null if there is no failure."""
 
 
 class ShareGroupData(TypedDict):
@@ -2109,7 +2112,7 @@ class BrokerRatesDataList(TypedDict):
 class BrokerVersion(TypedDict):
     broker_id: int
     version: str | None
-    """The release of Kraft that the broker runs. Null if the broker did not answer, or runs a release before 0.2.0."""
+    """The release of Kraft that the broker runs. Null if the broker did not respond, or runs a release before 0.2.0."""
     metadata_version_max: int
     """The highest metadata version that the broker supported when it last started."""
 
@@ -2328,7 +2331,7 @@ class ScheduleData(TypedDict):
     partition_id: int | None
     """The partition that the client has named, or null if the partition is chosen when the record is due."""
     owner: str
-    """The principal that has made the schedule, or has been given it. Each delivery needs its right to write."""
+    """The principal that owns the schedule. Each delivery needs its permission to write."""
     size_bytes: int
     """The size of the record's key, value and headers."""
     missed_count: int
@@ -2351,20 +2354,20 @@ class SubjectVersion(TypedDict):
 class DeadLetter(TypedDict):
     partition_id: int
     offset: int
-    """The offset of the letter in the topic of dead letters. The failed job's own offset is `job_offset`."""
+    """The dead letter's offset in the dead-letter queue. The failed job's own offset is `job_offset`."""
     job_topic_name: str
     job_partition_id: int
     job_offset: int
     delivery_count: int
     reason: str | None
-    """The last reason that a worker gave, or else how the job ended. Null if the client may not read the letters."""
+    """The last reason that a worker gave, or else how the job ended. Null if the client may not read dead letters."""
     problem: str | None
     """Why the job can't be retried, or null if it can."""
     key: FetchedData | None
-    """The first 512 bytes of the letter's key.
+    """The first 512 bytes of the dead letter's key.
 
-    This and the following fields are null if the letter lacks them, if the client may not read the letters, in
-    the answer to a retry, and before metadata version 7.
+    This and the following fields are null if the dead letter lacks them, if the client may not read the dead
+    letters, in the response to a retry, and before metadata version 7.
     """
     value: FetchedData | None
     worker: str | None
@@ -2375,13 +2378,14 @@ class DeadLetter(TypedDict):
 
 class DeadLetterList(TypedDict):
     topic_name: str
-    """The name of the group's topic of dead letters."""
+    """The name of the topic that is the group's dead-letter queue."""
     letters: list[DeadLetter]
-    """Up to about 1,000 letters, sorted by partition and offset. The list may be empty even though more follow."""
+    """Up to about 1,000 dead letters, sorted by partition and offset. The list may be empty even though more follow."""
     cursor: str | None
-    """The value to send as `cursor` to get the next letters, or null at the end of the topic."""
+    """The value to send as `cursor` to get the next dead letters, or null at the end of the topic."""
     is_filtered: bool
-    """Whether access control is on, so that the letters of topics that the client may not describe are left out.
+    """Whether access control is on, so that the dead letters of topics that the client may not describe are left
+    out.
 
     It does not say whether there are such letters.
     """
@@ -2420,7 +2424,7 @@ class JobList(TypedDict):
     deliveries_max: int
     """How many deliveries the group allows a job."""
     unanswered: list[str]
-    """The partitions whose jobs are missing, because their leaders have not answered."""
+    """The partitions whose jobs are missing, because their leaders have not responded."""
 
 
 class ShareGroupEntry(TypedDict):
@@ -2466,7 +2470,7 @@ class TopicLag(TypedDict):
     lag: int | None
     """The sum of the lags of the partitions that have a committed offset.
 
-    It is null if no partition has a committed offset, or if a leader does not answer. If the request covers more
+    It is null if no partition has a committed offset, or if a leader does not respond. If the request covers more
     than 20 topics at one coordinator, it is the lag of the last sample.
     """
     samples: list[LagSample]
@@ -2511,7 +2515,7 @@ class TopicSummary(TypedDict):
     size_bytes: int | None
     """The size of the topic's records on its leaders, without the followers' copies.
 
-    Null if a leader did not answer.
+    Null if a leader did not respond.
     """
     remote_size_bytes: int | None
     """The size of the topic's records in tiered storage, or null unless the topic has `remote.storage.enable`."""
@@ -2677,7 +2681,7 @@ class AtomicBatchRequestEntry(TypedDict):
     """The record's time, in ms since the epoch or as RFC 3339 text. The default is the time of the request."""
     topic_name: str
     id: NotRequired[str | None]
-    """A name that the client gives the entry, and that the answer repeats. The default is the entry's index."""
+    """A name that the client gives the entry, and that the response repeats. The default is the entry's index."""
 
 
 ConsumedRange = TypedDict(
@@ -2709,7 +2713,7 @@ class AtomicBatchRequest(TypedDict):
     entries: Sequence[AtomicBatchRequestEntry]
     """The records to write. The list may be empty if the request has `offsets`."""
     writer: NotRequired[str | None]
-    """A name that the client keeps across restarts, so that the cluster can recognize a repeated batch.
+    """A name that the client keeps across restarts, so that the cluster can recognize a retried batch.
 
     A writer must send one batch at a time.
     """
@@ -2717,7 +2721,7 @@ class AtomicBatchRequest(TypedDict):
     """The number of this batch, required with `writer`. It must be higher than the number of the writer's last
     batch.
 
-    A repeat of the last batch, with the same number, writes nothing and gets the first answer again.
+    A retry of the last batch, with the same number, writes nothing and gets the first response again.
     """
     offsets: NotRequired[ConsumedOffsets | None]
 
@@ -2759,7 +2763,7 @@ class ProduceBatchRequestEntry(TypedDict):
     timestamp: NotRequired[int | str | None]
     """The record's time, in ms since the epoch or as RFC 3339 text. The default is the time of the request."""
     id: str
-    """An id that the client chooses for the record, by which the answer names it. It must be unique in the request."""
+    """The client's id for the record, by which the response names it. It must be unique in the request."""
 
 
 class ProduceBatchRequest(TypedDict):
@@ -2799,7 +2803,7 @@ class RecoveryRequest(TypedDict):
     dry_run: NotRequired[bool]
     """If true, only report what the recovery would do."""
     lost_node_ids: NotRequired[Sequence[int] | None]
-    """After the loss of a majority, the ids of exactly those nodes that do not answer.
+    """After the loss of a majority, the ids of exactly those nodes that do not respond.
 
     A dry run may omit this field.
     """
@@ -2861,9 +2865,9 @@ class GroupOffsetReset(TypedDict):
     shift: NotRequired[int | None]
     """Move each committed offset forward by this many offsets, or back if the number is negative."""
     offsets: NotRequired[Sequence[NewOffset] | None]
-    """The partitions, each with its own new offset. With the offsets from a dry run, a reset is safe to repeat."""
+    """The partitions, each with its own new offset. With the offsets from a dry run, a reset is safe to retry."""
     dry_run: NotRequired[bool]
-    """If true, the answer shows the new offsets, but nothing is changed."""
+    """If true, the response shows the new offsets, but nothing is changed."""
 
 
 class ResetOffsetData(TypedDict):
@@ -2891,7 +2895,7 @@ class UnfinishedRange(TypedDict):
     count: int
     delivery_count: NotRequired[int]
     state: NotRequired[Literal["available", "delayed", "exhausted", "rejected"]]
-    """The state of the records. `rejected` and `exhausted` records wait to be copied to the dead letters."""
+    """The state of the records. `rejected` and `exhausted` records wait to be copied to the dead-letter queue."""
     wait_ms: NotRequired[int]
     """How much of their delay the `delayed` records still have to wait."""
 
@@ -2976,35 +2980,32 @@ class ResumedInstance(TypedDict):
 
 class ChosenLetter(TypedDict):
     offset: int
-    """The offset of the letter in the topic of dead letters."""
+    """The dead letter's offset in the dead-letter queue."""
     partition_id: NotRequired[int]
 
 
 class RetryRequest(TypedDict):
     letters: NotRequired[Sequence[ChosenLetter] | None]
-    """The letters to retry or discard. The default is all letters that wait."""
+    """The dead letters to retry or discard. The default is all that are waiting."""
     discard: NotRequired[bool]
-    """Discard the letters instead of retrying them. They stay in their topic, but no longer count or can be retried."""
+    """Discard the dead letters instead. They stay in their topic, but no longer count and can't be retried."""
     cursor: NotRequired[str | None]
-    """The `cursor` of the previous answer, to continue with the remaining letters."""
+    """The `cursor` of the previous response, to continue with the remaining dead letters."""
     dry_run: NotRequired[bool]
-    """Change nothing, and answer with a `cursor` for all letters that wait now. A request with it is safe to repeat."""
+    """Change nothing, and return a `cursor` for the dead letters that wait now, which makes the request idempotent."""
 
 
 class RetryResponse(TypedDict):
     topic_name: str
-    """The name of the group's topic of dead letters."""
+    """The name of the topic that is the group's dead-letter queue."""
     cleared_count: int
-    """How many letters this request has cleared, by making their records jobs again or by discarding them."""
+    """How many dead letters this request has cleared, by retrying or discarding them."""
     kept: list[DeadLetter]
-    """The letters that could not be cleared, each with its `problem`."""
+    """The dead letters that could not be cleared, each with its `problem`."""
     cursor: str | None
-    """Null if the request is finished. Otherwise letters remain, so send the request again with this cursor."""
+    """Null if the request is finished. Otherwise dead letters remain, so send the request again with this cursor."""
     waits_for_space: bool
-    """Whether the next letter's partition is at its limit of unfinished jobs.
-
-    If so, wait for workers to finish some.
-    """
+    """Whether the next dead letter's partition is at its limit of unfinished jobs. If so, wait for the workers."""
     dead_count: int
     """How many dead letters of the group still wait."""
 
@@ -3016,34 +3017,34 @@ class NewSubscription(TypedDict):
 
 
 class NewestCheckpoint(TypedDict):
-    """The checkpoint that the cluster is to take over, with the number and token that the client read in the store."""
+    """The checkpoint to take over, with the number and token that the client read in remote storage."""
 
     checkpoint: int
     token: str
     newest_checkpoint: NotRequired[int | None]
-    """The number of the store's newest checkpoint, if `checkpoint` is an earlier one."""
+    """The number of the newest checkpoint in remote storage, if `checkpoint` is an earlier one."""
     after_rehearsal: NotRequired[bool]
-    """Set it to take back a store that this cluster has owned before.
+    """Set it to take back remote storage that this cluster has owned before.
 
-    The cluster keeps its topics as they are, and gives up what the store's last owner has written.
+    The cluster keeps its topics as they are, and discards what the last owner has written there.
     """
 
 
 class OwnershipData(TypedDict):
     kind: Literal["KraftStoreOwnership"]
     checkpoint: int
-    """The number of the first checkpoint with this cluster's token, which makes the cluster the store's owner."""
+    """The number of the first checkpoint with this cluster's token, which makes it the owner of the remote storage."""
 
 
 class ScheduleTransfer(TypedDict):
     owner: str
     """The principal whose schedules are meant, such as `User:ANONYMOUS`."""
     new_owner: str
-    """The principal with whose rights the records are written from now on, such as `User:shop`."""
+    """The principal with whose permissions the records are written from now on, such as `User:shop`."""
     topic_name: NotRequired[str | None]
     """Transfer only the schedules of this topic."""
     after: NotRequired[str]
-    """Where to go on, as the previous answer has it."""
+    """Where to continue, from the previous response."""
 
 
 class TransferredSchedules(TypedDict):
@@ -3068,7 +3069,7 @@ class TrimmedPartition(TypedDict):
 class NewAccessControl(TypedDict):
     control: Literal["off", "report", "on"]
     force: NotRequired[bool]
-    """If true, switch access control on even if this client would then lack the right to switch it off again."""
+    """If true, switch access control on even if this client would then lack the permission to switch it off again."""
 
 
 class ConfigValue(TypedDict):
@@ -3092,7 +3093,7 @@ class LevelUpdate(TypedDict):
     compatibility: NotRequired[str | None]
     """The level: `NONE`, `BACKWARD`, `FORWARD` or `FULL`. The last three may also have the suffix `_TRANSITIVE`."""
     compatibilityLevel: NotRequired[str | None]
-    """Another name for `compatibility`. It is the name that the answer to a GET uses."""
+    """Another name for `compatibility`. It is the name that the response to a GET uses."""
     normalize: NotRequired[bool | None]
     """This setting is stored but has no effect, because all spellings of a schema always count as the same schema."""
 
@@ -3110,7 +3111,7 @@ class ModeUpdate(TypedDict):
 
 
 class NewKeeping(TypedDict):
-    """New settings for the automatic upkeep of voters and replicas. A field that is left out stays unchanged."""
+    """New settings for the automatic repair of voters and replicas. A field that is left out stays unchanged."""
 
     wanted_voters: NotRequired[Literal[0, 1, 3, 5] | None]
     replica_moves: NotRequired[Literal["balance", "off", "repair"] | None]
@@ -3151,14 +3152,14 @@ class NewReplicas(TypedDict):
 
     replicas: Sequence[int]
     throttle_bytes_per_s: NotRequired[int | None]
-    """How many bytes per second each broker may fetch for the replicas that it gets. The limit applies to all moves."""
+    """How many bytes per second each broker may fetch for its new replicas. The limit applies to all reassignments."""
 
 
 class Reassignment(TypedDict):
     topic_name: str
     partition_id: int
     replicas: Sequence[int] | None
-    """The brokers to move the partition to; null cancels the move in progress."""
+    """The brokers to move the partition to; null cancels the reassignment in progress."""
 
 
 class Reassignments(TypedDict):

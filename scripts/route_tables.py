@@ -1,7 +1,7 @@
 """Fills the tables of routes in docs/ from the declarations of the routes; `scripts/check --fix` runs it.
 
 The page decides which rows a table has and in which order, because the first cell of a row names the method and the
-path. This script writes the route's summary into the second cell, and what a second copy of a write does into the
+path. This script writes the route's summary into the second cell, and what a retry of a write does into the
 third. Longer explanations are on /docs of a node.
 """
 

@@ -164,7 +164,7 @@ async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
 
         note_refusal(request, error)
     if request.writer.output_size > 0:
-        raise ConnectionResetError("an answer has begun: another one cannot follow it")
+        raise ConnectionResetError("a response has begun: another one cannot follow it")
     # The forwarding node learns from this field that nothing was done, so that it may retry at another node.
     if isinstance(error, StaleRouteError) and is_forwarded(request):
         error.details["stale_route"] = True
@@ -205,9 +205,7 @@ def _from_aiohttp(request: web.Request, error: web.HTTPException | web.RequestPa
         message = f"{request.method} is not a method of {request.path[:200]}: use {allowed}"
         return ApiError(405, METHOD_NOT_ALLOWED, message, headers={"Allow": allowed})
     if isinstance(error, web.HTTPNotFound):
-        return ApiError(
-            404, NOT_FOUND, f"there is nothing at {request.path[:200]!r}: see the routes under /v3/clusters"
-        )
+        return ApiError(404, NOT_FOUND, f"there is nothing at {request.path[:200]!r}: /docs lists the routes")
     return ApiError(error.status, error.status, error.text or error.reason)
 
 

@@ -209,7 +209,7 @@ async def post_to_topic(
 ) -> web.StreamResponse:
     """Write records to a topic.
 
-    If only some of them fail, the answer is 200, and each of these has an `error_code`.
+    If only some of them fail, the response is 200, and each of these has an `error_code`.
     """
     return await _post_records(request, context, topic, None, query)
 
@@ -229,7 +229,7 @@ async def post_to_partition(
 ) -> web.StreamResponse:
     """Write records to a partition.
 
-    If only some of them fail, the answer is 200, and each of these has an `error_code`.
+    If only some of them fail, the response is 200, and each of these has an `error_code`.
     """
     return await _post_records(request, context, topic, partition, query)
 

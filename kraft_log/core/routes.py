@@ -22,7 +22,7 @@ class Routes:
     ) -> Call[api_types.AbortedOrphanData]:
         """Abort a transaction in one partition, if no coordinator knows the transaction.
 
-        Answers 503 while any coordinator is unreachable, because it may have committed the transaction.
+        Responds with 503 while any coordinator is unreachable, because it may have committed the transaction.
         """
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/hanging-transactions:abort",
@@ -49,7 +49,7 @@ class Routes:
     ) -> Call[api_types.AcknowledgeResponse]:
         """Accept, release, reject or give back acquired records, or renew their locks.
 
-        Each receipt has its own outcome. The request can be repeated, at any node.
+        Each receipt has its own outcome. The request is safe to retry, at any node.
         """
         return build(
             f"POST /v3/clusters/-/share-groups/{segment(group)}/records:acknowledge",
@@ -67,7 +67,7 @@ class Routes:
     ) -> Call[api_types.AcquiredRecords]:
         """Lock the next records of a queue for this worker.
 
-        The first acquire creates the group and the topic `dlq.GROUP` for its dead letters. A record that is not
+        The first acquire creates the group and its dead-letter queue, the topic `dlq.GROUP`. A record that is not
         acknowledged while it is locked goes to another worker.
         """
         return build(
@@ -83,15 +83,15 @@ class Routes:
     def add_voter(self, broker_id: int) -> Call[api_types.VoterChangeData]:
         """Make a running node a voter.
 
-        This switches off the automatic choice of voters. The request can be repeated.
+        This switches off the automatic choice of voters. The request is safe to retry.
         """
         return build(f"PUT /v3/clusters/-/quorum/voters/{segment(broker_id)}", shapes=("kind cluster_id voter_ids",))
 
     @route
     def adopt_stored_topics(self, body: api_types.Adoption) -> Call[api_types.AdoptionData]:
-        """Create the uncompacted topics of a lost cluster from its store, without copying records.
+        """Create the uncompacted topics of a lost cluster from its remote storage, without copying records.
 
-        The first step of `kraft restore --take-over`. It changes nothing in the store.
+        The first step of `kraft restore --take-over`. It changes nothing in remote storage.
         """
         return build("POST /v3/clusters/-/remote-storage:adopt", body=body, shapes=("kind topics is_owner",))
 
@@ -106,7 +106,7 @@ class Routes:
         sequence: int | None = None,
         received: int | None = None,
     ) -> Call[None]:
-        """Choose the partitions that an instance reads, without the group."""
+        """Assign partitions to an instance manually."""
         return build(
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/assignments",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
@@ -118,13 +118,13 @@ class Routes:
     def batch_create_acls(self, body: api_types.NewAcls) -> Call[None]:
         """Create several ACLs, up to 10,000.
 
-        They are stored 1,000 at a time: after an error, send them again.
+        They are stored 1,000 at a time: after an error, retry all of them.
         """
         return build("POST /v3/clusters/-/acls:batch", body=body, shapes=())
 
     @route
     def cancel_schedule(self, topic: str, schedule_id: str) -> Call[api_types.Cancellation]:
-        """Cancel a schedule, and learn whether that came in time."""
+        """Cancel a schedule, and report whether it was still pending."""
         return build(
             f"DELETE /v3/clusters/-/topics/{segment(topic)}/schedules/{segment(schedule_id)}",
             is_repeatable=False,
@@ -141,7 +141,7 @@ class Routes:
         resource_name: str | None = None,
         host: str | None = None,
     ) -> Call[api_types.AclDecision]:
-        """Check whether the ACLs let a user do something, and which of them decides."""
+        """Check whether the ACLs give a user a permission, and which ACL decides."""
         return build(
             "GET /v3/clusters/-/acls:check",
             {
@@ -233,7 +233,7 @@ class Routes:
 
     @route
     def compare_replicas(self, topic: str, partition: int) -> Call[api_types.ReplicaComparisonData]:
-        """Find out whether the in-sync replicas of a partition have the same records.
+        """Check whether the in-sync replicas of a partition have the same records.
 
         Each replica reads its whole log. Repeat the request at the same node while the verdict is `running`. In a
         compacted log, the last value of each key counts.
@@ -245,7 +245,7 @@ class Routes:
 
     @route
     def confirm_places(self) -> Call[api_types.ConfirmationData]:
-        """Confirm that a cluster with moved directories is not a copy, so that it uses its store again.
+        """Confirm that a cluster with moved directories is not a copy, so that it uses remote storage again.
 
         Same as `kraft cluster confirm`. If you confirm a copy, it can delete the original's records.
         """
@@ -288,7 +288,7 @@ class Routes:
     ) -> Call[api_types.CopyReceipt]:
         """Write record batches at their own offsets, to a topic with `mirror.source`.
 
-        The batches must have rising offsets, well-formed records and no producer id. The answer comes when all
+        The batches must have rising offsets, well-formed records and no producer id. The response comes when all
         in-sync replicas have them.
         """
         return build(
@@ -317,9 +317,9 @@ class Routes:
 
     @route
     def create_checkpoint(self) -> Call[api_types.CheckpointData]:
-        """Write a checkpoint to the cluster's store now.
+        """Write a checkpoint to remote storage now.
 
-        The checkpoint covers every committed record of the stored topics, except in `stale_partitions`.
+        The checkpoint covers every committed record of the tiered topics, except in `stale_partitions`.
         """
         return build("POST /v3/clusters/-/remote-storage/checkpoints", shapes=("kind number created_ms",))
 
@@ -345,9 +345,9 @@ class Routes:
 
     @route
     def create_schedule(self, topic: str, body: api_types.NewSchedule) -> Call[api_types.ScheduleReceipt]:
-        """Schedule a record for later, once or again and again, or replace a schedule.
+        """Schedule a delayed or recurring record, or replace a schedule.
 
-        The answer comes when the schedule is stored as safely as a record with `acks=all`. A repeating schedule
+        The response comes when the schedule is stored as safely as a record with `acks=all`. A repeating schedule
         that is declared again with the same times keeps its next time.
         """
         return build(
@@ -396,7 +396,7 @@ class Routes:
         operation: str,
         permission: str,
     ) -> Call[api_types.AclDataList]:
-        """Delete the ACLs that a filter finds; the answer lists them."""
+        """Delete the ACLs that match a filter, and return them."""
         return build(
             "DELETE /v3/clusters/-/acls",
             {
@@ -413,7 +413,7 @@ class Routes:
 
     @route
     def delete_broker(self, broker_id: int) -> Call[None]:
-        """Remove a broker that is gone for good."""
+        """Remove a broker that is permanently gone."""
         return build(f"DELETE /v3/clusters/-/brokers/{segment(broker_id)}", shapes=())
 
     @route
@@ -470,7 +470,7 @@ class Routes:
 
     @route
     def delete_reassignment(self, topic: str, partition: int) -> Call[None]:
-        """Cancel the move of a partition: it returns to its former replicas."""
+        """Cancel a reassignment: the partition returns to its former replicas."""
         return build(
             f"DELETE /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment",
             is_repeatable=False,
@@ -479,7 +479,7 @@ class Routes:
 
     @route
     def delete_share_group(self, group: str) -> Call[None]:
-        """Delete a share group; its topic of dead letters stays."""
+        """Delete a share group; its dead-letter queue stays."""
         return build(f"DELETE /v3/clusters/-/share-groups/{segment(group)}", is_repeatable=False, shapes=())
 
     @route
@@ -636,7 +636,7 @@ class Routes:
 
     @route
     def get_access_control(self) -> Call[api_types.AccessControlData]:
-        """Show whether the nodes apply the ACLs, and what they refused lately."""
+        """Show whether the nodes apply the ACLs, and what they denied recently."""
         return build("GET /v3/clusters/-/access-control", shapes=("kind metadata cluster_id",))
 
     @route
@@ -665,7 +665,7 @@ class Routes:
 
     @route
     def get_caught_up(self) -> Call[api_types.Readiness]:
-        """Check whether the node is ready and has caught up, so that the next one may be restarted."""
+        """Check whether the node is ready and has caught up, as a rolling restart requires."""
         return build("GET /caughtupz", shapes=("ready reasons",))
 
     @route
@@ -748,7 +748,7 @@ class Routes:
     ) -> Call[api_types.InstanceCommits]:
         """List committed offsets of an instance's group.
 
-        Without a body, the answer covers the partitions that the instance reads.
+        Without a body, the response covers the partitions that the instance reads.
         """
         return build(
             f"GET /consumers/{segment(group)}/instances/{segment(instance)}/offsets",
@@ -815,12 +815,12 @@ class Routes:
 
     @route
     def get_keeping(self) -> Call[api_types.KeepingData]:
-        """Show how many voters the cluster maintains, and which replicas it moves by itself."""
+        """Show the settings for the automatic repair of voters and replicas."""
         return build("GET /v3/clusters/-/keeping", shapes=("kind cluster_id wanted_voters",))
 
     @route
     def get_liveness(self) -> Call[api_types.Liveness]:
-        """Check that the node's process answers."""
+        """Check that the node is alive (liveness probe)."""
         return build("GET /healthz", shapes=("status",))
 
     @route
@@ -873,12 +873,12 @@ class Routes:
 
     @route
     def get_readiness(self) -> Call[api_types.Readiness]:
-        """Check whether the node can serve clients."""
+        """Check whether the node can serve clients (readiness probe)."""
         return build("GET /readyz", shapes=("ready reasons",))
 
     @route
     def get_reassignment(self, topic: str, partition: int) -> Call[api_types.ReassignmentData]:
-        """Show the progress of a partition's move."""
+        """Show the progress of a partition's reassignment."""
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment",
             shapes=("kind metadata cluster_id",),
@@ -912,13 +912,13 @@ class Routes:
 
     @route
     def get_replication_throttle(self) -> Call[api_types.ReplicationThrottleData]:
-        """Show how fast a broker may copy the replicas that move to it."""
+        """Show the throttle for reassignments."""
         return build("GET /v3/clusters/-/replication-throttle", shapes=("kind metadata cluster_id",))
 
     @route
     def get_root(self) -> Call[api_types.ApiRoot]:
-        """Show where the API begins."""
-        return build("GET /", shapes=("clusters",))
+        """Get the links to the API, the console and the API's documentation."""
+        return build("GET /", shapes=("clusters console docs",))
 
     @route
     def get_schedule(self, topic: str, schedule_id: str) -> Call[api_types.ScheduleWithRecord]:
@@ -1089,7 +1089,7 @@ class Routes:
         operation: str | None = None,
         permission: str | None = None,
     ) -> Call[api_types.AclDataList]:
-        """List the ACLs, or those that a filter finds.
+        """List the ACLs, optionally with a filter.
 
         Types, operation and permission may be `ANY`, the pattern type also `MATCH`.
         """
@@ -1109,7 +1109,7 @@ class Routes:
 
     @route
     def list_all_broker_configs(self) -> Call[api_types.BrokerConfigDataList]:
-        """List the settings of each broker in service."""
+        """List the settings of each online broker."""
         return build("GET /v3/clusters/-/brokers/-/configs", shapes=("kind metadata data",))
 
     @route
@@ -1134,7 +1134,7 @@ class Routes:
     def list_all_reassignments(
         self, *, limit: int | None = None, after: str | None = None
     ) -> Call[api_types.ReassignmentDataList]:
-        """List the moves of partitions that are in progress, in pages."""
+        """List the reassignments in progress, in pages."""
         return build(
             "GET /v3/clusters/-/topics/-/partitions/-/reassignment",
             {"limit": limit, "after": after},
@@ -1242,7 +1242,7 @@ class Routes:
 
     @route
     def list_hanging_transactions(self) -> Call[api_types.HangingTransactionDataList]:
-        """List the transactions that do not end by themselves, with advice for each.
+        """List the hanging transactions, with advice for each.
 
         Brokers check every 5 s, and report a transaction that has been hanging for 30 s.
         """
@@ -1295,7 +1295,7 @@ class Routes:
     def list_reassignments_by_topic(
         self, topic: str, *, limit: int | None = None, after: str | None = None
     ) -> Call[api_types.ReassignmentDataList]:
-        """List the moves of a topic's partitions that are in progress, in pages."""
+        """List a topic's reassignments in progress, in pages."""
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/-/reassignment",
             {"limit": limit, "after": after},
@@ -1511,7 +1511,7 @@ class Routes:
         seconds: int | None = None,
         limit: int | None = None,
     ) -> Call[api_types.TopicLagList]:
-        """List how far each group is behind on each topic, now and in the last hour."""
+        """List the consumer lag of each group on each topic, now and in the last hour."""
         return build(
             "GET /v3/clusters/-/consumer-lags",
             {"topic": topic, "group": group, "seconds": seconds, "limit": limit},
@@ -1606,8 +1606,8 @@ class Routes:
     ) -> Call[api_types.PolledPartitions]:
         """Poll a consumer instance for its next records.
 
-        Waits for records up to `timeout`. With `format`, the answer is a `PolledPartitions`. Without it, the
-        answer is a list of records, which may be empty, and `Accept` selects the format of keys and values, by
+        Waits for records up to `timeout`. With `format`, the response is a `PolledPartitions`. Without it, the
+        response is a list of records, which may be empty, and `Accept` selects the format of keys and values, by
         default that of the instance. The next request continues after the records of this one.
         """
         return build(
@@ -1685,7 +1685,7 @@ class Routes:
     ) -> Call[api_types.AtomicBatchResponse]:
         """Write records to any topics, all or none.
 
-        A repeated request writes nothing if it has `writer` and `sequence`, or `offsets`.
+        A retry writes nothing if it has `writer` and `sequence`, or `offsets`.
         """
         return build(
             "POST /v3/clusters/-/records:batch",
@@ -1729,7 +1729,7 @@ class Routes:
     ) -> Call[api_types.OffsetsV2]:
         """Write records to a partition.
 
-        If only some of them fail, the answer is 200, and each of these has an `error_code`.
+        If only some of them fail, the response is 200, and each of these has an `error_code`.
         """
         return build(
             f"POST /topics/{segment(topic)}/partitions/{segment(partition)}",
@@ -1752,7 +1752,7 @@ class Routes:
     ) -> Call[api_types.OffsetsV2]:
         """Write records to a topic.
 
-        If only some of them fail, the answer is 200, and each of these has an `error_code`.
+        If only some of them fail, the response is 200, and each of these has an `error_code`.
         """
         return build(
             f"POST /topics/{segment(topic)}",
@@ -1836,7 +1836,7 @@ class Routes:
         sequence: int | None = None,
         received: int | None = None,
     ) -> Call[None]:
-        """Give back an instance's uncommitted records, and let a waiting rebalance go on.
+        """Give back an instance's uncommitted records, and let a waiting rebalance continue.
 
         Every partition continues at its committed offset, at this instance or at its next owner. An instance with
         `rebalance.timeout.ms` keeps its partitions in a rebalance until this request.
@@ -1850,9 +1850,9 @@ class Routes:
 
     @route
     def remove_voter(self, broker_id: int) -> Call[api_types.VoterChangeData]:
-        """Take a node's vote away; it stays a broker.
+        """Remove a voter from the quorum; it stays a broker.
 
-        This switches off the automatic choice of voters. The request can be repeated.
+        This switches off the automatic choice of voters. The request is safe to retry.
         """
         return build(f"DELETE /v3/clusters/-/quorum/voters/{segment(broker_id)}", shapes=("kind cluster_id voter_ids",))
 
@@ -1929,7 +1929,7 @@ class Routes:
         sequence: int | None = None,
         received: int | None = None,
     ) -> Call[api_types.ResumedInstance]:
-        """Take an instance with `numbered.requests` to its group's new coordinator.
+        """Resume an instance with `numbered.requests` at its group's new coordinator.
 
         Send this after the error 40403. The instance keeps its partitions, and the group does not rebalance.
         """
@@ -1945,7 +1945,7 @@ class Routes:
     def retry_share_group_dead_letters(self, group: str, body: api_types.RetryRequest) -> Call[api_types.RetryResponse]:
         """Retry all or chosen dead letters: their original records become jobs again.
 
-        Workers may keep running. If a letter's record is gone, the letter stays and the answer names it.
+        Workers may keep running. A dead letter whose original record is gone stays, and the response names it.
         """
         return build(
             f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:retry",
@@ -1965,7 +1965,7 @@ class Routes:
         sequence: int | None = None,
         received: int | None = None,
     ) -> Call[None]:
-        """Set the next offsets that an instance reads."""
+        """Seek to the given offsets."""
         return build(
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
@@ -1984,7 +1984,7 @@ class Routes:
         sequence: int | None = None,
         received: int | None = None,
     ) -> Call[None]:
-        """Move an instance to the beginning of partitions."""
+        """Seek to the beginning of partitions."""
         return build(
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions/beginning",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
@@ -2003,7 +2003,7 @@ class Routes:
         sequence: int | None = None,
         received: int | None = None,
     ) -> Call[None]:
-        """Move an instance to the end of partitions."""
+        """Seek to the end of partitions."""
         return build(
             f"POST /consumers/{segment(group)}/instances/{segment(instance)}/positions/end",
             {"incarnation": incarnation, "sequence": sequence, "received": received},
@@ -2127,7 +2127,7 @@ class Routes:
 
     @route
     def take_over_store(self, body: api_types.NewestCheckpoint) -> Call[api_types.OwnershipData]:
-        """Make this cluster the owner of a lost cluster's store.
+        """Make this cluster the owner of a lost cluster's remote storage.
 
         The last step of `kraft restore --take-over`. From then on this cluster writes and deletes there.
         """
@@ -2135,7 +2135,7 @@ class Routes:
 
     @route
     def transfer_schedules(self, body: api_types.ScheduleTransfer) -> Call[api_types.TransferredSchedules]:
-        """Give the pending schedules of one user to another user.
+        """Transfer the pending schedules of one user to another user.
 
         The schedules keep their times and records, and the address by which ACLs for one host judge them.
         """
@@ -2173,7 +2173,7 @@ class Routes:
 
     @route
     def update_access_control(self, body: api_types.NewAccessControl) -> Call[api_types.AccessControlData]:
-        """Switch access control on or off, or only report what would be refused.
+        """Switch access control on or off, or only report what would be denied.
 
         `on` is refused if you could not switch it off again, unless `force` is true.
         """
@@ -2223,7 +2223,7 @@ class Routes:
 
     @route
     def update_keeping(self, body: api_types.NewKeeping) -> Call[api_types.KeepingData]:
-        """Set how many voters the cluster maintains, and which replicas it moves by itself."""
+        """Configure the automatic repair of voters and replicas."""
         return build("PUT /v3/clusters/-/keeping", body=body, shapes=("kind cluster_id wanted_voters",))
 
     @route
@@ -2264,7 +2264,7 @@ class Routes:
     def update_reassignment(
         self, topic: str, partition: int, body: api_types.NewReplicas
     ) -> Call[api_types.ReassignmentData]:
-        """Move a partition to other brokers, while clients write and read it."""
+        """Reassign a partition to other brokers, without downtime."""
         return build(
             f"PUT /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/reassignment",
             body=body,
@@ -2273,14 +2273,14 @@ class Routes:
 
     @route
     def update_reassignments(self, body: api_types.Reassignments) -> Call[api_types.ReassignmentOutcomes]:
-        """Move many partitions to other brokers, or cancel their moves."""
+        """Reassign many partitions, or cancel their reassignments."""
         return build("POST /v3/clusters/-/partitions:reassign", body=body, shapes=("successes failures",))
 
     @route
     def update_replication_throttle(
         self, body: api_types.NewReplicationThrottle
     ) -> Call[api_types.ReplicationThrottleData]:
-        """Limit how fast a broker may copy the replicas that move to it.
+        """Throttle reassignments: limit how fast a broker copies its new replicas.
 
         It does not slow down replicas that are in place, so a forgotten throttle does no harm.
         """

@@ -93,7 +93,7 @@ def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(built, tm
     run(kraft, "up", "-n", "1", "--any-port", *data, cwd=application, **around)
     try:
         status = json.loads(run(kraft, "status", "--format", "json", *data, cwd=application, **around))
-        assert "Where a reader can go on." in fetch(f"{status['nodes'][0]['http']}/openapi.json"), "from the source"
+        assert "a reader can continue." in fetch(f"{status['nodes'][0]['http']}/openapi.json"), "from the source"
         runbook = fetch(f"{status['nodes'][0]['http']}/console/manual/operate/node-failures.md")
         assert "<h1 id=" in runbook
         shims = Path(run(kraft, "shims", cwd=application, **around).strip())

@@ -87,7 +87,9 @@ async def log_in(
     if scheme.lower() == "bearer" and node.tokens is not None:
         return await _by_token(node, credentials, host)
     ways = "a password (Basic)" if node.tokens is None else "a password (Basic) or a token (Bearer)"
-    raise not_authenticated(f"{scheme[:20]!r} is no way to log in here: use {ways}", challenge_of(node) or BASIC)
+    raise not_authenticated(
+        f"{scheme[:20]!r} is not a supported authentication scheme: use {ways}", challenge_of(node) or BASIC
+    )
 
 
 def check_login(login: Login, request: web.Request, control: AccessControl) -> None:

@@ -47,8 +47,8 @@ from metadata.access.acls import ResourceType
 from wire.errors import RefusedError
 
 _LATE: Final = {
-    Outcome.NOT_WRITTEN: "this request could not commit the batch ({}): send it again",
-    Outcome.UNKNOWN: "the batch may or may not be committed ({}): a repeat is safe if it has writer or offsets",
+    Outcome.NOT_WRITTEN: "this request could not commit the batch ({}): retry it",
+    Outcome.UNKNOWN: "the batch may or may not be committed ({}): a retry is safe if it has writer or offsets",
     Outcome.WRITTEN: "the batch is committed, but some partitions do not show it yet ({})",
 }
 """The message for a request that runs out of time, for each outcome that it may have by then."""
@@ -74,7 +74,7 @@ _LATE: Final = {
 async def post_atomic_batch(request: web.Request, context: Context, query: AtomicQuery) -> AtomicBatchResponse:
     """Write records to any topics, all or none.
 
-    A repeated request writes nothing if it has `writer` and `sequence`, or `offsets`.
+    A retry writes nothing if it has `writer` and `sequence`, or `offsets`.
     """
     body = await read_body(request, context.settings)
     batch = await parse_batch(body, entries_max=context.settings.batch_entries_max)

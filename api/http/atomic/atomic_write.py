@@ -174,5 +174,5 @@ class AtomicWrite:
 
 def _overtaken_error() -> ApiError:
     return ApiError(
-        503, RETRIABLE, "another request of this writer has overtaken this one: send one at a time, and repeat this one"
+        503, RETRIABLE, "another request of this writer has overtaken this one: send one at a time, and retry this one"
     )

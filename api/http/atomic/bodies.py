@@ -41,7 +41,7 @@ class AtomicQuery(Query):
 class AtomicBatchRequestEntry(ProduceRequest, forbid_unknown_fields=True, kw_only=True):
     topic_name: str
     id: EntryId | None = None
-    """A name that the client gives the entry, and that the answer repeats. The default is the entry's index."""
+    """A name that the client gives the entry, and that the response repeats. The default is the entry's index."""
 
 
 class AtomicBatchRequest(Struct, forbid_unknown_fields=True):
@@ -50,14 +50,14 @@ class AtomicBatchRequest(Struct, forbid_unknown_fields=True):
     entries: list[AtomicBatchRequestEntry]
     """The records to write. The list may be empty if the request has `offsets`."""
     writer: WriterName | None = None
-    """A name that the client keeps across restarts, so that the cluster can recognize a repeated batch.
+    """A name that the client keeps across restarts, so that the cluster can recognize a retried batch.
 
     A writer must send one batch at a time.
     """
     sequence: OffsetField | None = None
     """The number of this batch, required with `writer`. It must be higher than the number of the writer's last batch.
 
-    A repeat of the last batch, with the same number, writes nothing and gets the first answer again.
+    A retry of the last batch, with the same number, writes nothing and gets the first response again.
     """
     offsets: ConsumedOffsets | None = None
 

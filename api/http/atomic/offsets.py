@@ -94,7 +94,7 @@ async def _compare_and_set(
         raise RefusedError(ErrorCode.TRANSACTION_ABORTABLE, "the outcome of writing the group's offsets is unknown")
     if instance is not None and instance.settings.auto_commit:
         raise bad_request(
-            f"instance {instance.instance_id!r} commits by itself, also records whose batch has failed: create one"
+            f"instance {instance.instance_id!r} auto-commits even the records of a failed batch: create one"
             " without auto.commit.enable"
         )
     committed = _stable_offsets(context.node, group_id, ranges)
@@ -203,7 +203,7 @@ def _unstable_error(group_id: str) -> RefusedError:
 def _moved_error(consumed: ConsumedRange, reason: str, committed: _Committed) -> ApiError:
     message = (
         f"from is {consumed.start} for partition {consumed.partition_id} of topic {consumed.topic_name!r}, but"
-        f" {reason}: drop this batch and poll again; the instance goes on at the committed offsets"
+        f" {reason}: drop this batch and poll again; the instance resumes at the committed offsets"
     )
     offsets = [{"topic_name": one.topic, "partition_id": one.partition, "offset": at} for one, at in committed.items()]
     return ApiError(409, OFFSET_MOVED, message, details={"offsets": offsets})

@@ -1,4 +1,4 @@
-"""The route `/access-control`: whether nodes apply the ACLs (`off`, `report`, `on`), and what they refused lately.
+"""The route `/access-control`: whether nodes apply the ACLs (`off`, `report`, `on`), and what they denied recently.
 
 A request to switch access control on is refused if its client could then not switch it off again, unless the request
 has `force`.
@@ -34,16 +34,14 @@ from metadata.requests import SetAccessControlRequest
 class NewAccessControl(Struct, forbid_unknown_fields=True):
     control: AccessControl
     force: bool = False
-    """If true, switch access control on even if this client would then lack the right to switch it off again."""
+    """If true, switch access control on even if this client would then lack the permission to switch it off again."""
 
 
 class AccessControlData(Resource, tag="KraftAccessControl"):
     control: AccessControl
     acls_count: int
     refusals: list[Refusal]
-    """The requests that nodes have refused lately, or in the mode `report` would have refused.
-
-    The most frequent first.
+    """The requests that nodes have denied recently, or in the mode `report` would have denied. The most frequent first.
     """
 
 
@@ -58,7 +56,7 @@ _decoder: Final = msgspec.json.Decoder(_OtherNode)
 
 @route("GET", CLUSTER + "/access-control", "getKraftAccessControl", needs=unreported(DESCRIBE_CLUSTER))
 async def get_access_control(request: web.Request, context: Context) -> AccessControlData:
-    """Show whether the nodes apply the ACLs, and what they refused lately."""
+    """Show whether the nodes apply the ACLs, and what they denied recently."""
     return await _state(request, context)
 
 
@@ -72,7 +70,7 @@ async def get_access_control(request: web.Request, context: Context) -> AccessCo
     errors={409: "you could not switch it off again: make a user an administrator first"},
 )
 async def put_access_control(request: web.Request, context: Context, body: NewAccessControl) -> AccessControlData:
-    """Switch access control on or off, or only report what would be refused.
+    """Switch access control on or off, or only report what would be denied.
 
     `on` is refused if you could not switch it off again, unless `force` is true.
     """

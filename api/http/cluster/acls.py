@@ -89,7 +89,7 @@ class AclDeletionQuery(AclQuery, kw_only=True):
 
 class AclCheckQuery(Query):
     principal: str
-    """The user whose right is to be checked, such as `User:alice`."""
+    """The user whose permission is to be checked, such as `User:alice`."""
     operation: str
     """The operation to check, named as in an ACL: `READ`, `WRITE` and so on."""
     resource_type: str = "TOPIC"
@@ -122,7 +122,7 @@ class AclDataList(Listing, tag="KafkaAclList"):
 
 class AclDecision(Answer):
     is_allowed: bool
-    """Whether the ACLs allow the operation. The answer is the same whether access control is on or not."""
+    """Whether the ACLs allow the operation. The response is the same whether access control is on or not."""
     is_super_user: bool
     acl: AclData | None
     """The ACL that decides. Null if no ACL matches, or if the user is a super user."""
@@ -131,7 +131,7 @@ class AclDecision(Answer):
 
 @route("GET", CLUSTER + "/acls", "getKafkaAcls", needs=DESCRIBE_CLUSTER)
 async def list_acls(request: web.Request, context: Context, query: AclQuery) -> ListReply[AclDataList]:
-    """List the ACLs, or those that a filter finds.
+    """List the ACLs, optionally with a filter.
 
     Types, operation and permission may be `ANY`, the pattern type also `MATCH`.
     """
@@ -170,7 +170,7 @@ async def post_acl(request: web.Request, context: Context, body: NewAcl) -> web.
 async def post_acls(context: Context, body: NewAcls) -> web.Response:
     """Create several ACLs, up to 10,000.
 
-    They are stored 1,000 at a time: after an error, send them again.
+    They are stored 1,000 at a time: after an error, retry all of them.
     """
     # If any ACL is invalid, none is created.
     await add_acls(context.admin, dict.fromkeys(await collect(map(_acl, body.data))))
@@ -187,7 +187,7 @@ async def post_acls(context: Context, body: NewAcls) -> web.Response:
     example={"resource_type": "TOPIC", "pattern_type": "LITERAL", "operation": "ANY", "permission": "ANY"},
 )
 async def delete_acls(request: web.Request, context: Context) -> ListReply[AclDataList]:
-    """Delete the ACLs that a filter finds; the answer lists them."""
+    """Delete the ACLs that match a filter, and return them."""
     missing = {"resource_type", "pattern_type", "operation", "permission"} - set(request.query)
     # A misspelled parameter gets the parser's error instead, which lists the valid ones.
     if missing and request.query.keys() <= fields_of(AclDeletionQuery).keys():
@@ -206,7 +206,7 @@ async def delete_acls(request: web.Request, context: Context) -> ListReply[AclDa
     example={"principal": "User:alice", "operation": "WRITE", "resource_name": "orders"},
 )
 async def check_right(request: web.Request, context: Context, query: AclCheckQuery) -> AclDecision:
-    """Check whether the ACLs let a user do something, and which of them decides."""
+    """Check whether the ACLs give a user a permission, and which ACL decides."""
     # This works even while access control is off.
     resource_type = _of_name(ResourceType, "resource_type", query.resource_type or "TOPIC")
     operation = _of_name(Operation, "operation", query.operation)

@@ -127,7 +127,7 @@ of_broker: Final = BrokerConfigs()
 
 @route("GET", CLUSTER + "/brokers/-/configs", "listKafkaAllBrokerConfigs", needs=DESCRIBE_CONFIGS)
 async def list_all_configs(request: web.Request, context: Context) -> BrokerConfigDataList:
-    """List the settings of each broker in service."""
+    """List the settings of each online broker."""
     brokers = [broker for _, broker in sorted(context.node.image.brokers.items()) if not broker.fenced]
     found = await asyncio.gather(*(_settings_of(request, broker) for broker in brokers))
     data = [setting for settings in found for setting in settings]

@@ -32,7 +32,7 @@ from wire.errors import RefusedError
 
 class BrokerQuery(Query):
     lag: bool = False
-    """If true, the answer also says how far each broker's replicas are behind. For that, the node asks all leaders."""
+    """If true, the response also says how far each broker's replicas are behind. This asks all leaders."""
 
 
 class EndpointData(Answer):
@@ -49,7 +49,7 @@ class BrokerData(Resource, tag="KafkaBroker"):
     broker_epoch: int
     """The number of the broker's registration, which grows with each start of the broker."""
     is_fenced: bool
-    """Whether the broker is out of service, because it has stopped or the controller does not get its heartbeats."""
+    """Whether the broker is offline, because it has stopped or the controller does not get its heartbeats."""
     is_draining: bool
     """Whether the broker is shutting down and is handing its leaderships to other brokers."""
     is_drained: bool
@@ -87,7 +87,7 @@ class Holdings(NamedTuple):
 
 
 class Lag(Struct):
-    """How many offsets a broker's replicas are behind their leaders, counting only the leaders that have answered."""
+    """How many offsets a broker's replicas are behind their leaders, counting only the leaders that have responded."""
 
     broker_id: int = -1
     lag_offsets_max: int | None = None
@@ -127,10 +127,10 @@ async def get_broker(request: web.Request, context: Context, query: BrokerQuery,
     "deleteKafkaBroker",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
-    errors={400: "the broker runs, or holds replicas: stop it, or move them to other brokers first"},
+    errors={400: "the broker is running or has replicas: stop it, or reassign its replicas first"},
 )
 async def delete_broker(context: Context, broker: Broker) -> None:
-    """Remove a broker that is gone for good."""
+    """Remove a broker that is permanently gone."""
     await context.admin(UnregisterBrokerRequest(broker_id=broker.broker_id))
 
 

@@ -28,20 +28,20 @@ CHECKS_POLL_S: Final = 0.02
 
 class HealthQuery(Query):
     limit: Annotated[int, Meta(ge=0, le=NAMED_MAX)] = NAMED_DEFAULT
-    """At most how many partitions each list in the answer names."""
+    """The maximum number of partitions in each list of the response."""
 
 
 class StoreData(Answer):
-    """The state of the cluster's store for tiered storage."""
+    """The state of the cluster's remote storage, which tiered topics use."""
 
     checkpoint: int | None
     """The number of the newest checkpoint. Null if none has been written yet."""
     checkpoint_age_ms: int | None
     """The age of the newest checkpoint. If the whole cluster were lost, the changes of this time would be lost too."""
     size_bytes: int
-    """The size of the records in the store."""
+    """The size of the records in remote storage."""
     waiting_bytes: int
-    """The size of the records in stored topics that are not uploaded to the store yet."""
+    """The size of the records in tiered topics that are not uploaded to remote storage yet."""
 
 
 class ConditionData(Answer):
@@ -50,9 +50,9 @@ class ConditionData(Answer):
     name: str
     """The name of the condition, such as `disk_full`. It stays the same in later releases."""
     severity: Severity
-    """`critical` and `warning` make the cluster unwell, and `notice` does not."""
+    """`critical` and `warning` make the cluster unhealthy, and `notice` does not."""
     message: str
-    """The sentence that `reasons` or `notices` has too."""
+    """The same sentence as in `reasons` or `notices`."""
     recipe: str
     """The path of the condition's runbook. To open it at a node, replace `docs/` by `/console/manual/`."""
 
@@ -72,7 +72,7 @@ class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     conditions: list[ConditionData]
     """All reasons and notices, with names that a program can rely on."""
     keeping: list[str]
-    """Sentences on the cluster's automatic upkeep of voters and replicas.
+    """Sentences on the cluster's automatic repair of voters and replicas.
 
     They say what the cluster is moving or waiting for and why, and what it would need to survive the loss of a node.
     """
@@ -82,7 +82,7 @@ class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     topics_count: int
     partitions_count: int
     internal_topics_count: int
-    """How many of the topics are the cluster's own, such as `__consumer_offsets`."""
+    """How many of the topics are internal, such as `__consumer_offsets`."""
     internal_partitions_count: int
     leaderless_partitions_count: int
     leaderless_partitions: list[NamedPartition]
@@ -100,9 +100,9 @@ class HealthData(Answer, tag_field="kind", tag="KraftHealth"):
     """How many replicas are on fenced brokers."""
     one_machine_partitions_count: int
     one_machine_partitions: list[NamedPartition]
-    """The partitions whose replicas are all on one machine, although brokers on other machines are in service."""
+    """The partitions whose replicas are all on one machine, although brokers on other machines are online."""
     remote_storage: StoreData | None
-    """The state of tiered storage. Null while no topic uses the store."""
+    """The state of tiered storage. Null while no topic is tiered."""
 
 
 class Liveness(Answer):
@@ -192,20 +192,20 @@ def _store_data(remote: RemoteState, waiting_bytes: int | None, now_ms: int) -> 
 
 @route("GET", "/healthz", "getLiveness", needs=NOTHING)
 async def get_alive() -> Liveness:
-    """Check that the node's process answers."""
+    """Check that the node is alive (liveness probe)."""
     # Nothing else is checked, because a restart would not help a node that waits for other nodes.
     return Liveness()
 
 
 @route("GET", "/readyz", "getReadiness", needs=NOTHING, other_status=503)
 async def get_ready(context: Context) -> Reply[Readiness]:
-    """Check whether the node can serve clients."""
+    """Check whether the node can serve clients (readiness probe)."""
     return _readiness_reply(context.node.readiness())
 
 
 @route("GET", "/caughtupz", "getCaughtUp", needs=NOTHING, other_status=503)
 async def get_caught_up(context: Context) -> Reply[Readiness]:
-    """Check whether the node is ready and has caught up, so that the next one may be restarted."""
+    """Check whether the node is ready and has caught up, as a rolling restart requires."""
     return _readiness_reply(context.node.reasons_not_caught_up())
 
 

@@ -49,13 +49,13 @@ class Election(Struct, forbid_unknown_fields=True):
     accept_data_loss: bool = False
     """Must be true for an UNCLEAN election, which may lose acknowledged records."""
     dry_run: bool = False
-    """Whether an UNCLEAN election only says which leaders it would elect, and what that would give up."""
+    """Whether an UNCLEAN election only says which leaders it would elect, and which records would be lost."""
 
 
 class ReplicaLogEnd(Answer):
     broker_id: int
     end_offset: int | None
-    """The offset after the last record of the broker's log, or null if the broker does not answer."""
+    """The offset after the last record of the broker's log, or null if the broker does not respond."""
 
 
 class ElectedLeader(Answer):
@@ -66,7 +66,7 @@ class ElectedLeader(Answer):
     message: str | UnsetType = UNSET
     """Why the leader has not changed. Only present if `changed` is false."""
     loss: str | UnsetType = UNSET
-    """Which records an UNCLEAN election gives up, in sentences for an operator."""
+    """Which records an UNCLEAN election loses, in sentences for an operator."""
     logs: list[ReplicaLogEnd] | UnsetType = UNSET
     """Where the log of each replica ended before an UNCLEAN election. Only present together with `loss`."""
 
@@ -136,9 +136,7 @@ def _check(wanted: Election) -> None:
     if wanted.election != "UNCLEAN" and wanted.dry_run:
         raise bad_request(f"dry_run belongs to an UNCLEAN election, not to a {wanted.election} one: leave it out")
     if wanted.election == "UNCLEAN" and not (wanted.accept_data_loss or wanted.dry_run):
-        raise bad_request(
-            "an UNCLEAN election may lose acknowledged records: add accept_data_loss=true to go on without them"
-        )
+        raise bad_request("an UNCLEAN election may lose acknowledged records: add accept_data_loss=true to accept that")
     if wanted.election != "UNCLEAN" and wanted.accept_data_loss:
         raise bad_request(
             f"accept_data_loss belongs to an UNCLEAN election, not to a {wanted.election} one: leave it out"
@@ -148,7 +146,7 @@ def _check(wanted: Election) -> None:
             "leader_id belongs to a DESIGNATED or UNCLEAN election: the preferred leader is the first replica"
         )
     if wanted.election != "PREFERRED" and wanted.partitions is None:
-        raise bad_request(f"partitions is missing: name those to hold a {wanted.election} election for")
+        raise bad_request(f"partitions is missing: name the partitions for the {wanted.election} election")
 
 
 async def _elect_all_preferred(context: Context) -> ElectionOutcomes:

@@ -23,7 +23,7 @@ from metadata.image import Broker
 class LogDirectory(Answer):
     path: str
     is_offline: bool
-    """Whether the directory has failed. The broker then goes on with its other directories."""
+    """Whether the directory has failed. The broker then continues with its other directories."""
     total_bytes: int | None
     """The size of the directory's file system. Null if it cannot be read."""
     usable_bytes: int | None
@@ -36,7 +36,7 @@ class LogDirectory(Answer):
 class LogDirectoriesData(Resource, tag="KraftLogDirectories"):
     broker_id: int
     log_directories: list[LogDirectory] | None
-    """The broker's log directories. Null if the broker did not answer."""
+    """The broker's log directories. Null if the broker did not respond."""
 
 
 class LogDirectoriesDataList(Listing, tag="KraftLogDirectoriesList"):

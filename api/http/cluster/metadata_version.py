@@ -25,7 +25,7 @@ class NewMetadataVersion(Struct, forbid_unknown_fields=True):
 class MetadataVersionData(Resource, tag="KraftMetadataVersion"):
     version: int
     latest_version: int
-    """The highest metadata version that the answering node supports."""
+    """The highest metadata version that the responding node supports."""
     older_broker_ids: list[int]
     """The brokers whose release does not support `latest_version`."""
 

@@ -38,7 +38,7 @@ _VOTER_ERRORS: Final = {
 
 
 class VoterData(Answer):
-    """A voter of the metadata quorum. Its progress is null unless the answer comes from the quorum's leader."""
+    """A voter of the metadata quorum. Its progress is null unless the response comes from the quorum's leader."""
 
     node_id: int
     host: str
@@ -48,7 +48,7 @@ class VoterData(Answer):
     lag: int | None
     """How many entries of the leader's log the voter lacks."""
     last_heard_ms: int | None
-    """How many ms ago the voter last answered the leader."""
+    """How many ms ago the voter last responded to the leader."""
     directory_ok: bool
     """Whether the voter still has the metadata directory with which it became a voter."""
     directory_id: str | None
@@ -68,7 +68,7 @@ class ObserverData(Answer):
 
 
 class QuorumData(Answer, tag_field="kind", tag="KraftQuorum"):
-    """The state of the metadata quorum as its leader sees it, or as the asked node does if no leader answers."""
+    """The state of the metadata quorum as its leader sees it, or as this node does if no leader responds."""
 
     cluster_id: str
     node_id: int
@@ -98,20 +98,20 @@ class VoterChangeData(Answer, tag_field="kind", tag="KraftVoterChange"):
 
 
 class NewKeeping(Struct, forbid_unknown_fields=True):
-    """New settings for the automatic upkeep of voters and replicas. A field that is left out stays unchanged."""
+    """New settings for the automatic repair of voters and replicas. A field that is left out stays unchanged."""
 
     wanted_voters: Literal[0, 1, 3, 5] | None = None
     replica_moves: Literal["off", "repair", "balance"] | None = None
 
 
 class KeepingData(Answer, tag_field="kind", tag="KraftKeeping"):
-    """The settings for the automatic upkeep of voters and replicas. The cluster's health shows what the upkeep does."""
+    """The settings for the automatic repair of voters and replicas. The cluster's health shows its progress."""
 
     cluster_id: str
     wanted_voters: int
     """How many voters the cluster maintains (`controller.quorum.wanted.voters`). With 0 they change only on request."""
     replica_moves: str
-    """Which moves of replicas the cluster makes by itself (`auto.replica.moves`): `off`, `repair` or `balance`."""
+    """Which reassignments the cluster starts automatically (`auto.replica.moves`): `off`, `repair` or `balance`."""
     lost_after_ms: int
     """How long a broker must be down before the cluster may replace it (`broker.lost.after.ms`)."""
     disk_percent_max: int
@@ -172,7 +172,7 @@ def _quorum(node: Node, status: QuorumStatus) -> QuorumData:
 async def put_voter(request: web.Request) -> VoterChangeData:
     """Make a running node a voter.
 
-    This switches off the automatic choice of voters. The request can be repeated.
+    This switches off the automatic choice of voters. The request is safe to retry.
     """
     return await _change_voter(request, is_voter=True)
 
@@ -186,9 +186,9 @@ async def put_voter(request: web.Request) -> VoterChangeData:
     errors=_VOTER_ERRORS,
 )
 async def delete_voter(request: web.Request) -> VoterChangeData:
-    """Take a node's vote away; it stays a broker.
+    """Remove a voter from the quorum; it stays a broker.
 
-    This switches off the automatic choice of voters. The request can be repeated.
+    This switches off the automatic choice of voters. The request is safe to retry.
     """
     return await _change_voter(request, is_voter=False)
 
@@ -197,7 +197,7 @@ async def _change_voter(request: web.Request, *, is_voter: bool) -> VoterChangeD
     context = context_of(request)
     text = request.match_info["broker_id"]
     if not (text.isascii() and text.isdecimal() and len(text) <= 10 and int(text) <= MAX_INT32):
-        raise bad_request(f"the node's id must be an integer from 0 on, not {text[:64]!r}")
+        raise bad_request(f"the node's id must be a non-negative integer, not {text[:64]!r}")
     try:
         await context.admin(ChangeVoterRequest(node_id=int(text), is_voter=is_voter))
     except RefusedError as refused:
@@ -211,7 +211,7 @@ async def _change_voter(request: web.Request, *, is_voter: bool) -> VoterChangeD
 
 @route("GET", CLUSTER + "/keeping", "getKraftKeeping", needs=DESCRIBE_CLUSTER)
 async def get_keeping(context: Context) -> KeepingData:
-    """Show how many voters the cluster maintains, and which replicas it moves by itself."""
+    """Show the settings for the automatic repair of voters and replicas."""
     return _keeping(context.node)
 
 
@@ -225,7 +225,7 @@ async def get_keeping(context: Context) -> KeepingData:
     errors={409: "the cluster's metadata version is below 4"},
 )
 async def put_keeping(context: Context, body: NewKeeping) -> KeepingData:
-    """Set how many voters the cluster maintains, and which replicas it moves by itself."""
+    """Configure the automatic repair of voters and replicas."""
     values = {WANTED_VOTERS: body.wanted_voters, REPLICA_MOVES: body.replica_moves}
     changes = tuple(ConfigChange(name=name, value=str(value)) for name, value in values.items() if value is not None)
     try:

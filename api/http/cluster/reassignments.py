@@ -51,12 +51,12 @@ class NewReplicas(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
     replicas: ReplicasField
     throttle_bytes_per_s: ThrottleField | None = None
-    """How many bytes per second each broker may fetch for the replicas that it gets. The limit applies to all moves."""
+    """How many bytes per second each broker may fetch for its new replicas. The limit applies to all reassignments."""
 
 
 class Reassignment(NamedPartition, forbid_unknown_fields=True, frozen=True, kw_only=True):
     replicas: ReplicasField | None
-    """The brokers to move the partition to; null cancels the move in progress."""
+    """The brokers to move the partition to; null cancels the reassignment in progress."""
 
 
 class Reassignments(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -66,15 +66,15 @@ class Reassignments(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 class ReassignmentData(Resource, tag="KafkaReassignment"):
-    """A move in progress. The offsets, the size and `followers` are null if the partition's leader does not answer."""
+    """A reassignment in progress. The offsets, the size and `followers` are null if the leader does not respond."""
 
     topic_name: str
     partition_id: int
     leader_id: int | None
     replica_ids: BrokerIds
-    """All brokers that have or get a replica during the move."""
+    """All brokers that have or get a replica during the reassignment."""
     target_replica_ids: list[int]
-    """The replicas after the move, the preferred leader first."""
+    """The replicas after the reassignment, the preferred leader first."""
     adding_replica_ids: BrokerIds
     removing_replica_ids: BrokerIds
     adding_replicas: BrokerIds
@@ -108,10 +108,10 @@ EVERY: Final = "-"
     PARTITION + "/reassignment",
     "getKafkaReassignment",
     needs=DESCRIBE_CLUSTER,
-    errors={404: "the partition is not being moved"},
+    errors={404: "the partition is not being reassigned"},
 )
 async def get_reassignment(request: web.Request, topic: Topic, partition: int) -> ReassignmentData:
-    """Show the progress of a partition's move."""
+    """Show the progress of a partition's reassignment."""
     if not topic.partitions[partition].is_reassigning:
         raise ApiError(404, NOT_FOUND, f"partition {partition} of topic {topic.name!r} is not being reassigned")
     return await _reassignment_body(request, topic, partition)
@@ -125,7 +125,7 @@ async def get_reassignment(request: web.Request, topic: Topic, partition: int) -
     answers={200: ReassignmentDataList},
 )
 async def list_reassignments(request: web.Request, context: Context, query: PageQuery) -> web.Response:
-    """List the moves of partitions that are in progress, in pages."""
+    """List the reassignments in progress, in pages."""
     return await _list(request, context, None, query)
 
 
@@ -139,7 +139,7 @@ async def list_reassignments(request: web.Request, context: Context, query: Page
 async def list_reassignments_of_topic(
     request: web.Request, context: Context, topic: Topic, query: PageQuery
 ) -> web.Response:
-    """List the moves of a topic's partitions that are in progress, in pages."""
+    """List a topic's reassignments in progress, in pages."""
     return await _list(request, context, topic, query)
 
 
@@ -215,7 +215,7 @@ def _resource(
 async def put_reassignment(
     request: web.Request, context: Context, topic: Topic, partition: int, body: NewReplicas
 ) -> ReassignmentData:
-    """Move a partition to other brokers, while clients write and read it."""
+    """Reassign a partition to other brokers, without downtime."""
     await _reassign_one(context, topic, partition, tuple(body.replicas), body.throttle_bytes_per_s)
     topic = context.node.image.topics.get(topic.topic_id, topic)
     return await _reassignment_body(request, topic, partition)
@@ -227,10 +227,10 @@ async def put_reassignment(
     "deleteKafkaReassignment",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.FINDS_IT_DONE,
-    errors={404: "the partition is not being moved"},
+    errors={404: "the partition is not being reassigned"},
 )
 async def delete_reassignment(context: Context, topic: Topic, partition: int) -> None:
-    """Cancel the move of a partition: it returns to its former replicas."""
+    """Cancel a reassignment: the partition returns to its former replicas."""
     await _reassign_one(context, topic, partition, None, None)
 
 
@@ -256,7 +256,7 @@ async def _reassign_one(
     status=207,
 )
 async def post_reassign(context: Context, body: Reassignments) -> ReassignmentOutcomes:
-    """Move many partitions to other brokers, or cancel their moves."""
+    """Reassign many partitions, or cancel their reassignments."""
     keys = [(one.topic_name, one.partition_id) for one in body.reassignments]
     check_no_duplicates(keys)
     assignments = [

@@ -22,7 +22,7 @@ class RecoveryRequest(Struct, forbid_unknown_fields=True):
     dry_run: bool = False
     """If true, only report what the recovery would do."""
     lost_node_ids: Annotated[list[BrokerIdField], Meta(max_length=NAMED_MAX)] | None = None
-    """After the loss of a majority, the ids of exactly those nodes that do not answer.
+    """After the loss of a majority, the ids of exactly those nodes that do not respond.
 
     A dry run may omit this field.
     """
@@ -67,7 +67,7 @@ class RecoveryData(Answer, tag_field="kind", tag="KraftRecovery"):
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.FINDS_IT_DONE,
     example={"dry_run": True},
-    errors={409: "the cluster needs no recovery, or `lost_node_ids` are not exactly the silent nodes"},
+    errors={409: "the cluster needs no recovery, or `lost_node_ids` are not exactly the nodes that are down"},
 )
 async def recover(context: Context, body: RecoveryRequest) -> RecoveryData:
     """Recover a cluster that has lost most voters, or whose metadata is from a backup.

@@ -33,15 +33,17 @@ if TYPE_CHECKING:
 
 DAMAGED_TOPICS_MAX: Final = 10_000
 WITHOUT_STORED_TOPIC: Final = (
-    "no topic is stored, so there is no checkpoint: "
+    "no topic is tiered, so there is no checkpoint: "
     "give a URL for a backup, or set remote.storage.enable=true for topics"
 )
 _NEWEST: Final = {"checkpoint": 12, "token": "0b0c7a3e-5d0e-4f55-9d3f-3f1c1d2b7a10"}
-_CONFLICT: Final = "the node has another store or none, the store has a newer checkpoint, or it is this cluster's"
+_CONFLICT: Final = (
+    "the node's remote storage is missing, is another one, has a newer checkpoint, or is this cluster's own"
+)
 
 
 class CheckpointData(Answer, tag_field="kind", tag="KraftCheckpoint"):
-    """A checkpoint in the cluster's store."""
+    """A checkpoint in the cluster's remote storage."""
 
     number: int
     created_ms: int
@@ -55,23 +57,23 @@ class CheckpointData(Answer, tag_field="kind", tag="KraftCheckpoint"):
     has_stale_groups: bool
     """True if the groups' offsets come from an earlier checkpoint.
 
-    That happens if this checkpoint lacks records, or if a coordinator did not answer.
+    That happens if this checkpoint lacks records, or if a coordinator did not respond.
     """
     lacks: list[str]
     """Sentences that say what the checkpoint lacks and why. Empty if the checkpoint is complete."""
 
 
 class NewestCheckpoint(Struct, forbid_unknown_fields=True):
-    """The checkpoint that the cluster is to take over, with the number and token that the client read in the store."""
+    """The checkpoint to take over, with the number and token that the client read in remote storage."""
 
     checkpoint: NumberField
     token: UUID
     newest_checkpoint: NumberField | None = None
-    """The number of the store's newest checkpoint, if `checkpoint` is an earlier one."""
+    """The number of the newest checkpoint in remote storage, if `checkpoint` is an earlier one."""
     after_rehearsal: bool = False
-    """Set it to take back a store that this cluster has owned before.
+    """Set it to take back remote storage that this cluster has owned before.
 
-    The cluster keeps its topics as they are, and gives up what the store's last owner has written.
+    The cluster keeps its topics as they are, and discards what the last owner has written there.
     """
 
 
@@ -83,12 +85,12 @@ class Adoption(NewestCheckpoint, forbid_unknown_fields=True):
     damaged_topics: Annotated[
         dict[bounds.TopicNameField, bounds.TopicNameField], Meta(max_length=DAMAGED_TOPICS_MAX)
     ] = {}
-    """Maps each compacted topic that can't be copied to a new name, under which it stays in the store, read-only."""
+    """Maps each compacted topic that can't be copied to a new name, under which it is a read-only tiered topic."""
     validate_only: bool = False
 
 
 class UnreadablePartition(Answer):
-    """A partition whose records before `readable_offset` are neither on a disk nor in the store."""
+    """A partition whose records before `readable_offset` are neither on a disk nor in remote storage."""
 
     topic_name: str
     partition_id: int
@@ -97,11 +99,11 @@ class UnreadablePartition(Answer):
 
 class AdoptionData(Answer, tag_field="kind", tag="KraftAdoption"):
     topics: list[str]
-    """The adopted topics, whose records stay in the store."""
+    """The adopted topics, whose records stay in remote storage."""
     unreadable_partitions: list[UnreadablePartition]
-    """With `validate_only`, this cluster's partitions whose stored records the store's last owner has deleted."""
+    """With `validate_only`, this cluster's partitions whose records the last owner has deleted from remote storage."""
     is_owner: bool = False
-    """True if an interrupted take-over has already made this cluster the store's owner.
+    """True if an interrupted take-over has already made this cluster the owner of the remote storage.
 
     The only step left is then to open the copied topics for writes.
     """
@@ -109,7 +111,7 @@ class AdoptionData(Answer, tag_field="kind", tag="KraftAdoption"):
 
 class OwnershipData(Answer, tag_field="kind", tag="KraftStoreOwnership"):
     checkpoint: int
-    """The number of the first checkpoint with this cluster's token, which makes the cluster the store's owner."""
+    """The number of the first checkpoint with this cluster's token, which makes it the owner of the remote storage."""
 
 
 class ConfirmationData(Answer, tag_field="kind", tag="KraftConfirmation"):
@@ -123,12 +125,12 @@ class ConfirmationData(Answer, tag_field="kind", tag="KraftConfirmation"):
     "createKraftCheckpoint",
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
-    errors={409: "no topic is stored"},
+    errors={409: "no topic is tiered"},
 )
 async def post_checkpoint(context: Context) -> CheckpointData:
-    """Write a checkpoint to the cluster's store now.
+    """Write a checkpoint to remote storage now.
 
-    The checkpoint covers every committed record of the stored topics, except in `stale_partitions`.
+    The checkpoint covers every committed record of the tiered topics, except in `stale_partitions`.
     """
     if not context.node.remote.stored_topics:
         raise ApiError(409, EXISTS, WITHOUT_STORED_TOPIC)
@@ -145,7 +147,7 @@ async def post_checkpoint(context: Context) -> CheckpointData:
     second_copy=SecondCopy.HARMLESS,
 )
 async def post_confirmation(context: Context) -> ConfirmationData:
-    """Confirm that a cluster with moved directories is not a copy, so that it uses its store again.
+    """Confirm that a cluster with moved directories is not a copy, so that it uses remote storage again.
 
     Same as `kraft cluster confirm`. If you confirm a copy, it can delete the original's records.
     """
@@ -167,9 +169,9 @@ async def post_confirmation(context: Context) -> ConfirmationData:
     errors={409: f"{_CONFLICT}; or another topic has one of the names"},
 )
 async def post_adoption(request: web.Request, body: Adoption) -> AdoptionData:
-    """Create the uncompacted topics of a lost cluster from its store, without copying records.
+    """Create the uncompacted topics of a lost cluster from its remote storage, without copying records.
 
-    The first step of `kraft restore --take-over`. It changes nothing in the store.
+    The first step of `kraft restore --take-over`. It changes nothing in remote storage.
     """
     change = None if body.validate_only else {"change": "adopt stored topics", "checkpoint": body.checkpoint}
     with _take_over(request, body) as take_over, audited(change):
@@ -191,16 +193,16 @@ async def post_adoption(request: web.Request, body: Adoption) -> AdoptionData:
     needs=ALTER_CLUSTER,
     second_copy=SecondCopy.HARMLESS,
     example=_NEWEST,
-    errors={409: f"{_CONFLICT}; or a stored topic is not restored yet"},
+    errors={409: f"{_CONFLICT}; or a tiered topic is not restored yet"},
 )
 async def post_take_over(request: web.Request, body: NewestCheckpoint) -> OwnershipData:
-    """Make this cluster the owner of a lost cluster's store.
+    """Make this cluster the owner of a lost cluster's remote storage.
 
     The last step of `kraft restore --take-over`. From then on this cluster writes and deletes there.
     """
-    change = {"change": "take over the store", "checkpoint": body.checkpoint}
+    change = {"change": "take over the remote storage", "checkpoint": body.checkpoint}
     if body.after_rehearsal:
-        change["change"] = "take the store back after a rehearsal"
+        change["change"] = "take the remote storage back after a rehearsal"
     with _take_over(request, body) as take_over, audited(change):
         return OwnershipData(checkpoint=await take_over.complete())
 
@@ -216,7 +218,8 @@ def _take_over(request: web.Request, newest: NewestCheckpoint) -> Iterator[TakeO
     check_version(node.image, OPERATIONS_METADATA_VERSION, "a take-over")
     if not node.config.remote.url:
         message = (
-            f"node {node.broker_id} has no store: start all nodes with the URL of the restore as remote.storage.url"
+            f"node {node.broker_id} has no remote storage: start all nodes with the URL of the restore as "
+            "remote.storage.url"
         )
         raise ApiError(409, EXISTS, message)
     token = CheckpointToken(number=newest.checkpoint, token=newest.token)
@@ -226,4 +229,4 @@ def _take_over(request: web.Request, newest: NewestCheckpoint) -> Iterator[TakeO
     except StoreConflictError as conflict:
         raise ApiError(409, EXISTS, conflict.message) from None
     except StoreError as error:
-        raise ApiError(503, RETRIABLE, f"node {node.broker_id} can't use its store: {error}") from None
+        raise ApiError(503, RETRIABLE, f"node {node.broker_id} can't use its remote storage: {error}") from None

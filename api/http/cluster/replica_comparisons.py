@@ -21,7 +21,7 @@ class ComparedReplica(Answer):
     records_count: int
     """How many records the other offsets have."""
     checksum: str
-    """It is equal for replicas that have the same records."""
+    """A hash that is equal for replicas that have the same records."""
 
 
 class ReplicaComparisonData(Answer):
@@ -40,7 +40,7 @@ class ReplicaComparisonData(Answer):
 
 @route("POST", PARTITION + "/replicas:compare", "compareReplicas", needs=ALTER_CLUSTER, second_copy=SecondCopy.HARMLESS)
 async def post_compare(context: Context, topic: Topic, partition: int) -> ReplicaComparisonData:
-    """Find out whether the in-sync replicas of a partition have the same records.
+    """Check whether the in-sync replicas of a partition have the same records.
 
     Each replica reads its whole log. Repeat the request at the same node while the verdict is `running`. In a compacted
     log, the last value of each key counts.

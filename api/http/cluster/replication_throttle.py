@@ -31,7 +31,7 @@ class ReplicationThrottleData(Resource, tag="KraftReplicationThrottle"):
 
 @route("GET", CLUSTER + "/replication-throttle", "getKraftReplicationThrottle", needs=DESCRIBE_CONFIGS)
 async def get_throttle(request: web.Request, context: Context) -> ReplicationThrottleData:
-    """Show how fast a broker may copy the replicas that move to it."""
+    """Show the throttle for reassignments."""
     return _resource(request, context)
 
 
@@ -44,7 +44,7 @@ async def get_throttle(request: web.Request, context: Context) -> ReplicationThr
     example={"bytes_per_s": 50_000_000},
 )
 async def put_throttle(request: web.Request, context: Context, body: NewReplicationThrottle) -> ReplicationThrottleData:
-    """Limit how fast a broker may copy the replicas that move to it.
+    """Throttle reassignments: limit how fast a broker copies its new replicas.
 
     It does not slow down replicas that are in place, so a forgotten throttle does no harm.
     """

@@ -108,7 +108,7 @@ async def list_users(request: web.Request, context: Context) -> ListReply[UserDa
     example={"user_name": "bob", "password": "correct horse battery"},
     status=201,
     answer_headers={"Location": "The address of the user."},
-    errors={409: "there is a user of that name"},
+    errors={409: "a user with that name exists already"},
 )
 async def post_user(request: web.Request, context: Context, body: NewUser) -> Reply[UserData]:
     """Create a user."""
@@ -127,7 +127,7 @@ async def post_user(request: web.Request, context: Context, body: NewUser) -> Re
     second_copy=SecondCopy.FINDS_IT_DONE,
     example={"user_name": "carol", "verifiers": {"SCRAM-SHA-256": _VERIFIER}},
     status=201,
-    errors={409: "there is a user of that name"},
+    errors={409: "a user with that name exists already"},
 )
 async def post_restored_user(request: web.Request, context: Context, body: RestoredUser) -> UserData:
     """Create a user from the password verifiers in a backup."""

@@ -359,7 +359,7 @@ class ConsumerInstance:
             if self.group_id in self._shard.core.shares.groups:
                 message = f"group {self.group_id!r} is a queue (a share group), not a consumer group"
                 return ApiError(409, OTHER_PROTOCOL, f"{message}: run a worker for its jobs, or use another name")
-            message = "the members of this group share no protocol with HTTP consumers: let one of these speak range,"
+            message = "the members of this group share no protocol with HTTP consumers: let one of them use range,"
             return ApiError(409, OTHER_PROTOCOL, message + " roundrobin or cooperative-sticky, or use another group")
         if code is ErrorCode.GROUP_MAX_SIZE_REACHED:
             return ApiError(409, OTHER_PROTOCOL, "the group has as many members as group.max.size allows")
@@ -487,7 +487,7 @@ class ConsumerInstance:
             one: CommittedOffset(at) for one in still_new if isinstance(at := starts[one], int) and self._exists(one)
         }
         if offsets and (code := first_error(await self._commit_at_coordinator(offsets, prepared))):
-            message = f"group {self.group_id!r} could not commit where it starts ({code.name}): try again"
+            message = f"group {self.group_id!r} could not commit its starting offsets ({code.name}): retry"
             errors |= dict.fromkeys(offsets, ApiError(503, RETRIABLE, message))
         return errors
 
@@ -502,7 +502,7 @@ class ConsumerInstance:
         Return None if it does, and otherwise the error for the client.
         """
         if await result_of(self._context.node.groups.confirm_offsets(self._shard, stable=True)):
-            message = f"this node can't confirm that it still coordinates group {self.group_id!r}: try again"
+            message = f"this node can't confirm that it still coordinates group {self.group_id!r}: retry"
             return ApiError(503, RETRIABLE, message)
         return None
 
@@ -557,7 +557,7 @@ class ConsumerInstance:
                 if topic is None:
                     return topic_not_found(one.topic)
                 if loop.time() > ask_until_s:
-                    return ApiError(503, RETRIABLE, f"the leaders of topic {one.topic!r} do not answer: try again")
+                    return ApiError(503, RETRIABLE, f"the leaders of topic {one.topic!r} do not respond: retry")
                 try:
                     found, _ = await offsets_at_leader(
                         self._context, topic, one.partition, isolation=self.settings.isolation
@@ -621,7 +621,7 @@ class ConsumerInstance:
         if prepared := await self._prepare(self._uncommitted(self.positions) if offsets is None else offsets):
             self.check()
         if not await self.wait_until_assigned(REBALANCE_WAIT_S):
-            message = f"group {self.group_id!r} is rebalancing: try again; only a partition's new owner can commit it"
+            message = f"group {self.group_id!r} is rebalancing: retry; only a partition's new owner can commit it"
             raise ApiError(503, RETRIABLE, message)
         if offsets is None:
             offsets = self._uncommitted(self.positions)
@@ -633,9 +633,9 @@ class ConsumerInstance:
             return
         refused = first_error(await self._commit_at_coordinator(offsets, prepared))
         if refused in (ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION):
-            raise ApiError(503, RETRIABLE, f"group {self.group_id!r} has begun to rebalance: try again")
+            raise ApiError(503, RETRIABLE, f"group {self.group_id!r} has begun to rebalance: retry")
         if refused is ErrorCode.UNKNOWN_MEMBER_ID and self._membership is not None:
-            message = f"group {self.group_id!r} has lost this instance, which joins again: try again"
+            message = f"group {self.group_id!r} has lost this instance, which is rejoining: retry"
             raise ApiError(503, RETRIABLE, message)
         if refused is not ErrorCode.NONE:
             raise coordinator_error(refused, self.group_id)

@@ -223,12 +223,12 @@ async def post_instance(received: GroupRequest) -> Reply[CreatedInstance]:
     answers={200: ResumedInstance},
     errors={
         404: "the instance has lost its partitions: delete it, drop its records, and create a new instance",
-        409: "the sequence is used up (40912): send the request again with a higher sequence",
+        409: "the sequence is used up (40912): retry with a higher sequence",
         422: "the value of a setting is invalid",
     },
 )
 async def post_resume(request: web.Request) -> web.StreamResponse:
-    """Take an instance with `numbered.requests` to its group's new coordinator.
+    """Resume an instance with `numbered.requests` at its group's new coordinator.
 
     Send this after the error 40403. The instance keeps its partitions, and the group does not rebalance.
     """
@@ -324,7 +324,7 @@ async def _store_departure(received: GroupRequest, member_ids: list[str]) -> Non
     via=at_instance,
     query=NumberedQuery,
     example={"topics": ["orders"]},
-    errors={409: "the instance has chosen its partitions itself"},
+    errors={409: "the instance has a manual assignment"},
 )
 async def post_subscription(received: GroupRequest, instance: ConsumerInstance, body: NewSubscription) -> None:
     """Subscribe an instance to topics, replacing its earlier subscription.
@@ -388,7 +388,7 @@ async def delete_subscription(_: GroupRequest, instance: ConsumerInstance) -> No
     errors={409: "the instance is subscribed to topics"},
 )
 async def post_assignments(received: GroupRequest, instance: ConsumerInstance, body: InstancePartitions) -> None:
-    """Choose the partitions that an instance reads, without the group."""
+    """Assign partitions to an instance manually."""
     partitions = await _partitions(received.context, body)
     await instance.record_end_offsets(partitions)
     instance.assign(partitions)
@@ -420,7 +420,7 @@ async def get_assignments(_: GroupRequest, instance: ConsumerInstance) -> Assign
     query=NumberedQuery,
 )
 async def post_release(_: GroupRequest, instance: ConsumerInstance) -> None:
-    """Give back an instance's uncommitted records, and let a waiting rebalance go on.
+    """Give back an instance's uncommitted records, and let a waiting rebalance continue.
 
     Every partition continues at its committed offset, at this instance or at its next owner. An instance with
     `rebalance.timeout.ms` keeps its partitions in a rebalance until this request.
@@ -440,7 +440,7 @@ async def post_release(_: GroupRequest, instance: ConsumerInstance) -> None:
     errors=_IF_NOT_ASSIGNED,
 )
 async def post_positions(received: GroupRequest, instance: ConsumerInstance, body: InstanceOffsets) -> None:
-    """Set the next offsets that an instance reads."""
+    """Seek to the given offsets."""
     wanted = body.offsets
     partitions = await _find_partitions(received.context, wanted)
     instance.seek({partition: one.offset for partition, one in zip(partitions, wanted, strict=True)})
@@ -458,7 +458,7 @@ async def post_positions(received: GroupRequest, instance: ConsumerInstance, bod
     errors=_IF_NOT_ASSIGNED,
 )
 async def post_beginning(received: GroupRequest, instance: ConsumerInstance, body: InstancePartitions) -> None:
-    """Move an instance to the beginning of partitions."""
+    """Seek to the beginning of partitions."""
     await instance.seek_to(await _partitions(received.context, body), "earliest")
 
 
@@ -474,7 +474,7 @@ async def post_beginning(received: GroupRequest, instance: ConsumerInstance, bod
     errors=_IF_NOT_ASSIGNED,
 )
 async def post_end(received: GroupRequest, instance: ConsumerInstance, body: InstancePartitions) -> None:
-    """Move an instance to the end of partitions."""
+    """Seek to the end of partitions."""
     await instance.seek_to(await _partitions(received.context, body), "latest")
 
 
@@ -527,7 +527,7 @@ async def post_offsets(received: GroupRequest, instance: ConsumerInstance) -> No
 async def get_offsets(received: GroupRequest, instance: ConsumerInstance) -> InstanceCommits:
     """List committed offsets of an instance's group.
 
-    Without a body, the answer covers the partitions that the instance reads.
+    Without a body, the response covers the partitions that the instance reads.
     """
     if received.body.strip():
         wanted = await parse_json_body(received.request, InstancePartitions, received.body)

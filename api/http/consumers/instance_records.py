@@ -74,9 +74,9 @@ PullResult = dict["TopicPartition", "Batches | ApiError"]
 
 class PollQuery(NumberedQuery):
     format: FormatName | None = None
-    """The format of keys and values. With it, the answer has the form of `records:consume`.
+    """The format of keys and values. With it, the response has the form of `records:consume`.
 
-    That answer is grouped by partition, and has headers and timestamps.
+    That response is grouped by partition, and has headers and timestamps.
     """
     timeout: PollTimeoutField | None = None
     """How many milliseconds to wait for records. The default is the instance's `consumer.request.timeout.ms`."""
@@ -124,8 +124,8 @@ class PollResult(NamedTuple):
     answers={200: CONTENT},
     errors={
         409: "a rebalance waits for the instance (40911): commit what is finished, and call `release`",
-        416: "a position is outside its partition, and may not move by itself: seek",
-        422: "the next record does not fit the format: take another format, or seek to `next_offset`",
+        416: "a position is out of range, and may not be reset automatically: seek",
+        422: "the next record does not fit the format: use another format, or seek to `next_offset`",
         500: "the next record is damaged: seek to `next_offset`",
     },
     quota=READS,
@@ -134,8 +134,8 @@ class PollResult(NamedTuple):
 async def get_records(request: web.Request, context: Context, query: PollQuery) -> web.StreamResponse:
     """Poll a consumer instance for its next records.
 
-    Waits for records up to `timeout`. With `format`, the answer is a `PolledPartitions`. Without it, the answer is a
-    list of records, which may be empty, and `Accept` selects the format of keys and values, by default that of the
+    Waits for records up to `timeout`. With `format`, the response is a `PolledPartitions`. Without it, the response is
+    a list of records, which may be empty, and `Accept` selects the format of keys and values, by default that of the
     instance. The next request continues after the records of this one.
     """
     media_type = negotiate(request, JSON, JSON_V2, BINARY_V2, MSGPACK, *WITH_SCHEMA_V2)
@@ -178,7 +178,7 @@ async def _next_records(
     try:
         instance.begin_poll()
         if not instance.has_work:
-            raise bad_request("this instance reads nothing yet: POST its subscription (or its assignments) first")
+            raise bad_request("this instance has no partitions yet: POST its subscription (or its assignments) first")
         await instance.commit_if_due()
         blocked: dict[TopicPartition, ApiError] = {}
         while True:

@@ -35,7 +35,7 @@ class NewInstance(Struct, forbid_unknown_fields=True):
     auto_offset_reset: str = field(default="latest", name="auto.offset.reset")
     """Where to start without a valid committed offset: `earliest`, `latest`, or `none` (an error)."""
     auto_commit: bool | str = field(default=False, name="auto.commit.enable")
-    """Whether the instance commits by itself.
+    """Whether the instance commits automatically.
 
     Every 5 s, a request for records then commits what earlier ones returned.
     """
@@ -94,8 +94,8 @@ def check_settings(wanted: NewInstance) -> InstanceSettings:
         rebalance_ms = _number("rebalance.timeout.ms", rebalance_ms, INSTANCE_TIMEOUT_MS_MIN, INSTANCE_TIMEOUT_MS_MAX)
         if auto_commit:
             raise consumer_config_error(
-                "rebalance.timeout.ms does not go with auto.commit.enable, because only the client knows which records"
-                " it has finished: commit them with POST offsets"
+                "rebalance.timeout.ms can't be combined with auto.commit.enable, because only the client knows"
+                " which records it has finished: commit them with POST offsets"
             )
     is_numbered = _flag("numbered.requests", wanted.is_numbered)
     if is_numbered and rebalance_ms is None:

@@ -31,14 +31,14 @@ RANDOM_BYTES: Final = 8
 
 class IncarnationQuery(Query):
     incarnation: str | None = None
-    """With `numbered.requests`: the value from the answer that has created or last resumed the instance."""
+    """With `numbered.requests`: the value from the response to the instance's creation or last `resume`."""
 
 
 class NumberedQuery(IncarnationQuery):
     sequence: Annotated[int, Meta(ge=1)] | None = None
     """With `numbered.requests`: this request's number, which must be higher than all earlier ones."""
     received: int | None = None
-    """With `numbered.requests`: the `sequence` of the last request whose successful answer has arrived, or 0."""
+    """With `numbered.requests`: the `sequence` of the last request whose successful response has arrived, or 0."""
 
 
 def numbers_in(query: NumberedQuery) -> tuple[str, int, int]:
@@ -87,7 +87,7 @@ class RequestOrder:
     def check_new(self, sequence: int) -> None:
         """Raise 409 if a request with this number has succeeded, or a request with a higher number has arrived."""
         if sequence < self._highest or sequence == self._succeeded:
-            message = f"sequence {sequence} is used up: send the request again with a sequence above {self._highest}"
+            message = f"sequence {sequence} is used up: retry with a sequence above {self._highest}"
             raise ApiError(409, OLD_REQUEST, message)
 
     async def run(self, sequence: int, received: int, work: Callable[[], Awaitable[T]]) -> T:

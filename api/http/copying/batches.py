@@ -70,7 +70,7 @@ OffsetField = Annotated[int, Meta(ge=0, le=OFFSET_MAX)]
 
 class PartitionQuery(Query):
     topic_id: str | None = None
-    """The id that the topic must have. The answer is 404 if the topic was deleted and created again with another id."""
+    """The id that the topic must have. The response is 404 if the topic was recreated with another id."""
 
 
 class ObjectQuery(PartitionQuery, kw_only=True):
@@ -82,7 +82,7 @@ class ObjectQuery(PartitionQuery, kw_only=True):
     last_crc: Annotated[int, Meta(ge=-1, le=2**32 - 1)] | None = None
     """The CRC of the last batch in the client's copy, whose leader epoch is `last_leader_epoch`.
 
-    The answer is 409 unless the log has that batch just before `offset`.
+    The response is 409 unless the log has that batch just before `offset`.
     """
     last_leader_epoch: Annotated[int, Meta(ge=-1, le=MAX_INT32)] = -1
 
@@ -151,7 +151,7 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     # A replaced leader must not answer (S23). Its successor may have later records, so the backup would wrongly
     # conclude that it is complete, or that the log has another history.
     if replica.is_cut_off or not await replica.is_confirmed():
-        raise StaleRouteError(503, RETRIABLE, f"another broker may lead {replica.name} by now: try again")
+        raise StaleRouteError(503, RETRIABLE, f"another broker may lead {replica.name} by now: retry")
     last = None if query.last_crc is None else LastBatch(query.last_leader_epoch, query.last_crc)
     max_bytes = min(OBJECT_BYTES, context.in_flight.fetch_bytes_max)
     held = request_bytes().separate()
@@ -194,7 +194,7 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
 async def post_batches(request: web.Request, query: CopyQuery) -> Reply[CopyReceipt | msgspec.Raw]:
     """Write record batches at their own offsets, to a topic with `mirror.source`.
 
-    The batches must have rising offsets, well-formed records and no producer id. The answer comes when all in-sync
+    The batches must have rising offsets, well-formed records and no producer id. The response comes when all in-sync
     replicas have them.
     """
     target = await _find_target(request, query)

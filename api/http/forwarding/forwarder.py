@@ -178,7 +178,7 @@ class Forwarder:
                 error.outcome = Outcome.UNKNOWN
             raise
         except (aiohttp.ClientError, OSError) as error:  # TimeoutError is an OSError
-            message = self._note_failure(leader, f"did not answer, and may have the records: {_error_text(error)}")
+            message = self._note_failure(leader, f"did not respond, and may have the records: {_error_text(error)}")
             raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN) from None
 
     async def get(
@@ -207,10 +207,10 @@ class Forwarder:
                 call = Call("GET", self._cluster_path + path, query or {}, headers, None, timeout, as_node)
                 return await self._call(leader, call, on_head=lambda: until_head.reschedule(None))
         except TimeoutError:
-            message = self._note_failure(leader, f"did not answer within {timeout_s:.1f} s")
+            message = self._note_failure(leader, f"did not respond within {timeout_s:.1f} s")
             raise StaleRouteError(503, RETRIABLE, message) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:  # ValueError: its advertised host is no host name
-            message = self._note_failure(leader, f"did not answer: {_error_text(error)}")
+            message = self._note_failure(leader, f"did not respond: {_error_text(error)}")
             raise StaleRouteError(503, RETRIABLE, message) from None
 
     async def relay(self, broker: Broker, relayed: RelayedRequest) -> ForwardedAnswer:
@@ -225,7 +225,7 @@ class Forwarder:
         try:
             return await self._call(broker, call)
         except (aiohttp.ClientError, OSError) as error:
-            message = self._note_failure(broker, f"did not answer: {_error_text(error)}")
+            message = self._note_failure(broker, f"did not respond: {_error_text(error)}")
             if relayed.is_repeatable:
                 outcome = None if relayed.method in ("GET", "HEAD") else Outcome.UNKNOWN
                 raise StaleRouteError(503, RETRIABLE, message, outcome=outcome) from None
@@ -274,7 +274,7 @@ class Forwarder:
             outcome = Outcome(body.pop("outcome")) if "outcome" in body else None
         except (msgspec.DecodeError, KeyError, ValueError, TypeError):
             # This is the page of a proxy between the nodes, which may have passed the request on (P1).
-            message = self._note_failure(broker, f"answered {status} without an error code")
+            message = self._note_failure(broker, f"responded with {status} without an error code")
             return ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN if status >= 500 else None)
         if error_code == NODE_ONLY:  # the request was signed for another node than the one that has got it
             self._note_failure(broker, "is another node, or does not accept this node's signature")

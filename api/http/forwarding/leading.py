@@ -210,7 +210,7 @@ async def _try(
     leader = _leader_for(target, image, topic, write)
     if leader is None:
         leaderless = stale_route_error(
-            f"partition {partition} of topic {topic.name!r} has no leader at the moment: try again"
+            f"partition {partition} of topic {topic.name!r} has no leader at the moment: retry"
         )
         raise _with_not_written(leaderless, write)
     try:

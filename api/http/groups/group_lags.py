@@ -53,7 +53,7 @@ class ConsumerLagData(Resource, tag="KafkaConsumerLag"):
     """The text that the consumer committed together with the offset."""
     log_start_offset: int | None
     log_end_offset: int | None
-    """The offset after the last record that consumers can read. Null if the partition's leader does not answer."""
+    """The offset after the last record that consumers can read. Null if the partition's leader does not respond."""
     lag: int | None
     """The number of offsets from `current_offset` to `log_end_offset`. Null if either is unknown."""
 
@@ -78,7 +78,7 @@ class ConsumerGroupLagSummaryData(Resource, tag="KafkaConsumerGroupLagSummary"):
     """The sum of the lags of all partitions whose lag is known."""
     partitions_count: int
     unknown_count: int
-    """How many partitions have an unknown lag, because nothing is committed or their leader does not answer."""
+    """How many partitions have an unknown lag, because nothing is committed or their leader does not respond."""
     queue: QueueCounts | UnsetType = UNSET
     """The numbers of jobs by state. Only a share group has this field."""
 

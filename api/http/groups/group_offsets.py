@@ -83,7 +83,7 @@ class OffsetToCommit(Struct, forbid_unknown_fields=True, omit_defaults=True):
 class GroupOffsetCommit(Struct, forbid_unknown_fields=True, omit_defaults=True):
     offsets: Annotated[list[OffsetToCommit], Meta(min_length=1, max_length=OFFSETS_MAX)]
     only_forward: bool = False
-    """If true, offsets that the group has already reached are not committed. The answer lists the committed offsets."""
+    """If true, offsets that the group has already reached are skipped. The response lists the committed offsets."""
 
 
 class GroupOffsetDeletion(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -111,9 +111,9 @@ class GroupOffsetReset(Struct, forbid_unknown_fields=True, omit_defaults=True, k
     shift: ShiftField | None = None
     """Move each committed offset forward by this many offsets, or back if the number is negative."""
     offsets: Annotated[list[NewOffset], Meta(max_length=OFFSETS_MAX)] | None = None
-    """The partitions, each with its own new offset. With the offsets from a dry run, a reset is safe to repeat."""
+    """The partitions, each with its own new offset. With the offsets from a dry run, a reset is safe to retry."""
     dry_run: bool = False
-    """If true, the answer shows the new offsets, but nothing is changed."""
+    """If true, the response shows the new offsets, but nothing is changed."""
 
 
 class ConsumerGroupOffsetData(Resource, tag="KafkaConsumerGroupOffset"):
@@ -245,7 +245,7 @@ async def commit_forward(
     except RefusedError as refused:
         raise coordinator_unavailable(refused.message) from None
     if len(present) < len(offsets):
-        raise coordinator_unavailable("another commit of these offsets is under way: try again")
+        raise coordinator_unavailable("another commit of these offsets is under way: retry")
     ahead = {one: new for one, new in offsets.items() if (old := present[one]) is None or replaces(one, old)}
     if ahead:
         await _commit_now(received, _to_commit(received, ahead, is_copy=True), prepared)
@@ -418,7 +418,7 @@ def _check_one_way(wanted: GroupOffsetReset) -> None:
     ways = (wanted.to, wanted.offset, wanted.timestamp, wanted.shift, wanted.offsets)
     if sum(way is not None for way in ways) != 1:
         raise bad_request(
-            'say where to, once: "to" ("earliest" or "latest"), "offset", "timestamp", "shift" or "offsets"'
+            'give exactly one target: "to" ("earliest" or "latest"), "offset", "timestamp", "shift" or "offsets"'
         )
     if wanted.offsets is not None and (wanted.topics is not None or wanted.partitions is not None):
         raise bad_request("offsets names its partitions itself: leave out topics and partitions")

@@ -72,7 +72,7 @@ class ConsumerData(Resource, tag="KafkaConsumer"):
     rebalance_timeout_ms: int
     assignments: Relationship
     awaited_step: AwaitedStep | None = None
-    """What the member must do before the group's rebalance can go on, or null if no rebalance waits for it."""
+    """What the member must do before the group's rebalance can continue, or null if no rebalance waits for it."""
 
 
 class ConsumerDataList(Listing, tag="KafkaConsumerList"):

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 class QueueCounts(Answer):
     """The numbers of a share group's jobs by state.
 
-    `lag`, its four parts and the three times are null while a partition's leader does not answer.
+    `lag`, its four parts and the three times are null while a partition's leader does not respond.
     """
 
     lag: int | None
@@ -29,7 +29,7 @@ class QueueCounts(Answer):
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
-    """How many jobs were rejected or have used up their deliveries, and are not yet copied to the dead letters."""
+    """How many jobs were rejected or have used up their deliveries, and are not yet copied to the dead-letter queue."""
     oldest_timestamp: int | None
     """The timestamp of the oldest record that is not finished, in ms since 1970. Null if there is no such record."""
     oldest_age_ms: int | None
@@ -39,7 +39,7 @@ class QueueCounts(Answer):
     The time starts again when the job's partition gets a new leader.
     """
     dead_count: int
-    """How many dead letters wait for an operator, because they were neither tried again nor discarded."""
+    """How many dead letters wait for an operator, because they were neither retried nor discarded."""
     dropped_count: int
     """How many jobs were given up without a dead letter, since the group began or was last reset."""
     expired_count: int

@@ -64,7 +64,7 @@ class TopicLag(Answer):
     lag: int | None
     """The sum of the lags of the partitions that have a committed offset.
 
-    It is null if no partition has a committed offset, or if a leader does not answer. If the request covers more than
+    It is null if no partition has a committed offset, or if a leader does not respond. If the request covers more than
     20 topics at one coordinator, it is the lag of the last sample.
     """
     samples: list[LagSample]
@@ -90,7 +90,7 @@ _decoder: Final = msgspec.json.Decoder(_Found)
 
 @route("GET", CLUSTER + PATH, "listKraftConsumerLags", needs=SEE_LAGS, answers={200: TopicLagList})
 async def list_lags(request: web.Request, context: Context, query: LagsQuery) -> web.Response:
-    """List how far each group is behind on each topic, now and in the last hour."""
+    """List the consumer lag of each group on each topic, now and in the last hour."""
     if is_forwarded(request):
         return json_reply(await _local_lags(request, query))
     coordinator_ids = _coordinator_ids(context)

@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 INFO: Final = {
     "title": "Kraft HTTP API",
     "version": "3",
-    "description": "Topics, records, consumer groups and the administration of a Kraft cluster. Any node takes any "
-    "request. Resources and bodies follow Confluent's REST API v3, and v2 of its REST proxy.",
+    "description": "The REST API for the topics, records, consumer groups and administration of a Kraft cluster. "
+    "Any node serves any request. Resources and bodies follow Confluent's REST Proxy API, v3 and v2.",
     "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
 }
 SCHEMES: Final = {
@@ -115,7 +115,7 @@ def _types_in(content: Content | None) -> list[Any]:
 
 def _operation(route: Route, schemas: Schemas) -> dict[str, Any]:
     operation: dict[str, Any] = {"operationId": route.name, "tags": [tag_of(route.path)], "summary": route.summary}
-    copy = "" if route.second_copy is None else f"A second copy of this request {route.second_copy.value}."
+    copy = "" if route.second_copy is None else f"A retry of this request {route.second_copy.value}."
     if about := "\n\n".join(filter(None, (route.about, copy, needs_text(route.needs)))):
         operation["description"] = about
     if parameters := parameters_of(route):

@@ -24,27 +24,29 @@ class CommonError(NamedTuple):
 LOCATION: Final = "Location"
 RETRY_AFTER: Final = {"Retry-After": "How many seconds to wait before the next attempt."}
 ERROR_HEADERS: Final = {
-    401: {"WWW-Authenticate": "The ways to log in."},
+    401: {"WWW-Authenticate": "The supported authentication schemes."},
     429: RETRY_AFTER,
     503: RETRY_AFTER,
     507: RETRY_AFTER,
 }
 COMMON_ERRORS: Final = {
     400: CommonError("BadRequest", "The request is malformed: the message names the field or parameter, and the fix."),
-    401: CommonError("NotAuthenticated", "The login is wrong, or missing."),
+    401: CommonError("NotAuthenticated", "Authentication failed: the credentials are wrong or missing."),
     403: CommonError(
-        "NotAllowed", "The client lacks a right, which the message names; or the request comes from a foreign web page."
+        "NotAllowed", "The client lacks the permission that the message names, or the request comes from another site."
     ),
-    404: CommonError("NotFound", "What the path names does not exist."),
-    406: CommonError("NotAcceptable", "The operation has no answer of a type in `Accept`."),
-    408: CommonError("BodyTooSlow", "The body came too slowly."),
+    404: CommonError("NotFound", "The resource does not exist."),
+    406: CommonError("NotAcceptable", "The operation can't respond with any type in `Accept`."),
+    408: CommonError("BodyTooSlow", "The body arrived too slowly."),
     413: CommonError("TooLarge", "The body, or a record in it, is too large."),
-    415: CommonError("UnsupportedMediaType", "The operation takes no such `Content-Type` or `Content-Encoding`."),
-    429: CommonError("TooMuch", "The client is above its quota, or the node holds enough requests: try again."),
+    415: CommonError(
+        "UnsupportedMediaType", "The operation does not support this `Content-Type` or `Content-Encoding`."
+    ),
+    429: CommonError("TooMuch", "The client exceeds its quota, or the node is at its limit of requests: retry."),
     500: CommonError("ServerError", "A bug, which the node's log describes; or this node's disk has lost the data."),
     503: CommonError(
         "Unavailable",
-        "A leader, a coordinator or the controller changes or cannot be reached: try again.",
+        "A leader, a coordinator or the controller is changing or is unreachable: retry.",
     ),
     507: CommonError("DiskFailed", "The leader's disk is full or has failed, or the partition is damaged there."),
 }

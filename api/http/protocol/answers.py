@@ -11,7 +11,7 @@ Count: TypeAlias = int
 
 
 class Answer(Struct, kw_only=True, forbid_unknown_fields=True):
-    """The base class of all JSON objects in answers. A field that may be left out has the default `UNSET`."""
+    """The base class of all JSON objects in responses. A field that may be left out has the default `UNSET`."""
 
 
 class ResourceMetadata(Answer):
@@ -70,7 +70,7 @@ class PositionReset(Answer):
 
 
 class Error(Answer):
-    """The answer to a request that failed; `message` says what to do."""
+    """The response to a request that failed; `message` says what to do."""
 
     error_code: int
     message: str
@@ -95,7 +95,7 @@ class Error(Answer):
     """The partition that failed, if the request was about several partitions."""
     offset: int | UnsetType = UNSET
     next_offset: int | UnsetType = UNSET
-    """Where a reader can go on."""
+    """The offset at which a reader can continue."""
     cause: str | UnsetType = UNSET
     """Why a batch can't be read although it is intact on the disk: `too_large` to decompress, or `malformed`."""
     topic: str | UnsetType = UNSET

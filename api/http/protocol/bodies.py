@@ -32,7 +32,7 @@ INFLATE_SLICE_BYTES: Final = 256 * 1024
 """The most output that one call of zlib may produce, so that a small body can't expand at once to a huge size."""
 DEFLATED_SLICE_BYTES: Final = 16 * 1024
 """How much compressed input zlib gets at a time. This is small because zlib copies its unused input at each call."""
-SMALLER: Final = "send smaller batches, or have http.body.max.bytes raised"
+SMALLER: Final = "send smaller batches, or raise http.body.max.bytes"
 
 
 class Inflater:
@@ -65,7 +65,7 @@ class Inflater:
     def finish(self) -> None:
         """Mark the end of the input. Raises ApiError (400) if the compressed stream is incomplete."""
         if self._started and not self._stream.eof:
-            raise bad_request("the gzip body is cut short: send the whole stream")
+            raise bad_request("the gzip body is truncated: send the whole stream")
 
 
 def _inflater(request: web.Request) -> Inflater | None:

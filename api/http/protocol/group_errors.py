@@ -102,7 +102,7 @@ def coordinator_error(code: ErrorCode, group_id: str, *, members_count: int = 1)
     `code` must not be NONE. `members_count` is shown if the group was refused because it has members.
     """
     if code in _NOT_HERE:
-        return coordinator_unavailable(f"group {group_id[:SHOWN_MAX]!r} is moving to another coordinator: try again")
+        return coordinator_unavailable(f"group {group_id[:SHOWN_MAX]!r} is moving to another coordinator: retry")
     if code in (ErrorCode.NON_EMPTY_GROUP, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.REBALANCE_IN_PROGRESS):
         return group_not_empty(group_id, max(1, members_count))
     if code is ErrorCode.GROUP_ID_NOT_FOUND:
@@ -110,6 +110,6 @@ def coordinator_error(code: ErrorCode, group_id: str, *, members_count: int = 1)
     if code is ErrorCode.INVALID_COMMIT_OFFSET_SIZE:
         return ApiError(413, TOO_LARGE, "the offsets do not fit into one record of the offsets topic: commit fewer")
     if code is ErrorCode.COORDINATOR_NOT_AVAILABLE:
-        message = "the coordinator could not replicate it in time: it may or may not take effect; check, then try again"
+        message = "the coordinator could not replicate it in time: it may or may not take effect; check, then retry"
         return ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN)
     return bad_request(f"the coordinator refused: {code.name}")

@@ -73,7 +73,7 @@ class InFlightBytes:
 
 
 def _above_limit(held_bytes: int, bytes_max: int) -> str:
-    return f"this node holds {held_bytes} bytes of requests in flight, and the limit is {bytes_max}: try again soon"
+    return f"this node holds {held_bytes} bytes of requests in flight, and the limit is {bytes_max}: retry soon"
 
 
 class RequestBytes:

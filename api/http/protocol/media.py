@@ -70,7 +70,9 @@ def negotiate(request: web.Request, *known: str) -> str:
             return wanted
         if wanted in ("*/*", "application/*", "", PLAIN_V2, JSON):
             return known[0]
-    raise ApiError(406, NOT_ACCEPTABLE, f"Accept {header[:100]!r} cannot be met: this route writes {', '.join(known)}")
+    raise ApiError(
+        406, NOT_ACCEPTABLE, f"Accept {header[:100]!r} is not supported: this route returns {', '.join(known)}"
+    )
 
 
 def label_v2(request: web.Request, response: web.StreamResponse) -> None:

@@ -233,12 +233,12 @@ def _unreadable_batch_error(batch: RecordBatch, refused: RefusedError | TooManyH
     if isinstance(refused, TooManyHeadersError):
         offset = batch.base_offset + refused.offset_delta
         message = (
-            f"the record at offset {offset} has more than {RUN_HEADERS_MAX} headers: read on at offset {offset + 1}, or"
-            f" take the bytes with Accept: {RECORD_BATCH}"
+            f"the record at offset {offset} has more than {RUN_HEADERS_MAX} headers: continue at offset {offset + 1},"
+            f" or take the bytes with Accept: {RECORD_BATCH}"
         )
         return ApiError(422, SERIALIZATION, message, details={"offset": offset, "next_offset": offset + 1})
     message = (
-        f"offsets {batch.base_offset} to {batch.last_offset} cannot be read: {refused.message}; read on at offset"
+        f"offsets {batch.base_offset} to {batch.last_offset} cannot be read: {refused.message}; continue at offset"
         f" {batch.next_offset}, or take the bytes with Accept: {RECORD_BATCH}"
     )
     error = damaged_range_error(message, batch.base_offset, batch.next_offset)

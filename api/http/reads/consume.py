@@ -50,10 +50,11 @@ class ConsumeQuery(IsolationQuery):
     timeout: PollTimeoutField = 0
     """How long to wait, in ms, until any of the partitions has records."""
     format: ReadFormat = "auto"
-    """How keys and values are written in the answer. `auto` gives text for valid UTF-8, and base64 otherwise.
+    """How keys and values are written in the response. `auto` gives text for valid UTF-8, and base64 otherwise.
 
     `schema` is like `auto`, but decodes keys and values that were written with a schema to JSON. `decoded` is like
-    `auto`, but decodes the records of internal topics to JSON.
+    `auto`, but decodes the records of internal topics to JSON. With `json`, a key that is not JSON is written as with
+    `auto`.
     """
     max_value_bytes: ValueBytesField | None = None
     """Cut each key and value to this many bytes. If one is cut, its full length is given in `size`."""

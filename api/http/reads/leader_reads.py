@@ -70,7 +70,7 @@ ABOUT_FETCH: Final = {
     **ABOUT_LEADER,
     NEXT_OFFSET: "Where to continue.",
     UP_TO_DATE: "`true` if there were no more records to read, else `false`.",
-    START_OFFSET: "The offset that the answer starts at.",
+    START_OFFSET: "The offset that the response starts at.",
     HIGH_WATERMARK: "The end of what could be read with `read_uncommitted`.",
     LAST_STABLE_OFFSET: "The end of what could be read with `read_committed`.",
     LOG_START_OFFSET: "The first offset of the log.",
@@ -461,5 +461,5 @@ async def _fetch_over_http(target: Target, leader: Broker, wanted: FetchQuery, t
         # A leader of a release without transactions does not send this header.
         stable = int(answer.headers.get(LAST_STABLE_OFFSET, high_watermark))
     except (KeyError, ValueError):
-        raise ApiError(503, RETRIABLE, f"the fetch answer of broker {leader.broker_id} cannot be read") from None
+        raise ApiError(503, RETRIABLE, f"the fetch response of broker {leader.broker_id} cannot be read") from None
     return Batches(answer.body, start, following, high_watermark, earliest, end, leader, stable, wanted.committed_only)

@@ -64,20 +64,21 @@ class ReadQuery(IsolationQuery):
     max_bytes: BytesField = MAX_BYTES_DEFAULT
     """The most bytes of records to return, up to 2 MiB. The first record is returned even if it is larger.
 
-    With 0, the answer has only the offsets of the log.
+    With 0, the response has only the offsets of the log.
     """
     max_records: RecordsField | None = None
     redirect: bool = False
-    """If another node leads the partition, answer with a redirect (307) to that node instead of forwarding."""
+    """If another node leads the partition, respond with a redirect (307) to that node instead of forwarding."""
 
 
 class RecordsQuery(ReadQuery):
     format: ReadFormat = "auto"
-    """How keys and values are written in the answer. `auto` gives text for valid UTF-8, and base64 otherwise.
+    """How keys and values are written in the response. `auto` gives text for valid UTF-8, and base64 otherwise.
 
     `schema` is like `auto`, but decodes keys and values that were written with a schema to JSON. `decoded` is like
-    `auto`, but decodes the records of internal topics to JSON. An answer ends before a record that does not fit the
-    format. A fetch that starts at such a record gets 422 with `next_offset`.
+    `auto`, but decodes the records of internal topics to JSON. With `json`, a key that is not JSON is written as with
+    `auto`. Otherwise a response ends before a record that does not fit the format. A fetch that starts at such a record
+    gets 422 with `next_offset`.
     """
     max_value_bytes: ValueBytesField | None = None
     """Cut each key and value to this many bytes. If one is cut, its full length is given in `size`."""
@@ -137,8 +138,8 @@ def _check_whole_batches(request: web.Request, query: RecordsQuery) -> None:
     cuts_batches = query.max_records is not None and not is_forwarded(request)
     if cuts_batches or query.max_value_bytes is not None or query.format != "auto":
         raise bad_request(
-            f"max_records, max_value_bytes and format do not go with Accept: {RECORD_BATCH}, which returns whole "
-            "batches: leave them out, and limit the answer with max_bytes"
+            f"max_records, max_value_bytes and format can't be combined with Accept: {RECORD_BATCH}, which returns "
+            "whole batches: leave them out, and limit the response with max_bytes"
         )
 
 

@@ -80,7 +80,7 @@ def form_for(topic: str, name: ReadFormat, value_bytes_max: int | None) -> Form:
     if value_bytes_max is None:
         return form
     if name == "json":
-        raise bad_request("max_value_bytes does not go with format=json: a part of a document is none")
+        raise bad_request("max_value_bytes can't be combined with format=json, because a cut value is not JSON")
     return partial(_cut, form, value_bytes_max)
 
 

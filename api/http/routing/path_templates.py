@@ -38,7 +38,7 @@ PATH_PARTS: Final = {
     "config": PathPart("The setting's name.", "retention.ms"),
     "user": PathPart("The user's name.", "alice"),
     "group": PathPart("The group's name.", "billing"),
-    "consumer": PathPart("The member's id, as the list of consumers has it.", "billing-1"),
+    "consumer": PathPart("The member's id, from the list of consumers.", "billing-1"),
     "transactional_id": PathPart("The producer's `transactional.id`.", "billing-1"),
     "schedule_id": PathPart("The schedule's id; write a slash as `%2F`.", "cart-17"),
     "instance": PathPart("The consumer instance's name.", "one"),

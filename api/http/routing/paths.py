@@ -41,7 +41,7 @@ LEADER_ID: Final = "X-Leader-Id"
 LEADER_URL: Final = "X-Leader-Url"
 ABOUT_LEADER: Final = {
     LEADER_ID: "The broker that leads the partition.",
-    LEADER_URL: "The address of the leader's HTTP API, which answers without a detour.",
+    LEADER_URL: "The address of the leader's HTTP API, which serves the partition without forwarding.",
 }
 TOPIC_ID_READ: Final = "Topic-Id"
 ABOUT_TOPIC_ID: Final = {
@@ -84,7 +84,7 @@ async def find_topic(context: Context, request: web.Request) -> Topic:
     topic = context.node.image.topic(name) or await topic_by_name_soon(context, name)
     wanted = request.headers.get(TOPIC_ID)
     if wanted is not None and _topic_id(wanted) != topic.topic_id:
-        raise StaleRouteError(503, RETRIABLE, f"topic {name!r} has another id here: it was deleted and created again")
+        raise StaleRouteError(503, RETRIABLE, f"topic {name!r} has another id here: it was recreated")
     return topic
 
 
@@ -109,7 +109,7 @@ async def topic_by_name_soon(context: Context, name: str) -> Topic:
 def check_topic_id(topic: Topic, wanted: str | None) -> None:
     """Raise ApiError (404) if the client has named an id, and the topic has another one (S17)."""
     if wanted not in (None, uuid_to_text(topic.topic_id)):
-        raise ApiError(404, TOPIC_NOT_FOUND, f"topic {topic.name!r} has another id: it was deleted and created again")
+        raise ApiError(404, TOPIC_NOT_FOUND, f"topic {topic.name!r} has another id: it was recreated")
 
 
 def topic_id_header(topic: Topic) -> dict[str, str]:

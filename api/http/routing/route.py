@@ -40,16 +40,16 @@ def by_media_type(content: Content | None) -> Mapping[str, Any]:
 class SecondCopy(enum.Enum):
     """What a request does if it arrives again, because a client or a proxy has repeated it (P5).
 
-    The values complete the sentence "A second copy ..." in the manual and in the OpenAPI document.
+    The values complete the sentence "A retry ..." in the manual and in the OpenAPI document.
     """
 
-    HARMLESS = "does no harm"
+    HARMLESS = "is safe"
     """It reads, or sets what the first copy has set. Only such a request is repeated without a look at its body."""
-    FINDS_IT_DONE = "finds the work done"
-    """It changes nothing, but answers differently, such as "exists already" or "does not exist"."""
-    RECOGNIZED_BY_ID = "acts again, unless it has a number or an id"
+    FINDS_IT_DONE = "changes nothing"
+    """It changes nothing, but responds differently, such as "exists already" or "does not exist"."""
+    RECOGNIZED_BY_ID = "acts again without an id"
     """The request can carry a sequence, an id or a key by which the cluster recognizes a copy."""
-    RESOLVES_AGAIN = "acts again, if it is relative"
+    RESOLVES_AGAIN = "acts again if relative"
     """The request can say "all", "latest" or "5 further", which means something else to a second copy (P4)."""
     ACTS_AGAIN = "acts again"
 

@@ -65,5 +65,5 @@ def _needs_metadata(route: Route) -> bool:
 
 
 def _try_again(node: Node, route: Route, state: str) -> ApiError:
-    message = f"node {node.broker_id} {state}: try again, or ask another node; `kraft status` says what it waits for"
+    message = f"node {node.broker_id} {state}: retry, or ask another node; `kraft status` says what it waits for"
     return ApiError(503, RETRIABLE, message, outcome=Outcome.NOT_WRITTEN if route.is_write else None)

@@ -41,7 +41,7 @@ from metadata.image import Topic
 IDEMPOTENCY_KEY: Final = "Idempotency-Key"
 ABOUT_KEY: Final = {
     IDEMPOTENCY_KEY: "Any text that is new for each request, such as a UUID. If the same user sends the same request "
-    "with the same key again within ten minutes, it changes nothing and gets the first answer."
+    "with the same key again within ten minutes, it changes nothing and gets the first response."
 }
 ENTRIES_MAX: Final = 1_000
 LONG_BODY_BYTES: Final = 1 << 20
@@ -61,7 +61,7 @@ class NewSchedule(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_onl
     id: str | None = None
     """The schedule's id within its topic, which replaces a pending schedule with that id.
 
-    A repeating schedule needs an id. For any other schedule the node makes one up.
+    A repeating schedule needs an id. For any other schedule the node generates one.
     """
     delay_s: float | None = None
     """The seconds from now until the record is written, or is first written."""
@@ -140,9 +140,9 @@ _many_decoder: Final = msgspec.json.Decoder(_ParsedSchedules)
     quota=WRITES,
 )
 async def post_schedule(request: web.Request, context: Context, topic: Topic) -> ScheduleReceipt:
-    """Schedule a record for later, once or again and again, or replace a schedule.
+    """Schedule a delayed or recurring record, or replace a schedule.
 
-    The answer comes when the schedule is stored as safely as a record with `acks=all`. A repeating schedule that is
+    The response comes when the schedule is stored as safely as a record with `acks=all`. A repeating schedule that is
     declared again with the same times keeps its next time.
     """
     body = await read_body(request, context.settings)
@@ -188,7 +188,7 @@ async def post_schedules(request: web.Request, context: Context, topic: Topic) -
     headers=ABOUT_KEY,
 )
 async def delete_schedule(request: web.Request, context: Context, topic: Topic) -> Cancellation:
-    """Cancel a schedule, and learn whether that came in time."""
+    """Cancel a schedule, and report whether it was still pending."""
     schedule_id = path_text(request, "schedule_id")
     digest = _request_digest(request, topic, "cancel", schedule_id)
     is_cancelled = await context.node.coordinators.schedules.client.cancel(topic, schedule_id, digest)
@@ -207,7 +207,7 @@ async def _store(
     def schedule_of(index: int, entry: _ParsedSchedule) -> Schedule:
         timing = _timing_of(entry)
         if entry.id is None and timing.repeats:
-            raise bad_request("a repeating schedule needs an id, so that declaring it again makes no second schedule")
+            raise bad_request("a repeating schedule needs an id, so that declaring it again creates no duplicate")
         return Schedule(
             # A repetition of the request must give the same ids, because an id decides which coordinator is asked.
             schedule_id=digest_of(digest.hex(), str(index)).hex() if entry.id is None else entry.id,

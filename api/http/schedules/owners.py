@@ -60,18 +60,18 @@ class ScheduleOwnerList(Listing, tag="KraftScheduleOwnerList"):
 
 class OwnerQuery(Query):
     after: str = ""
-    """Where the page begins, as the link `metadata.next` of the previous page has it."""
+    """Where the page begins, from the link `metadata.next` of the previous page."""
 
 
 class ScheduleTransfer(Struct, forbid_unknown_fields=True):
     owner: str
     """The principal whose schedules are meant, such as `User:ANONYMOUS`."""
     new_owner: Annotated[str, Meta(max_length=1_024)]
-    """The principal with whose rights the records are written from now on, such as `User:shop`."""
+    """The principal with whose permissions the records are written from now on, such as `User:shop`."""
     topic_name: str | None = None
     """Transfer only the schedules of this topic."""
     after: str = ""
-    """Where to go on, as the previous answer has it."""
+    """Where to continue, from the previous response."""
 
 
 class TransferredSchedules(Answer):
@@ -113,7 +113,7 @@ async def list_owners(request: web.Request, context: Context, query: OwnerQuery)
     example={"owner": "User:ANONYMOUS", "new_owner": "User:shop"},
 )
 async def transfer_schedules(request: web.Request, context: Context, body: ScheduleTransfer) -> TransferredSchedules:
-    """Give the pending schedules of one user to another user.
+    """Transfer the pending schedules of one user to another user.
 
     The schedules keep their times and records, and the address by which ACLs for one host judge them.
     """
@@ -147,7 +147,7 @@ async def _visit_schedules(
     """Pass the next pending schedules to `visit`. Return the position after them, or None if they were the last."""
     match = re.fullmatch(r"([0-9])-([0-9]{1,18})", after or "0-0")
     if match is None or int(match[1]) >= SCHEDULE_SHARDS:
-        raise bad_request("after is not a position among the schedules: take it from the previous answer")
+        raise bad_request("after is not a position among the schedules: take it from the previous response")
     client, shard, offset, pace = client_of(request), int(match[1]), int(match[2]), Pace()
     for _ in range(PARTS_MAX):
         part = await client.export(shard, offset)

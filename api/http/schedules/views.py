@@ -53,7 +53,7 @@ class ScheduleData(Resource, tag="KraftSchedule"):
     partition_id: int | None
     """The partition that the client has named, or null if the partition is chosen when the record is due."""
     owner: str
-    """The principal that has made the schedule, or has been given it. Each delivery needs its right to write."""
+    """The principal that owns the schedule. Each delivery needs its permission to write."""
     size_bytes: int
     """The size of the record's key, value and headers."""
     missed_count: int
@@ -80,7 +80,7 @@ class ScheduleQuery(Query):
     limit: Annotated[int, Meta(ge=1, le=1_000)] = 100
     """The most schedules on a page."""
     after: str = ""
-    """Where the page begins, as the link `metadata.next` of the previous page has it."""
+    """Where the page begins, from the link `metadata.next` of the previous page."""
 
 
 class TopicScheduleCounts(Answer):

@@ -202,7 +202,7 @@ class LevelUpdate(Struct, rename="camel"):
     compatibility: str | None = None
     """The level: `NONE`, `BACKWARD`, `FORWARD` or `FULL`. The last three may also have the suffix `_TRANSITIVE`."""
     compatibility_level: str | None = None
-    """Another name for `compatibility`. It is the name that the answer to a GET uses."""
+    """Another name for `compatibility`. It is the name that the response to a GET uses."""
     normalize: bool | None = None
     """This setting is stored but has no effect, because all spellings of a schema always count as the same schema."""
 

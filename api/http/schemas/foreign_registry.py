@@ -142,7 +142,7 @@ class RegistryOverHttp:
             if answer.status == 404:
                 return None
             if answer.status != 200:
-                raise ForeignRegistryError(f"answered with status {answer.status}")
+                raise ForeignRegistryError(f"responded with status {answer.status}")
             received = bytearray()
             async for piece in answer.content.iter_any():
                 received += piece
@@ -162,13 +162,13 @@ async def _explained_failures() -> AsyncIterator[None]:
         async with asyncio.timeout(ANSWER_S):
             yield
     except TimeoutError:
-        raise ForeignRegistryError(f"did not answer within {ANSWER_S:g} s") from None
+        raise ForeignRegistryError(f"did not respond within {ANSWER_S:g} s") from None
     except aiohttp.ClientSSLError:
         raise ForeignRegistryError("has no certificate that this node trusts") from None
     except aiohttp.ClientError:
         raise ForeignRegistryError("cannot be reached") from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise ForeignRegistryError("answered with something else than a schema") from None
+        raise ForeignRegistryError("responded with something other than a schema") from None
 
 
 def _basic_login(login: str) -> str:

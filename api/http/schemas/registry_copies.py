@@ -13,7 +13,7 @@ from schemas.copies import RegistryPart
 
 class ExportQuery(Query):
     page: str | None = None
-    """The page to return: the `next_page` of the previous answer. Leave it out for the first page."""
+    """The page to return: the `next_page` of the previous response. Leave it out for the first page."""
 
 
 class ImportQuery(Query):

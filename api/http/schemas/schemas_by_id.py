@@ -57,7 +57,7 @@ class RecordSchema(Answer):
 
 class IdQuery(SchemaQuery):
     subject: str = ""
-    """A subject that has the schema. It does not change the answer, and only speeds up the check of access rights."""
+    """A subject that has the schema. It does not change the response, and only speeds up the permission check."""
 
 
 class SchemasQuery(SubjectsQuery):

@@ -83,7 +83,7 @@ class MetadataQuery(VersionQuery):
 
 class DeletionQuery(LenientQuery):
     permanent: bool = False
-    """Delete for good what is soft-deleted already.
+    """Permanently delete what is soft-deleted already.
 
     If a schema loses its last version in this way, the records that were written with it can no longer be decoded.
     """
@@ -91,7 +91,7 @@ class DeletionQuery(LenientQuery):
 
 class CheckQuery(LenientQuery):
     verbose: bool = False
-    """Include the reasons in the answer if the schema is not compatible."""
+    """Include the reasons in the response if the schema is not compatible."""
 
 
 @registry_route("GET", "/subjects", "listSubjects", needs=SEE_TOPICS)

@@ -50,7 +50,7 @@ class AcquiredRecords(Struct, forbid_unknown_fields=True):
     Ask again when the other jobs have ended.
     """
     must_run_alone: bool
-    """Whether the answer's only job is at its last delivery and may crash its worker. Run no other job beside it."""
+    """Whether the response's only job is at its last delivery and may crash its worker. Run no other job beside it."""
     is_paused: bool
     """Whether the queue is paused. Keep asking: a waiting request gets jobs as soon as the queue is resumed."""
 

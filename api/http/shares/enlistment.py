@@ -66,10 +66,10 @@ async def _make_dead_letter_topic(context: Context, group_id: str, creation: Cre
             if refused.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
     if (topic := context.node.image.topic(name)) is None:
-        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"topic {name!r} is being made: try again")
+        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"topic {name!r} is being created: retry")
     if topic.configs.get(TAKES_DEAD_LETTERS) != "true":
         message = (
-            f"the dead letters of group {group_id!r} go to topic {name!r}, which exists and takes none: "
+            f"the dead letters of group {group_id!r} go to topic {name!r}, which exists but does not accept them: "
             f"`kraft topic config {name} -c {TAKES_DEAD_LETTERS}=true`"
         )
         raise ApiError(409, NO_DEAD_LETTERS, message)

@@ -84,7 +84,7 @@ class JobList(Answer):
     deliveries_max: int
     """How many deliveries the group allows a job."""
     unanswered: list[str]
-    """The partitions whose jobs are missing, because their leaders have not answered."""
+    """The partitions whose jobs are missing, because their leaders have not responded."""
 
 
 async def _at_coordinator(request: web.Request, respond: Responder) -> web.StreamResponse:

@@ -50,11 +50,11 @@ def parse_cursor(text: str | None, *, is_of_discard: bool = False) -> LetterCurs
     if text is None:
         return LetterCursor()
     if (match := _CURSOR.fullmatch(text)) is None:
-        raise bad_request("the cursor must be that of the previous answer")
+        raise bad_request("the cursor must come from the previous response")
     cursor = LetterCursor(int(match[1]), int(match[2]), None if match[3] is None else int(match[3]))
     if match[4] is None:
         return cursor
     if (match[4] == "d") != is_of_discard:
-        raise bad_request("the cursor is that of another action: give `discard` as in the dry run")
+        raise bad_request("the cursor belongs to another action: give `discard` as in the dry run")
     entries = (entry.split(":") for entry in match[5].split(",")[1:])
     return cursor._replace(limits={key: int(limit) for key, limit in entries}, is_of_discard=is_of_discard)

@@ -34,7 +34,7 @@ class UnfinishedRange(Struct, forbid_unknown_fields=True):
     count: Annotated[int, Meta(ge=1, le=SHARE_UNFINISHED_MAX)]
     delivery_count: Annotated[int, Meta(ge=0, le=SHARE_DELIVERIES_MAX)] = 0
     state: Literal["available", "delayed", "rejected", "exhausted"] = "available"
-    """The state of the records. `rejected` and `exhausted` records wait to be copied to the dead letters."""
+    """The state of the records. `rejected` and `exhausted` records wait to be copied to the dead-letter queue."""
     wait_ms: Annotated[int, Meta(ge=0, le=MAX_INT32)] = 0
     """How much of their delay the `delayed` records still have to wait."""
 

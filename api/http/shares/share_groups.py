@@ -58,7 +58,7 @@ class SharePartitionData(QueueCounts):
     """The first offset that is not finished, or null until the group has started to read this partition."""
     log_end_offset: int | None
     copy_failure: str | None
-    """Why failed jobs can't be copied to the topic of dead letters at the moment, or null if there is no failure."""
+    """Why failed jobs can't be copied to the dead-letter queue at the moment, or null if there is no failure."""
 
 
 class HttpWorkerData(Answer):
@@ -117,7 +117,7 @@ def _entry(links: Links, facts: GroupFacts) -> ShareGroupEntry:
     CLUSTER + "/share-groups",
     "listKraftShareGroups",
     needs=SEE_GROUPS,
-    errors={503: "a coordinator does not answer, and the list would be incomplete: try again"},
+    errors={503: "a coordinator does not respond, and the list would be incomplete: retry"},
 )
 async def list_share_groups(request: web.Request, query: GroupQuery) -> ListReply[ShareGroupList]:
     """List the share groups, in pages if you give a `limit`."""
@@ -206,5 +206,5 @@ async def post_reset(received: GroupRequest, body: GroupOffsetReset) -> ListRepl
     errors=IF_IN_USE,
 )
 async def delete(received: GroupRequest) -> None:
-    """Delete a share group; its topic of dead letters stays."""
+    """Delete a share group; its dead-letter queue stays."""
     await delete_share_group(received)

@@ -89,7 +89,7 @@ def _reading(path: str, operator: str, value: str) -> Reading:
     if operator == ":" and (compared := _COMPARISON.fullmatch(value)):
         operator, value = compared.groups()
     if operator in ("=>", "=<", "=~"):
-        raise _NotUnderstoodError(f"{operator} is no operator; there are : = != < <= > >=")
+        raise _NotUnderstoodError(f"{operator} is not an operator: use : = != < <= > >=")
     if re.fullmatch(_QUOTED, value):
         value = _unquote(value)
     elif _SECOND_CONDITION.search(value) or (operator != ":" and _SECOND_ASSIGNMENT.search(value)):
@@ -117,7 +117,7 @@ def _steps(path: str) -> tuple[str | None, ...]:
     while position < len(path):
         found = _STEP.match(path, position)
         if found is None:
-            raise _NotUnderstoodError(f"{path[position:][:64]!r} is no step of a path; put such a name in quotes")
+            raise _NotUnderstoodError(f"{path[position:][:64]!r} is not a step of a path; put such a name in quotes")
         step, position = found[1] or found[2] or "*", found.end()
         steps.append(None if step == "*" else _unquote(step) if step[0] in "\"'“" else step)
     if len(steps) > STEPS_MAX:

@@ -71,6 +71,8 @@ class StreamQuery(SearchQuery):
     format: ReadFormat = "auto"
     """How keys and values are written. A record that does not fit the format is skipped, with a `gap` event.
 
+    With `json`, a key that is not JSON is written as with `auto`.
+
     `schema` decodes keys and values that were written with a schema to JSON, and a search then tests that JSON.
     """
     max_value_bytes: ValueBytesField | None = None
@@ -132,7 +134,9 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
     check_topic_id(topic, query.topic_id)
     partitions = list(range(len(topic.partitions))) if is_whole else [find_partition(request, topic)]
     if len(partitions) > PARTITIONS_MAX:
-        raise bad_request(f"topic {topic.name!r} has more than {PARTITIONS_MAX} partitions: stream each by itself")
+        raise bad_request(
+            f"topic {topic.name!r} has more than {PARTITIONS_MAX} partitions: stream each partition separately"
+        )
     offsets, timestamp_ms = _parse_start(request, query, partitions)
     form = form_for(topic.name, query.format, query.max_value_bytes)
     decode = form.decode if isinstance(form, DecodedForm) else None

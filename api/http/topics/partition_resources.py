@@ -13,12 +13,12 @@ BrokerIds: TypeAlias = tuple[int, ...]
 
 
 class PartitionData(Resource, tag="KafkaPartition"):
-    """A partition. Its offsets, size and followers come from its leader, and are null if the leader does not answer."""
+    """A partition. Its offsets, size and followers come from its leader, and are null if it does not respond."""
 
     topic_name: str
     partition_id: int
     leader_id: int | None
-    """The id of the broker that leads the partition, or null if it has no leader in service."""
+    """The id of the broker that leads the partition, or null if it has no online leader."""
     leader_epoch: int
     """A number that grows with each election of a leader."""
     partition_epoch: int
@@ -53,7 +53,7 @@ class PartitionData(Resource, tag="KafkaPartition"):
     bytes_out: int | None
     """Counts the bytes that this leader has read for consumers, in the same way. Reads from followers do not count."""
     remote: StoredState | None
-    """What tiered storage holds of the partition. Null without `remote.storage.enable`, or if no leader answers."""
+    """What tiered storage holds of the partition. Null without `remote.storage.enable`, or if no leader responds."""
     followers: list[FollowerState] | None
     leader: Relationship | None
     replicas: Relationship
@@ -65,7 +65,7 @@ class PartitionDataList(Listing, tag="KafkaPartitionList"):
 
 
 class ReplicaData(Resource, tag="KafkaReplica"):
-    """A replica, as the partition's leader knows it. Its offsets are null if the leader does not answer."""
+    """A replica, as the partition's leader knows it. Its offsets are null if the leader does not respond."""
 
     topic_name: str
     partition_id: int
@@ -95,7 +95,7 @@ class Condition(NamedTuple):
     """What the image says about a partition's health: its leader, and whether it has enough in-sync replicas."""
 
     leader_id: int | None
-    """The id of the current leader, or None if the partition has no leader in service."""
+    """The id of the current leader, or None if the partition has no online leader."""
     in_sync_replicas_needed: int
     is_under_replicated: bool
     is_under_min_isr: bool

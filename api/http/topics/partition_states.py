@@ -51,11 +51,11 @@ class StoredState(Struct):
 
     size_bytes: int
     end_offset: int
-    """The offset below which the store has the partition's records."""
+    """The offset below which remote storage has the partition's records."""
     local_start_offset: int
-    """The first offset on the leader's disk. Earlier records are only in the store."""
+    """The first offset on the leader's disk. Earlier records are only in remote storage."""
     waiting_bytes: int
-    """The size of the records on the leader's disk that the store does not have yet."""
+    """The size of the records on the leader's disk that remote storage does not have yet."""
 
 
 class PartitionState(Struct):

@@ -49,9 +49,9 @@ class OffsetQuery(IsolationQuery):
     timestamp: TimestampField | None = None
     """Also return the offset of the first record with this timestamp or a later one, in ms since the epoch."""
     redirect: bool = False
-    """If another node leads the partition, answer with a redirect (307) to that node instead of forwarding."""
+    """If another node leads the partition, respond with a redirect (307) to that node instead of forwarding."""
     offset_type: Literal["earliest_and_latest"] = BOTH_OFFSETS
-    """This parameter has no effect, because the answer always has both the earliest and the latest offset."""
+    """This parameter has no effect, because the response always has both the earliest and the latest offset."""
 
 
 class PartitionWithOffsetsData(Resource, tag="KafkaPartitionWithOffsets"):

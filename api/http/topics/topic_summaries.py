@@ -43,7 +43,7 @@ class TopicSummary(Answer):
     size_bytes: int | None
     """The size of the topic's records on its leaders, without the followers' copies.
 
-    Null if a leader did not answer.
+    Null if a leader did not respond.
     """
     remote_size_bytes: int | None
     """The size of the topic's records in tiered storage, or null unless the topic has `remote.storage.enable`."""

@@ -161,7 +161,7 @@ async def get_topic(request: web.Request, topic: Topic, query: TopicQuery) -> To
     },
     status=201,
     other_status=200,
-    answer_headers={"Location": "Of a new topic: its address."},
+    answer_headers={"Location": "The URL of the topic, if it was created."},
 )
 async def create_topic(request: web.Request, context: Context, body: NewTopic) -> Reply[TopicData]:
     """Create a topic.

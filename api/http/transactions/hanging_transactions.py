@@ -69,7 +69,7 @@ class AbortedOrphanData(Answer):
 
 @route("GET", CLUSTER + "/hanging-transactions", "listKraftHangingTransactions", needs=DESCRIBE_CLUSTER)
 async def list_hanging(request: web.Request, context: Context) -> HangingTransactionDataList:
-    """List the transactions that do not end by themselves, with advice for each.
+    """List the hanging transactions, with advice for each.
 
     Brokers check every 5 s, and report a transaction that has been hanging for 30 s.
     """
@@ -91,7 +91,7 @@ async def list_hanging(request: web.Request, context: Context) -> HangingTransac
 async def abort_orphan(context: Context, body: OrphanToAbort, topic: Topic, partition: int) -> AbortedOrphanData:
     """Abort a transaction in one partition, if no coordinator knows the transaction.
 
-    Answers 503 while any coordinator is unreachable, because it may have committed the transaction.
+    Responds with 503 while any coordinator is unreachable, because it may have committed the transaction.
     """
     producer_id = body.producer_id
     name = f"{topic.name}-{partition}"

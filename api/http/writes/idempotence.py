@@ -25,9 +25,9 @@ PRODUCER_EPOCH: Final = "Producer-Epoch"
 PRODUCER_SEQ: Final = "Producer-Seq"
 _BOUNDS: Final = {PRODUCER_ID: MAX_INT64, PRODUCER_EPOCH: MAX_EPOCH, PRODUCER_SEQ: MAX_INT32}
 ABOUT_HEADERS: Final = {
-    PRODUCER_ID: "Of an idempotent produce, which is written once however often it is sent: the producer's id.",
-    PRODUCER_EPOCH: "Of an idempotent produce: the producer's epoch.",
-    PRODUCER_SEQ: "Of an idempotent produce: how many records the producer has written to this partition before.",
+    PRODUCER_ID: "For an idempotent write, which is written once however often it is sent: the producer's id.",
+    PRODUCER_EPOCH: "For an idempotent write: the producer's epoch.",
+    PRODUCER_SEQ: "For an idempotent write: how many records the producer has written to this partition before.",
 }
 
 
@@ -68,7 +68,7 @@ def one_named_partition(named: Sequence[int | None]) -> int:
     wanted = set(named)
     if len(wanted) != 1:
         raise bad_request(
-            f"with {PRODUCER_SEQ} all records must name the same partition: send those of others by themselves"
+            f"with {PRODUCER_SEQ} all records must name the same partition: send one request for each partition"
         )
     (partition,) = wanted
     if partition is None:

@@ -290,7 +290,7 @@ async def _append_remotely(
         async with while_it_leads(target, leader, longer_s=longer_s):
             return await _forward(target.context, leader, target.topic, call)
     except TimeoutError:
-        message = f"broker {leader.broker_id} got the records, then lost its leadership, and has not answered"
+        message = f"broker {leader.broker_id} got the records, then lost its leadership, and has not responded"
         raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN) from None
 
 
@@ -318,6 +318,6 @@ def _decode_receipt(answer: ForwardedAnswer, leader: Broker) -> AppendedRecords:
     try:
         receipt = _receipt_decoder.decode(answer.body)
     except msgspec.DecodeError:
-        message = f"broker {leader.broker_id} took the records, but its answer cannot be read"
+        message = f"broker {leader.broker_id} took the records, but its response cannot be read"
         raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN) from None
     return AppendedRecords(receipt.base_offset, receipt.last_offset, receipt.timestamp, leader, receipt.duplicate)

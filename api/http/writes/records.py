@@ -66,8 +66,8 @@ BATCHES_MAX: Final = 2_000
 _ABOUT_BODIES: Final = """\
 | body | writes |
 |---|---|
-| `application/json` | a record; or several one after another, each with a line in the answer, while the body goes on |
-| `application/octet-stream` | one record, whose value are these bytes |
+| `application/json` | a record; or a stream of records, each of which gets a line in the response |
+| `application/octet-stream` | one record, whose value is the body |
 | `application/x-ndjson` | a record for each line, which is its value |
 | `application/msgpack` | records without base64 |
 | `application/vnd.kafka.recordbatch` | Kafka's record batches as they are, to one partition |"""
@@ -158,8 +158,8 @@ async def post_to_topic(
     media_type, partition = content_type(request), query.partition_id
     if partition is not None and media_type == JSON:
         raise bad_request(
-            "partition_id in the query does not go with JSON, where each record can name its own: write it in the "
-            "record, or POST to .../partitions/{partition_id}/records"
+            "partition_id in the query can't be combined with JSON, where each record can name its own: write it in "
+            "the record, or POST to .../partitions/{partition_id}/records"
         )
     return await _post(produce, media_type, partition, query.key)
 
@@ -178,8 +178,8 @@ def _post(produce: Produce, media_type: str, partition: int | None, key: bytes |
         raise media_type_error(media_type, *_POSTS, OCTET_STREAM)
     if key is not None:
         raise bad_request(
-            f"key in the query does not go with {media_type}: it is for {OCTET_STREAM}, whose body is one record; in "
-            "JSON, MessagePack and record batches each record has its own key"
+            f"key in the query can't be combined with {media_type}: it is for {OCTET_STREAM}, whose body is one "
+            "record; in JSON, MessagePack and record batches each record has its own key"
         )
     return post(produce, partition)
 
@@ -283,11 +283,11 @@ async def _post_batches(produce: Produce, partition: int | None) -> web.Response
     body = bytearray(await read_body(produce.request, context.settings, extra_bytes=extra_bytes))
     if produce.options.producer is not None:
         raise bad_request(
-            f"{PRODUCER_SEQ} does not go with record batches: these carry their producer's ids themselves"
+            f"{PRODUCER_SEQ} can't be combined with record batches: these carry their producer's ids themselves"
         )
     batches = await _batches_in(produce, body)
     if len(batches) > 1 and any(batch.producer_id >= 0 for batch in batches):
-        raise bad_request(f"a batch with a producer_id is sent by itself: the body has {len(batches)} batches")
+        raise bad_request(f"a batch with a producer_id must be sent alone: the body has {len(batches)} batches")
     sent_ms = produce.request.headers.get(SENT_MS, "")
     if is_forwarded(produce.request) and sent_ms.isdecimal():
         correct_timestamps(body, batches, sent_ms=int(sent_ms), now_ms=produce.context.node.clock.wall_ms())

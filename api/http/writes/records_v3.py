@@ -210,7 +210,7 @@ class ProduceRequest(Struct, forbid_unknown_fields=True, kw_only=True):
 
 class ProduceBatchRequestEntry(ProduceRequest, forbid_unknown_fields=True, kw_only=True):
     id: EntryId
-    """An id that the client chooses for the record, by which the answer names it. It must be unique in the request."""
+    """The client's id for the record, by which the response names it. It must be unique in the request."""
 
 
 class ProduceBatchRequest(Struct, forbid_unknown_fields=True):

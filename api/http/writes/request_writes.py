@@ -74,15 +74,15 @@ class ProduceQuery(Query):
     acks: Literal["all", "-1", "0", "1"] = "all"
     """When the write is acknowledged.
 
-    With `all` or `-1`, the answer comes when every in-sync replica has the records on disk. With `1` or `0`, it comes
+    With `all` or `-1`, the response comes when every in-sync replica has fsynced the records. With `1` or `0`, it comes
     when the leader has appended them.
     """
     timeout: Annotated[int, Meta(ge=1, le=TIMEOUT_MS_MAX)] = 30_000
     """How long to wait for the acknowledgement, in ms."""
     expected_offset: OffsetField | None = None
-    """Write the records only if this is the partition's next offset. Otherwise the answer is 412."""
+    """Write the records only if this is the partition's next offset. Otherwise the response is 412."""
     redirect: bool = False
-    """If another node leads the partition, answer with a redirect (307) to that node instead of forwarding."""
+    """If another node leads the partition, respond with a redirect (307) to that node instead of forwarding."""
 
 
 class WriteResult(Struct, frozen=True):

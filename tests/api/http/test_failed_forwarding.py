@@ -45,8 +45,8 @@ async def test_h2_every_kind_of_failure_to_forward_is_reported_with_its_address(
         assert [] == reasons(), "a client's own mistake is no failure"
         for port, problem in (
             (free_ports(1)[0], "refused the connection"),
-            (hangs_up, "did not answer"),
-            (is_foreign, "answered 404 without an error code"),
+            (hangs_up, "did not respond"),
+            (is_foreign, "responded with 404 without an error code"),
             (node.image.brokers[1].http.port, "is another node"),
         ):
             monkeypatch.setattr(forwarder, "_address_of", partial(address_with_port, port))

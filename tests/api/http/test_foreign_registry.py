@@ -74,9 +74,9 @@ async def test_an_id_without_a_schema_is_refused(api, schema_id, status):
 FAILURES = {
     "status 401": {"status": 401, "text": "s3cret"},
     "status 302": {"status": 302, "headers": {"Location": "/schemas/ids/1"}},
-    "something else than a schema": {"text": "<html>s3cret"},
+    "something other than a schema": {"text": "<html>s3cret"},
     "more than 1,048,576 bytes": {"text": " " * 1_100_000},
-    "did not answer": None,
+    "did not respond": None,
 }
 
 

@@ -286,7 +286,7 @@ class TestSlowLeader:
             answer = await asked
             assert loop.time() - began_s < timeout_ms / 1000 + 10
             assert (503, 50003) == (answer.status, answer.body["error_code"])
-            assert re.match(r"broker 2 at \S+ did not answer within", answer.body["message"])
+            assert re.match(r"broker 2 at \S+ did not respond within", answer.body["message"])
 
 
 class TestSlowLink:

@@ -53,8 +53,8 @@ async def test_a_reset_moves_to_its_target_and_never_beyond_a_partition(api):
 @pytest.mark.parametrize(
     ("path", "body", "status", "error_code", "said"),
     [
-        ("/offsets:reset", {"to": "earliest", "shift": 1}, 400, 40002, "say where to, once"),
-        ("/offsets:reset", {"topics": ["t"]}, 400, 40002, "say where to, once"),
+        ("/offsets:reset", {"to": "earliest", "shift": 1}, 400, 40002, "give exactly one target"),
+        ("/offsets:reset", {"topics": ["t"]}, 400, 40002, "give exactly one target"),
         ("/offsets:reset", {"to": "middle"}, 400, 40002, "to"),
         ("/offsets:reset", {"topics": ["no"], "to": "latest"}, 404, 40401, "'no' does not exist"),
         (

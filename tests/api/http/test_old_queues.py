@@ -180,7 +180,7 @@ async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cl
         answer = await api("POST", f"{queue.path}/dead-letters:retry", json=body)
         return [(letter["offset"], letter["problem"].partition(":")[0]) for letter in answer.body["kept"]]
 
-    assert [(3, "too many earlier letters were left out")] == await discard(1, 3)
+    assert [(3, "too many earlier dead letters were left out")] == await discard(1, 3)
     assert [] == await discard(2, 3)
     await queue.described(dead_count=2)
 

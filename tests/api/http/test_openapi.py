@@ -107,7 +107,7 @@ def test_every_object_is_closed_and_names_the_fields_that_it_always_has(document
 
 def test_the_text_under_a_field_describes_it(document):
     described = document["components"]["schemas"]["Error"]["properties"]["next_offset"]["description"]
-    assert "Where a reader can go on." == described == texts_of_fields(Error)["next_offset"]
+    assert "The offset at which a reader can continue." == described == texts_of_fields(Error)["next_offset"]
     renamed = document["components"]["schemas"]["ConsumedRange"]["properties"]["to"]
     assert renamed["description"].startswith("The offset to commit")
 

@@ -75,7 +75,7 @@ async def test_the_url_can_name_no_credentials_no_secret_and_no_weaker_acks(api)
         "event=push": "name them in params=",
         "params=event&account=7": "'account'",
         "params=*&access_token=hunter2": "may be a secret",
-        "params=*&acks=1": "no such option",
+        "params=*&acks=1": "takes only headers, key_header and params",
         "params=*&header=X-Sig": "write headers",
         "params=*&Key-Header=X-Id": "write key_header",
         "param=*": "write params",

@@ -23,7 +23,7 @@ def kinds_in(folder):
 async def test_a_checkpoint_now_needs_a_stored_topic(tmp_path, folder, kraft):
     async with stored_site(tmp_path / "site", folder, settings=["log.remote.storage.enable=false"]) as site:
         await site.create("plain")
-        assert "no topic is stored" in (await kraft(site, "backup", code=4)).err
+        assert "no topic is tiered" in (await kraft(site, "backup", code=4)).err
         assert not folder.exists()
         await site.create(remote_storage_enable="true")
         await site.fill(3)
