@@ -83,7 +83,7 @@ def _cluster_to_stop(invocation: Invocation, directory: Path) -> LocalCluster:
         return require_cluster(directory)
     if (cluster := read_cluster(directory)) is not None:
         return cluster
-    from cli.local.running_cluster import advice_to_stop  # noqa: PLC0415 - slow to import
+    from cli.client.running_cluster import advice_to_stop  # noqa: PLC0415 - slow to import
 
     if advice := advice_to_stop(invocation):
         problem = f"no cluster in {display_path(directory)}, so nothing was stopped"
