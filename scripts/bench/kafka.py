@@ -9,6 +9,7 @@ Nothing is synced. CPU is the user and system time of the server's loop, which i
 
 import asyncio
 import os
+import signal
 import socket
 import statistics
 import struct
@@ -286,15 +287,22 @@ def main() -> None:
     options.add_argument("--bare", metavar="FILE", help="be the bare server (the bench starts it itself)")
     options.add_argument("--copy", metavar="FILE", help="be the copy loop (the bench starts it itself)")
     options.add_argument("--against", metavar="PATH", type=Path, help="only compare requests with that checkout's")
+    options.add_argument("--rows", help=f"with --against, only these of {','.join(against.ROWS)} (default: all)")
     chosen = options.parse_args()
+    names = list(against.ROWS) if chosen.rows is None else chosen.rows.split(",")
+    if chosen.rows is not None and not chosen.against:
+        options.error("--rows needs --against")
+    if unknown := [name for name in names if name not in against.ROWS]:
+        options.error(f"there is no row {unknown[0]!r}: there are {', '.join(against.ROWS)}")
     if chosen.bare:
         asyncio.run(serve_bare(Path(chosen.bare)))
         return
     if chosen.copy:
         serve_copies(Path(chosen.copy))
         return
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: ended by a signal"))  # so that the nodes end too
     if chosen.against:
-        rows = against.compare(chosen.against, directory=chosen.directory, rounds=4 * chosen.rounds, requests=100)
+        rows = against.compare(chosen.against, names, directory=chosen.directory, rounds=4 * chosen.rounds)
         show(f"Requests, against {chosen.against}", rows, as_json=chosen.json)
         return
     with cluster(directory=chosen.directory) as made:
