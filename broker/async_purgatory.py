@@ -49,6 +49,13 @@ class AsyncPurgatory:
             self._arm()
         return waiter
 
+    def wait_until(self, deadline_s: float, complete: Callable[[Completion], None]) -> Waiter:
+        """Call `complete` at this time of the loop. That costs much less than setting and cancelling a timer."""
+        waiter = self._purgatory.wait_until(deadline_s * 1000, complete)
+        if deadline_s < self._timer.when_s:
+            self._arm()
+        return waiter
+
     def advance(self, key: Hashable, value: int) -> None:
         self._purgatory.advance(key, value)
 
@@ -75,5 +82,7 @@ class AsyncPurgatory:
             self._timer.set_at(deadline_ms / 1000, self._expire)
 
     def _expire(self) -> None:
-        self._purgatory.expire(self._loop.time() * 1000)
-        self._arm()
+        try:
+            self._purgatory.expire(self._loop.time() * 1000)
+        finally:
+            self._arm()

@@ -3,12 +3,12 @@
 A *waiter* waits until a key, such as a partition's high watermark or its log end, reaches a threshold, or until a
 deadline. A *watcher* is called at every change of a key.
 
-Invariants: unless it is cancelled, a waiter is completed exactly once, as reached, failed or expired. A completed
-waiter drops its callback and with it the request, so memory use depends only on the requests that still wait.
+Invariants: unless it is cancelled, a waiter is completed exactly once, as reached, failed or expired, even if another
+waiter's callback raises. A completed waiter drops its callback and with it the request, so memory use depends only on
+the requests that still wait.
 """
 
 import heapq
-import itertools
 from collections.abc import Callable, Hashable
 from enum import Enum
 
@@ -55,7 +55,7 @@ class Purgatory:
         self._by_key: dict[Hashable, list[Entry]] = {}
         self._by_deadline: list[tuple[float, int, Waiter]] = []
         self._watchers: dict[Hashable, dict[Watcher, None]] = {}
-        self._order = itertools.count()
+        self._order = 0
         self._sweep_at = SWEEP_WAITERS_MIN
         self._cancelled = 0
 
@@ -78,17 +78,24 @@ class Purgatory:
         self, key: Hashable, threshold: int, *, deadline_ms: float, complete: Callable[[Completion], None]
     ) -> Waiter:
         """Call `complete` once, when `advance(key, value)` reaches `threshold`, on `fail`, or at the deadline."""
-        waiter, order = Waiter(key, complete), next(self._order)
+        waiter = self.wait_until(deadline_ms, complete)
+        waiter.key, order = key, self._order
         waiters = self._by_key.get(key)
         if waiters is None:
             self._by_key[key] = [(threshold, order, waiter)]
         else:
             heapq.heappush(waiters, (threshold, order, waiter))
+        return waiter
+
+    def wait_until(self, deadline_ms: float, complete: Callable[[Completion], None]) -> Waiter:
+        """Call `complete` once, at the deadline."""
+        waiter = Waiter(None, complete)
+        self._order += 1
         if len(self._by_deadline) >= self._sweep_at:
             self._by_deadline = [entry for entry in self._by_deadline if not entry[2].done]
             heapq.heapify(self._by_deadline)
             self._sweep_at = max(SWEEP_WAITERS_MIN, 2 * len(self._by_deadline))
-        heapq.heappush(self._by_deadline, (deadline_ms, order, waiter))
+        heapq.heappush(self._by_deadline, (deadline_ms, self._order, waiter))
         return waiter
 
     def cancel(self, waiter: Waiter) -> None:
@@ -143,9 +150,11 @@ class Purgatory:
         expired = []
         while self._by_deadline and (self._by_deadline[0][0] <= now_ms or self._by_deadline[0][2].done):
             expired.append(heapq.heappop(self._by_deadline)[2])
-        self._complete(expired, WaitEnd.EXPIRED)
-        for key in {waiter.key for waiter in expired}:
-            self._forget_done(key)
+        try:
+            self._complete(expired, WaitEnd.EXPIRED)
+        finally:
+            for key in {waiter.key for waiter in expired}:
+                self._forget_done(key)
 
     def _forget_done(self, key: Hashable) -> None:
         waiters = [entry for entry in self._by_key.pop(key, []) if not entry[2].done]
@@ -155,7 +164,15 @@ class Purgatory:
 
     @staticmethod
     def _complete(waiters: list[Waiter], completion: Completion) -> None:
+        """Complete all these waiters, even if callbacks raise. Then raise the first error, or a broken assertion."""
+        failure: Exception | None = None
         for waiter in waiters:
             complete, waiter.complete = waiter.complete, None
             if complete is not None:
-                complete(completion)
+                try:
+                    complete(completion)
+                except Exception as error:  # noqa: BLE001 - raised below
+                    if failure is None or isinstance(error, AssertionError):
+                        failure = error
+        if failure is not None:
+            raise failure

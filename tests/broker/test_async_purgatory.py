@@ -36,3 +36,20 @@ async def test_a_failure_is_raised_in_the_waiting_coroutine() -> None:
     with pytest.raises(RuntimeError, match="leadership lost"):
         await waiting
     purgatory.close()
+
+
+async def test_a_callback_that_raises_delays_no_other_deadline(monkeypatch) -> None:
+    monkeypatch.setattr("runtime.background.timer.RETRY_S", 600)
+    loop, reported = asyncio.get_running_loop(), []
+    monkeypatch.setattr(loop, "call_exception_handler", lambda context: reported.append(type(context["exception"])))
+    purgatory, now_s = AsyncPurgatory(loop), loop.time()
+    at_once, later = loop.create_future(), loop.create_future()
+
+    def fail(_) -> None:
+        purgatory._purgatory.wait_until(1000 * loop.time() + 1, later.set_result)  # like one that is not due yet
+        raise ValueError
+
+    purgatory.wait_until(now_s, fail)
+    purgatory.wait_until(now_s, at_once.set_result)
+    await asyncio.wait_for(asyncio.gather(at_once, later), 10)
+    assert [ValueError] == reported

@@ -2,6 +2,7 @@
 
 import weakref
 from collections.abc import Callable
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -172,3 +173,22 @@ def test_a_waiter_counts_until_it_is_done():
     assert 1 == purgatory.count("p")
     purgatory.expire(10)
     assert 0 == purgatory.count("p")
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        lambda purgatory: purgatory.advance("pay-0", 10),
+        lambda purgatory: purgatory.fail("pay-0", RuntimeError()),
+        lambda purgatory: purgatory.expire(1000),
+    ],
+)
+def test_callbacks_that_raise_keep_no_other_waiter_from_completing(end: Callable[[Purgatory], None]) -> None:
+    purgatory = Purgatory()
+    for error in (ValueError(), AssertionError(), KeyError()):
+        purgatory.wait("pay-0", 10, deadline_ms=1000, complete=Mock(side_effect=error))
+    asker = Asker(purgatory, "pay-0", 10)
+    with pytest.raises(AssertionError):  # which stops a node, and so must not hide behind another error
+        end(purgatory)
+    assert 1 == len(asker.answers)
+    assert not purgatory._by_key
