@@ -159,7 +159,7 @@ class FetchSet:
         self.read_all_at_s = 0.0
         self.waiting: FetchWait | None = None
         self._topics: dict[TopicKey, dict[int, FetchedPartition]] = {}
-        self._purgatory = purgatory
+        self.purgatory = purgatory
         self._is_watching = False
         self._count = 0
 
@@ -298,7 +298,7 @@ class FetchSet:
                 self._watch(partition)
 
     def _watch(self, partition: FetchedPartition) -> None:
-        replica, purgatory = partition.replica, self._purgatory
+        replica, purgatory = partition.replica, self.purgatory
         if replica is None:
             return
         if self.follower is None:
@@ -309,7 +309,7 @@ class FetchSet:
             purgatory.watch(replica.high_watermark_key, partition.on_quiet_change)
 
     def _unwatch(self, partition: FetchedPartition) -> None:
-        replica, purgatory = partition.replica, self._purgatory
+        replica, purgatory = partition.replica, self.purgatory
         if replica is None or not self._is_watching:
             return
         purgatory.unwatch(replica.high_watermark_key, partition.on_change)

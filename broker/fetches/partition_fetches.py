@@ -83,6 +83,7 @@ class PartitionFetches:
         self._loop = loop
         self._read_all_s = read_all_s
         self._waiting: dict[_WaitingFetch, None] = {}
+        self._woken = _WokenFetches(loop)
         self.full_windows = 0
         """Counts how often a producer had its maximum of requests in flight. Connections add to it (see `Refills`)."""
 
@@ -112,7 +113,9 @@ class PartitionFetches:
         if is_idle:
             # Only a new request shows that the follower is alive, so the wait must end when the full read is due.
             wait_s = min(wait_s, max(fetched.read_all_at_s + self._read_all_s - now_s, IDLE_WAIT_S_MIN))
-        waiting = _WaitingFetch(self._loop, reading, respond, self._waiting, wait_s=wait_s, is_idle=is_idle)
+        waiting = _WaitingFetch(
+            self._woken, reading, respond, self._waiting, deadline_s=now_s + wait_s, is_idle=is_idle
+        )
         if refills_s:
             waiting.wait_for_refills(refills_s)
         return waiting.future
@@ -431,44 +434,67 @@ class _Reading:
                 self.answers[partition] = FetchResult(None, replica.unconfirmed_error())
 
 
+class _WokenFetches:
+    """The waiting fetches that read again in the next turn of the loop. One callback serves them all."""
+
+    __slots__ = ("_fetches", "loop")
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop
+        self._fetches: list[_WaitingFetch] = []
+
+    def add(self, waiting: "_WaitingFetch") -> None:
+        if not self._fetches:
+            self.loop.call_soon(self._read)
+        self._fetches.append(waiting)
+
+    def _read(self) -> None:
+        woken, self._fetches = self._fetches, []
+        for waiting in woken:
+            waiting.read_if_woken()
+
+
 class _WaitingFetch(FetchWait):
     """A fetch that waits for more records. It reads changed partitions again, at most once per turn of the loop."""
 
     __slots__ = (
         "_again",
         "_awaited_count",
+        "_deadline",
         "_deadline_s",
         "_has_changed",
         "_is_late",
         "_is_over",
+        "_is_woken",
         "_loop",
         "_reading",
         "_respond",
-        "_timer",
         "_waiting",
+        "_woken",
         "future",
     )
 
     def __init__(
         self,
-        loop: asyncio.AbstractEventLoop,
+        woken: _WokenFetches,
         reading: _Reading,
         respond: Callable[[Answers], object],
         waiting: "dict[_WaitingFetch, None]",
         *,
-        wait_s: float,
+        deadline_s: float,
         is_idle: bool,
     ) -> None:
         super().__init__(is_idle=is_idle)
-        self._loop = loop
+        self._woken = woken
+        self._loop = loop = woken.loop
         self._reading = reading
         self._respond = respond
         self._waiting = waiting
         self._again: asyncio.Handle | None = None
         self._awaited_count = 0
-        self._has_changed = self._is_over = self._is_late = False
-        self._deadline_s = loop.time() + wait_s
-        self._timer = loop.call_later(wait_s, self._on_deadline)
+        self._has_changed = self._is_woken = self._is_over = self._is_late = False
+        self._deadline_s = deadline_s
+        self._deadline = reading.fetched.purgatory.wait_until(deadline_s, self._on_deadline)
         self.future: asyncio.Future[Any] = loop.create_future()
         self.future.add_done_callback(self._on_done)
         waiting[self] = None
@@ -507,11 +533,17 @@ class _WaitingFetch(FetchWait):
 
     def _shorten_wait(self) -> None:
         if self._deadline_s > (sooner_s := self._loop.time() + CUT_OFF_WAIT_S):
-            self._deadline_s = sooner_s
-            self._timer.cancel()
-            self._timer = self._loop.call_later(CUT_OFF_WAIT_S, self._on_deadline)
+            self._set_deadline(sooner_s, self._on_deadline)
 
-    def _on_deadline(self) -> None:
+    def _set_deadline(self, deadline_s: float, callback: Callable[[object], None]) -> None:
+        purgatory = self.fetched.purgatory
+        purgatory.cancel(self._deadline)
+        self._deadline_s, self._deadline = deadline_s, purgatory.wait_until(deadline_s, callback)
+
+    def _on_late(self, _: object) -> None:
+        self.finish()
+
+    def _on_deadline(self, _: object) -> None:
         self._is_over = True
         if self._reading.rest:
             return  # the next step is due anyway, and a second step in this turn would delay other requests
@@ -521,6 +553,8 @@ class _WaitingFetch(FetchWait):
 
     def on_change(self) -> None:
         self._has_changed = True
+        if self._is_woken:
+            return
         if self._again is not None:
             self._awaited_count -= 1
             if self._awaited_count != 0:  # below 0 if no refills are awaited, and a read is due anyway
@@ -530,12 +564,23 @@ class _WaitingFetch(FetchWait):
         if bounds.min_bytes > 1 and bounds.max_wait_ms > READ_AGAIN_S * 1000:
             self._again = self._loop.call_later(READ_AGAIN_S, self._read_again)
         else:
-            self._again = self._loop.call_soon(self._read_again)
+            self._again, self._is_woken = None, True
+            self._woken.add(self)
+
+    def read_if_woken(self) -> None:
+        if self._is_woken:  # else its deadline or a confirmation has made it read meanwhile
+            self._read_again()
 
     def _read_again(self) -> None:
-        self._again, self._awaited_count = None, 0
-        if self.future.done():
-            return
+        """Read the changed partitions, and answer or wait on. An error fails only this fetch, through its future."""
+        self._again, self._awaited_count, self._is_woken = None, 0, False
+        if not self.future.done():
+            try:
+                self._read_and_decide()
+            except Exception as error:  # noqa: BLE001 - the connection reports it
+                self.future.set_exception(error)
+
+    def _read_and_decide(self) -> None:
         reading = self._reading
         if not reading.rest:
             self._has_changed = False
@@ -558,7 +603,7 @@ class _WaitingFetch(FetchWait):
             # The deadline has passed, and only the leader's own sync or load is missing. It gets a limited extra time.
             if self._is_over and not self._is_late:
                 self._is_late = True
-                self._timer = self._loop.call_later(LEADER_SYNC_S_MAX, self.finish)
+                self._set_deadline(self._loop.time() + LEADER_SYNC_S_MAX, self._on_late)
             if self._has_changed:  # since the first step of this reading
                 self.on_change()
 
@@ -567,13 +612,15 @@ class _WaitingFetch(FetchWait):
 
     def _answer(self) -> None:
         self._reading.refuse_unconfirmed()
-        self.future.set_result(self._respond(self._reading.conclude(self._loop.time())))
-        if self._reading.fetched.waiting is self:
-            self._reading.fetched.waiting = None
+        answer = self._respond(self._reading.conclude(self._loop.time()))
+        # Calling it here saves the loop a callback.
+        self.future.remove_done_callback(self._on_done)
+        self._on_done(self.future)
+        self.future.set_result(answer)
 
     def _on_done(self, _: "asyncio.Future[Any]") -> None:
-        """Stop the timers and unregister this fetch, which was answered or cancelled."""
-        self._timer.cancel()
+        """Stop the timers and unregister this fetch, which was answered or cancelled, or has failed."""
+        self.fetched.purgatory.cancel(self._deadline)
         self._reading.release_memory()
         if self._again is not None:
             self._again.cancel()

@@ -47,7 +47,7 @@ def test_a_node_repeats_callbacks_only_with_a_timer():
     assert found == {
         "runtime/background/timer.py": {"_run"},
         # These are steps of one fetch, which ends with its connection. They are no duty that other requests rely on.
-        "broker/fetches/partition_fetches.py": {"_on_deadline", "_read_again"},
+        "broker/fetches/partition_fetches.py": {"_read_again"},
     }, "set the callback with `runtime.background.timer.Timer`, which survives an exception"
 
 

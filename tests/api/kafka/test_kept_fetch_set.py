@@ -1,4 +1,4 @@
-"""A connection keeps the partitions of a fetch without a session, and its client can't tell."""
+"""A connection keeps the partitions of a fetch without a session, and its client can't tell (S7, S17)."""
 
 import asyncio
 

@@ -7,7 +7,7 @@ import pytest
 
 from broker.errors import CutOffError
 from broker.fetches.fetch_set import FetchSet
-from broker.fetches.fetch_values import FetchResult, ReadPosition
+from broker.fetches.fetch_values import FetchBounds, FetchResult, ReadPosition
 from broker.fetches.refills import WAIT_S_MAX
 from broker.replication.divergence import EpochEnd
 from broker.replication.replica import Fetched
@@ -363,3 +363,28 @@ async def test_l6_the_refusal_of_a_cut_off_leader_ends_a_long_wait_but_not_at_on
     (answer,) = (await asyncio.wait_for(waiting, 30)).values()
     assert isinstance(answer.refused, CutOffError)
     assert now_s() - began_s >= 0.049
+
+
+@pytest.mark.parametrize("end", ["answered", "cancelled"])
+async def test_a_fetch_that_has_ended_leaves_no_deadline(end):
+    world = World(1)
+    waiting = world.fetch(world.set(), max_wait_ms=60_000)
+    assert world.purgatory._purgatory.next_deadline_ms is not None
+    if end == "answered":
+        world.replicas[0].append()
+    else:
+        waiting.cancel()
+    await asyncio.wait([waiting])
+    assert (None, 0) == (world.purgatory._purgatory.next_deadline_ms, world.fetches.waiting_count)
+
+
+@pytest.mark.parametrize("max_wait_ms", [1, 60_000], ids=["at the deadline", "woken"])
+async def test_a_fetch_that_fails_gets_the_error_and_delays_no_other(max_wait_ms):
+    world = World(1)
+    failing = world.fetches.fetch(world.set(), FetchBounds(1 << 20, 1, max_wait_ms), lambda _: 1 / 0)
+    other = world.fetch(world.set(), max_wait_ms=max_wait_ms)
+    if max_wait_ms > 1:
+        world.replicas[0].append()
+    await asyncio.wait_for(other, 10)
+    assert isinstance(failing.exception(), ZeroDivisionError)
+    assert 0 == world.fetches.waiting_count

@@ -22,6 +22,7 @@ from tests.simulation.process import http_port_of, port_of
 from tests.simulation.virtual_loop import MACHINE_EPOCH_MS
 from wire.messages import ApiKey
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from wire.messages.find_coordinator import FindCoordinatorRequest
 from wire.messages.heartbeat import HeartbeatRequest
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -135,6 +136,21 @@ async def fetch_batches(clients: Clients, *, batches: int) -> Send:
     return send
 
 
+async def waiting_fetch(clients: Clients) -> Send:
+    """A consumer without a session waits for eight partitions of one leader, until its deadline."""
+    topic = await clients.topic(partitions=24)
+    leader_id = topic.partitions[0].leader
+    led = [FetchPartition(index) for index, state in enumerate(topic.partitions) if state.leader == leader_id]
+    request = FetchRequest(max_wait_ms=1, min_bytes=1, topics=[FetchTopic(topic_id=topic.topic_id, partitions=led)])
+    ask = await clients.kafka(leader_id)
+
+    async def send() -> None:
+        (found,) = (await _succeed(ask, ApiKey.FETCH, 16, request)).responses
+        assert [0] * 8 == [partition.error_code for partition in found.partitions], found
+
+    return send
+
+
 async def _succeed(ask: Callable[..., Awaitable[Any]], api_key: ApiKey, version: int, request: object) -> Any:
     answer = await ask(api_key, version, request)
     assert 0 == answer.error_code, answer
@@ -242,6 +258,7 @@ REQUESTS: Final[dict[str, Callable[[Clients], Awaitable[Send]]]] = {
     "produce to 10 partitions with their replication round": partial(produce, acks=-1, replicas=3, partitions=10),
     "fetch of 1 batch": partial(fetch_batches, batches=1),
     "fetch of 100 batches": partial(fetch_batches, batches=100),
+    "fetch of 8 partitions that waits": waiting_fetch,
     "heartbeat in a classic group": classic_heartbeat,
     "heartbeat in a group of KIP-848": consumer_heartbeat,
     "commit of 1 offset": commit,
