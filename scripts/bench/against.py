@@ -38,7 +38,7 @@ Ask = Callable[[], None]
 class Load(NamedTuple):
     title: str
     ask: Ask
-    count: int = 100
+    calls: int = 100
     """How often a round calls `ask`."""
     requests: int = 1
     """The requests of one call, among which its CPU time is divided."""
@@ -87,9 +87,9 @@ def _row(load: Load, pairs: Sequence[tuple[float, float]]) -> dict[str, object]:
 def _cpu_us(nodes: Sequence[Node], load: Load) -> float:
     """Microseconds of CPU a request."""
     before_ns = _cpu_ns(nodes)
-    for _ in range(load.count):
+    for _ in range(load.calls):
         load.ask()
-    return (_cpu_ns(nodes) - before_ns) / (load.count * load.requests) / 1000
+    return (_cpu_ns(nodes) - before_ns) / (load.calls * load.requests) / 1000
 
 
 def _cpu_ns(nodes: Sequence[Node]) -> int:
@@ -163,22 +163,22 @@ def _ask_http(connection: Connection, request: bytes) -> None:
 
 def _many_readers(node: Node, stack: ExitStack) -> Iterator[Load]:
     ask = raw_consumers(node, stack, consumers=200, partitions=1, version=FETCH_VERSION)
-    yield Load("waiting fetch: 200 readers of one partition", ask, count=3, requests=200, ratio_max=0.7)
+    yield Load("waiting fetch: 200 readers of one partition", ask, calls=3, requests=200, ratio_max=0.7)
 
 
 def _without_session(node: Node, stack: ExitStack) -> Iterator[Load]:
     ask = raw_consumers(node, stack, consumers=50, partitions=8, version=16)
-    yield Load("waiting fetch: version 16, 8 partitions, no session", ask, count=8, requests=50, ratio_max=0.65)
+    yield Load("waiting fetch: version 16, 8 partitions, no session", ask, calls=8, requests=50, ratio_max=0.65)
 
 
 def _in_session(node: Node, stack: ExitStack) -> Iterator[Load]:
     ask = raw_consumers(node, stack, consumers=50, partitions=8, version=FETCH_VERSION, with_session=True)
-    yield Load("waiting fetch: a session of 8 partitions", ask, count=8, requests=50, ratio_max=0.85)
+    yield Load("waiting fetch: a session of 8 partitions", ask, calls=8, requests=50, ratio_max=0.85)
 
 
 def _librdkafka(node: Node, stack: ExitStack) -> Iterator[Load]:
     ask = librdkafka_consumers(node, stack, consumers=8, partitions=8)
-    yield Load("a record for 8 librdkafka consumers, 100 a second", ask, count=24, ratio_max=0.85)
+    yield Load("a record for 8 librdkafka consumers, 100 a second", ask, calls=24, ratio_max=0.85)
 
 
 ROWS: Final[dict[str, tuple[int, Loads]]] = {
