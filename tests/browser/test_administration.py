@@ -187,13 +187,13 @@ async def test_a_delayed_a_hanging_and_a_dead_job_are_found_from_the_overview(ta
 
     await tab.goto(address(cluster, "/console/"))
     row = tab.get_by_role("grid", name="Queues").get_by_role("row").filter(has_text="printers")
-    await expect(row.locator("td")).to_have_text(["printers", "1", "1"])
+    await expect(row.locator("td")).to_have_text(["printers", "0", re.compile(r"\d m?s"), "1", "1"])
     await row.get_by_role("link").click()
     jobs, letters = (
         tab.get_by_role("grid", name="Running and delayed jobs"),
         tab.get_by_role("table", name="Dead letters"),
     )
-    await expect(jobs).to_contain_text(re.compile(r"at 0runningfor .*at 1delayednext try in [\d.]+ min1 of 5.no paper"))
+    await expect(jobs).to_contain_text(re.compile(r"0alicerunningfor .*1alicedelayednext try in .* min1 of 5.no paper"))
     await expect(letters).to_contain_text("invoices-0 at 2alice<b>dead</b>")
     await tab.get_by_label("Offset", exact=True).fill("2")
     await button(tab, "Find job").click()
@@ -203,6 +203,7 @@ async def test_a_delayed_a_hanging_and_a_dead_job_are_found_from_the_overview(ta
     await expect(tab.get_by_text("None waits.")).to_be_visible()
     await jobs.get_by_role("link", name="invoices-0 at 0").click()
     await expect(tab.locator(".record")).to_contain_text("hangs")
+    await expect(tab.get_by_role("region", name="Queues")).to_contain_text("printersrunning for")
     for page in "topics?topic=invoices&show=consumers", "groups":
         await tab.goto(address(cluster, f"/console/{page}"))
         await expect(tab.get_by_role("row").filter(has_text="printers")).to_contain_text("stable")

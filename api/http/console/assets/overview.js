@@ -7,6 +7,7 @@ import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { bytes, count, duration, rate } from "./format.js";
 import { createTroubles, health, verdictOf } from "./health.js";
 import { DEAD_COLUMN, isFallingBehind, LAG_COLUMNS, missingGroups } from "./lags.js";
+import { createLazyCells } from "./lazy_cells.js";
 import { errorNotice, notice } from "./notices.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
@@ -19,6 +20,7 @@ const LAGS_MS = 10_000;
 const CLUSTER_MS = 60_000;
 const ROWS = 7;
 const LAGS_ASKED = 50;
+const QUEUES_AT_ONCE = 4;
 
 /** As many as the list of topics shows at first. Nodes of older releases do not count the internal ones apart. */
 const ownTopicsCount = (state) => state.topics_count - (state.internal_topics_count ?? 0);
@@ -64,7 +66,8 @@ export function open(root) {
     rates = now;
     showFigures();
   });
-  const parts = [traffic, createBusiestTopics(), createLaggingGroups(), createQueues(), createAddresses()];
+  const lagging = createLaggingGroups();
+  const parts = [traffic, createBusiestTopics(), lagging, createQueues(lagging.largestLags), createAddresses()];
   const [, topics, groups, queues, addresses] = parts.map((one) => one.root);
   show(root, pageHead(title), verdict, figures, traffic.root, element("div", { class: "pair" }, topics, groups), queues, troubles.root, addresses);
   const unsubscribe = health.subscribe(showHealth);
@@ -120,28 +123,42 @@ function createLaggingGroups() {
   const problem = element("div");
   const missing = element("div");
   const { group, topic, line, lag, growth } = LAG_COLUMNS;
+  let latest = null; // the promise of the latest response
   const table = createTable({ label: "Groups that are behind", empty: "No group is behind", columns: [group, { ...topic, isWide: true }, line, lag, growth] });
 
   /** Those that fall behind come first: a large lag that shrinks needs no help. One that is unknown now stays listed. */
   async function load(signal) {
-    const answer = await call("listKraftConsumerLags", { seconds: 600, limit: LAGS_ASKED }, { signal });
+    const answer = await (latest = call("listKraftConsumerLags", { seconds: 600, limit: LAGS_ASKED }, { signal }));
     const behind = answer.data.filter((one) => one.lag ?? one.samples.some((sample) => sample.lag > 0));
     show(missing, missingGroups(answer));
     table.setRows(behind.sort((one, other) => isFallingBehind(other) - isFallingBehind(one)).slice(0, ROWS));
   }
 
+  /** The largest lag of each listed group. The response begins with the largest, and in a Map the last entry wins. */
+  async function largestLags() {
+    const { data } = await latest.catch(() => ({ data: [] }));
+    return new Map(data.toReversed().map((one) => [one.consumer_group_id, one.lag]));
+  }
+
   const root = pane(["Groups that are behind", element("a", { href: pageAddress("groups") }, "All groups")], problem, table.root, missing);
-  return { root, end: keepLoaded(problem, load, LAGS_MS).end };
+  return { root, largestLags, end: keepLoaded(problem, load, LAGS_MS).end };
 }
 
-/** A queue whose jobs have all died is not behind, so queues have their own list. It is hidden if there are none. */
-function createQueues() {
+/**
+ * A queue whose jobs have all died is not behind, so queues have their own list. It is hidden if there are none.
+ * A queue's counts take a request, so only the rows in view get them. Queues with dead letters come first, then the longest.
+ */
+function createQueues(largestLags) {
+  const readCounts = (group) => call("getKafkaConsumerGroupLagSummary", { group }).then((one) => one.queue, () => null);
+  const cell = createLazyCells({ read: (groups) => Promise.all(groups.map(readCounts)), together: QUEUES_AT_ONCE, freshMs: LAGS_MS / 2 });
   const table = createTable({
     label: "Queues",
     columns: [
       { title: "Queue", cell: (one) => [element("a", { href: groupAddress(one.share_group_id) }, one.share_group_id), ...(one.is_paused ? [" ", badge("paused", "warning")] : [])] },
-      { title: "Workers", cell: (one) => count(one.workers_count), isNumber: true, width: "100px" },
-      { ...DEAD_COLUMN, order: null },
+      { title: "Waiting", cell: (one) => cell(one.share_group_id, (jobs) => count(jobs?.waiting_count)), isNumber: true, width: "min(110px, 22vw)", hint: "Jobs that wait for a worker" },
+      { title: "Oldest job", cell: (one) => cell(one.share_group_id, (jobs) => duration(jobs?.oldest_age_ms)), isNumber: true, width: "min(100px, 20vw)", hint: "The age of the oldest unfinished job" },
+      { title: "Workers", cell: (one) => count(one.workers_count), isNumber: true, width: "100px", isWide: true },
+      { ...DEAD_COLUMN, width: "min(105px, 23vw)", order: null },
     ],
   });
   const list = pane("Queues", table.root);
@@ -150,8 +167,10 @@ function createQueues() {
 
   async function load(signal) {
     const { data } = await call("listKraftShareGroups", {}, { signal });
+    const lags = await largestLags();
+    const lagOf = (one) => lags.get(one.share_group_id) ?? 0;
     root.hidden = data.length === 0;
-    table.setRows(data.sort((one, other) => other.dead_count - one.dead_count));
+    table.setRows(data.sort((one, other) => other.dead_count - one.dead_count || lagOf(other) - lagOf(one)));
   }
 
   return { root, end: keepLoadedIfAllowed(list, load, LAGS_MS).end };

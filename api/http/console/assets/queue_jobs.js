@@ -1,13 +1,19 @@
 // The single jobs of a share group: those that run or wait for their next try, and the state of any one record.
 
 import { recordAddress } from "./addresses.js";
+import { decode } from "./decoders.js";
 import { badge, element, pane, select, show } from "./elements.js";
 import { count, duration } from "./format.js";
+import { createLazyCells } from "./lazy_cells.js";
 import { errorNotice, notice } from "./notices.js";
+import { hex } from "./octets.js";
+import { readKey } from "./record_reader.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
 
 const JOBS_SHOWN = 500;
+const KEYS_AT_ONCE = 4;
+const KEY_FRESH_MS = 60_000;
 const KINDS = { running: "good", delayed: "warning", dying: "bad", dead: "bad" };
 
 /** A link to the record of a job. */
@@ -20,6 +26,30 @@ function timeText({ running_ms, next_try_ms }) {
   return next_try_ms === null ? null : `next try in ${duration(next_try_ms)}`;
 }
 
+/** Returns a cell that reads a job's key from its topic. So only users who may read that topic see the key. */
+function createKeyCells() {
+  const denials = new Map(); // by topic; a node logs each one, so the topic is not asked again
+
+  async function readPlace(place) {
+    const [topic, partition, offset] = JSON.parse(place);
+    if (denials.has(topic)) return { error: denials.get(topic) };
+    return readKey(topic, partition, offset).then((key) => ({ key }), (error) => {
+      if (error.status === 403) denials.set(topic, error);
+      return { error };
+    });
+  }
+
+  function draw({ key, error }) {
+    if (error) return element("span", { class: "muted", title: error.message }, error.status === 403 ? "hidden" : "not read");
+    if (key === null) return "–";
+    const { text, octets } = decode(key, "auto");
+    return textCell((text ?? hex(octets)) + (key.size ? "…" : ""));
+  }
+
+  const cell = createLazyCells({ read: (places) => Promise.all(places.map(readPlace)), together: KEYS_AT_ONCE, freshMs: KEY_FRESH_MS });
+  return (job) => cell(JSON.stringify([job.topic_name, job.partition_id, job.offset]), draw);
+}
+
 /** Returns `{root, update(queue, signal)}`. It is hidden until its first update. */
 export function createJobs(group) {
   const remarks = element("div");
@@ -30,6 +60,7 @@ export function createJobs(group) {
     empty: "No job runs, or waits for another try",
     columns: [
       { title: "Job", cell: (job) => jobLink(job.topic_name, job.partition_id, job.offset) },
+      { title: "Key", cell: createKeyCells(), class: "mono" },
       { title: "State", cell: (job) => badge(job.state, KINDS[job.state]), order: (job) => job.state, width: "90px" },
       { title: "Time", cell: (job) => timeText(job) ?? "–", width: "160px" },
       { title: "Deliveries", cell: (job) => `${job.delivery_count} of ${deliveriesMax}`, order: (job) => job.delivery_count, isNumber: true, isWide: true, width: "95px" },
@@ -82,15 +113,20 @@ function createFinder(group) {
   return { root: [form, outcome], setTopics };
 }
 
-function stateNotice({ jobs: [job], deliveries_max }) {
+function stateNotice(found) {
+  const [job] = found.jobs;
+  return notice("", element("span", {}, jobLink(job.topic_name, job.partition_id, job.offset), " ", jobState(found)));
+}
+
+/** The state and the details of the one job that `listKraftShareGroupJobs` returns for an offset. */
+export function jobState({ jobs: [job], deliveries_max }) {
   const facts = [
     timeText(job),
     job.delivery_count !== null && `${job.delivery_count} of ${deliveries_max} deliveries`,
-    job.dead_letter && `letter ${job.dead_letter.offset}`,
+    job.dead_letter && `dead letter ${job.dead_letter.offset}`,
     job.worker,
     job.reason,
     job.note,
   ];
-  const text = facts.filter(Boolean).join(" · ");
-  return notice("", element("span", {}, jobLink(job.topic_name, job.partition_id, job.offset), " ", badge(job.state, KINDS[job.state]), " ", text));
+  return [badge(job.state, KINDS[job.state]), " ", facts.filter(Boolean).join(" · ")];
 }

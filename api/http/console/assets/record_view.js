@@ -15,8 +15,8 @@ const WRAPPED_MAX = 100_000;
 const LINE_MAX = 240;
 const HEX_BYTES = 16;
 
-/** `record` is whole, and `stored()` returns a promise of it with its stored bytes. `actions`: more buttons. */
-export function createRecordView({ topic, query, display }, record, { stored, onClose, actions }) {
+/** `record` is whole, and `stored()` returns a promise of it with its stored bytes. `actions`: more buttons. `queues`: the section on its jobs. */
+export function createRecordView({ topic, query, display }, record, { stored, onClose, actions, queues }) {
   const close = element("button", { type: "button", class: "plain", "aria-label": "Close", onclick: onClose }, "×");
   const part = (title, place) =>
     createPart(title, record[place], {
@@ -32,6 +32,7 @@ export function createRecordView({ topic, query, display }, record, { stored, on
     { class: "record", "aria-label": "Record" },
     element("div", { class: "page-head" }, element("div", {}, element("h2", {}, `Partition ${record.partition_id}, offset ${count(record.offset)}`), element("small", {}, when)), close),
     element("div", { class: "toolbar" }, copyButton("Copy record", "Record", async () => JSON.stringify(await stored())), copyButton("Copy link", "Link", () => location.href), actions),
+    queues,
     part("Key", "key"),
     record.headers.length > 0 && createHeaders(record.headers, query),
     part("Value", "value"),

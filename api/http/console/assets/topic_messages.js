@@ -8,6 +8,7 @@ import { addressOfDisplay, createDisplayBar, readDisplay } from "./record_displa
 import { openExport } from "./record_export.js";
 import { createRecordList } from "./record_list.js";
 import { addressOfQuery, createQueryBar, readQuery } from "./record_query.js";
+import { createRecordQueues } from "./record_queues.js";
 import { findPartitions, isCut, readRecord, readStored } from "./record_reader.js";
 import { readingFor } from "./record_reading.js";
 import { createRecordView } from "./record_view.js";
@@ -27,6 +28,7 @@ async function openMessages(root, route, topic, signal) {
   const page = { topic, partitions, query, display, signal };
   const list = createRecordList(page, { onOpen: openRecord, onMove: (row) => place.children.length > 1 && openRecord(row) });
   const place = element("div", { class: "split" }, list.root);
+  const queuesOf = createRecordQueues(topic, signal);
   const reading = createReading(topic, query, list, signal);
   const live = element("button", { type: "button", "aria-pressed": String(query.live), onclick: () => change({ live: !query.live }) }, "Live");
   const save = element("button", { type: "button", onclick: () => openExport(topic, query, list.records(), signal) }, "Export");
@@ -68,7 +70,7 @@ async function openMessages(root, route, topic, signal) {
       const stored = async () => (await readStored(topic, [record], { signal }))[0];
       const onAgain = () => stored().then((bytes) => write(record, bytes), (error) => announce(error.message, "bad"));
       const again = element("button", { type: "button", onclick: onAgain }, "Produce again");
-      const view = createRecordView(page, record, { stored, onClose: closeRecord, actions: [again] });
+      const view = createRecordView(page, record, { stored, onClose: closeRecord, actions: [again], queues: queuesOf(record) });
       if (panel.isConnected) panel.replaceWith(view); // else another record was opened meanwhile
     };
     showBeside(panel);
