@@ -59,10 +59,11 @@ LAST_PARTITION: Final = 999_999
 @data_directory_option
 @watch_option
 def status(*, data_directory: str, watch_s: float | None) -> None:
-    """Show cluster health: nodes, leaders, replicas, lag, and how to solve problems.
+    """Show cluster health: nodes, leaders, replicas, lag, and how to fix problems.
 
-    Only partitions with problems are listed, the worst first; kraft partition list shows all. --format wide adds
-    addresses and log files. Exit code 5 means that there is a problem, or that a check has not run yet.
+    Each problem comes with the path of its runbook. Only partitions with problems are listed, the worst first; kraft
+    partition list shows all. --format wide adds addresses and log files. Exit code 5 means that there is a problem, or
+    that a check has not run yet.
 
     The command shows the cluster that -b or --command-config names. Without these it shows the cluster in --data-dir,
     or else the cluster at 127.0.0.1:8082. The last line of the output says which cluster it is.
@@ -269,7 +270,7 @@ def _local_reasons(nodes: list[NodeStatus]) -> list[Finding]:
     reasons += [
         Finding(
             Condition.CERTIFICATE_EXPIRES,
-            f"the certificate of node {row['node_id']} ends on {row['certificate_ends']}: kraft up renews it",
+            f"the certificate of node {row['node_id']} expires on {row['certificate_ends']}: kraft up renews it",
         )
         for row in nodes
         if row.get("certificate_ends", soon) < soon

@@ -14,7 +14,7 @@ from broker.health.conditions import CONDITIONS
 from cli.client.cluster_partitions import TROUBLES, behind_of, name_of, state_of
 from cli.cluster import state_text
 from cli.diagnosis.status_document import NodeStatus, Status
-from cli.diagnosis.verdict import VERDICT_COLORS, verdict_of
+from cli.diagnosis.verdict import OFFLINE, VERDICT_COLORS, size_text, verdict_of
 from cli.local.data_directory import display_path
 from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import styled
@@ -22,9 +22,7 @@ from cli.terminal.rendering import Column, Columns, Document, count, fitting_col
 from kraft_log.api_types import ConditionData, PartitionData
 from runtime.manual import MANUAL
 
-OUT_OF_SERVICE: Final = "out of service"
-"""The state shown for a fenced node. Only a node of this machine whose process is gone is known to be `down`."""
-_STATE_COLOURS: Final = {"ready": "green", "down": "red", OUT_OF_SERVICE: "red"}
+_STATE_COLOURS: Final = {"ready": "green", "down": "red", OFFLINE: "red"}
 
 
 def silent_nodes(reason: str) -> list[int]:
@@ -83,7 +81,7 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
     columns = [column for column in NODES if document["data_dir"] or column.heading not in ("PID", "LOG")]
     silent = {node_id for reason in document["reasons"] for node_id in silent_nodes(reason)}
     nodes: list[NodeStatus] = [
-        row | {"state": OUT_OF_SERVICE}
+        row | {"state": OFFLINE}
         if row["state"] == "fenced" or (row["node_id"] in silent and row["state"] != "down")
         else row
         for row in document["nodes"]
@@ -102,11 +100,11 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
     for notice in document["notices"]:
         yield from _wrap(f"Notice: {notice}", indent="")
     for note in document["keeping"]:
-        yield from _wrap(f"Keeping: {note}", indent="")
+        yield from _wrap(f"Automatic repair: {note}", indent="")
     for hint in document["hints"]:
         yield from _wrap(hint, indent="")
     place = f"Data: {display_path(Path(document['data_dir']))}  " if document["data_dir"] else ""
-    place += f"Asked: {document['server']}  " if document["server"] else ""
+    place += f"Server: {document['server']}  " if document["server"] else ""
     place += f"Cluster: {document['cluster_id']}"
     summary = _summary(document)
     yield from [summary + place] if len(summary + place) <= (terminal_columns() or 10_000) else [summary, place]
@@ -181,13 +179,17 @@ def _total_text(document: Status) -> str | None:
     """Return a line that says how many partitions are troubled, or None if the table already lists them all."""
     most, state = max((document[trouble.counted_in] or 0, trouble.state) for trouble in TROUBLES)
     rows_count = len(document["troubled_partitions"])
-    return f"... {most:,} in all: kraft partition list --{state}" if most > rows_count else None
+    return f"... {most:,} in total: kraft partition list --{state}" if most > rows_count else None
 
 
 def _summary(document: Status) -> str:
     if document["topics_count"] is None or document["partitions_count"] is None:
         return ""
     internal = document["internal_topics"]
-    topics, partitions = document["topics_count"] - len(internal), document["partitions_count"] - sum(internal.values())
-    text = count(topics, "topic") + (f" with {count(partitions, 'partition')}" if topics else "")
-    return text + (f", {count(sum(internal.values()), 'internal partition')}" if internal else "") + ".  "
+    text = size_text(
+        topics_count=document["topics_count"],
+        partitions_count=document["partitions_count"],
+        internal_topics=len(internal),
+        internal_partitions=sum(internal.values()),
+    )
+    return f"{text}.  "

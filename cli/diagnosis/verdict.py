@@ -1,12 +1,16 @@
-"""The words with which `kraft status` and `kraft top` sum up a cluster's health."""
+"""The words with which `kraft status` and `kraft top` sum up a cluster's health and size."""
 
 from collections.abc import Collection
 from typing import Final
+
+from cli.terminal.rendering import count
 
 WELL: Final = "All well"
 NOT_KNOWN: Final = "NOT KNOWN YET"
 NOT_WELL: Final = "NOT WELL"
 VERDICT_COLORS: Final = {WELL: "green", NOT_KNOWN: "yellow", NOT_WELL: "red"}
+OFFLINE: Final = "offline"
+"""The state shown for a fenced node. Only a node of this machine whose process is gone is known to be `down`."""
 
 
 def verdict_of(reasons: Collection[str]) -> str:
@@ -14,3 +18,13 @@ def verdict_of(reasons: Collection[str]) -> str:
     if not reasons:
         return WELL
     return NOT_KNOWN if all(reason.startswith("not known yet: ") for reason in reasons) else NOT_WELL
+
+
+def size_text(*, topics_count: int, partitions_count: int, internal_topics: int, internal_partitions: int) -> str:
+    """Return a text such as `2 topics with 11 partitions, 57 internal partitions`.
+
+    The first two counts are the cluster's totals. The text counts internal topics apart, as the console does.
+    """
+    topics, partitions = topics_count - internal_topics, partitions_count - internal_partitions
+    text = count(topics, "topic") + (f" with {count(partitions, 'partition')}" if topics else "")
+    return text + (f", {count(internal_partitions, 'internal partition')}" if internal_partitions else "")

@@ -1,6 +1,6 @@
 """Combines the latest readings of a cluster's health, groups and nodes into the report that `kraft top` shows.
 
-Each node is asked for its own metrics. If a node does not answer, the report says so and still shows the other nodes.
+Each node is asked for its own metrics. If a node does not respond, the report says so and still shows the other nodes.
 """
 
 import time
@@ -34,7 +34,7 @@ class ClusterView:
     """Polls a cluster in background threads from its creation until `close`, and builds reports from the readings."""
 
     def __init__(self, invocation: Invocation, interval_s: float, *, internal: bool) -> None:
-        """Read the cluster's state once, and start the pollers. Raise Failure if no node answers."""
+        """Read the cluster's state once, and start the pollers. Raise Failure if no node responds."""
         self._invocation = invocation
         self._interval_s = interval_s
         self._internal = internal
@@ -83,6 +83,9 @@ class ClusterView:
             "notice": self._notices[-1] if self._notices else None,
             "topics_count": state.health and state.health["topics_count"],
             "partitions_count": state.health and state.health["partitions_count"],
+            # Nodes of older releases do not count the internal topics apart.
+            "internal_topics_count": state.health and state.health.get("internal_topics_count", 0),
+            "internal_partitions_count": state.health and state.health.get("internal_partitions_count", 0),
             "requests_per_s": _rounded(sum(found.requests for found in known)) if known else None,
             **_traffic(total(found.traffic for found in known) if known else None),
             "nodes": [self._node_row(broker, rates.get(broker["broker_id"])) for broker in state.brokers],
@@ -123,12 +126,12 @@ class ClusterView:
         fenced = {broker["broker_id"] for broker in state.brokers if broker["is_fenced"]}
         for broker_id, poller in self._nodes.items():
             if isinstance(poller.failure, RequestFailure):
-                yield f"node {broker_id} gives no metrics: {poller.failure.message}"
+                yield f"the metrics of node {broker_id} can't be read: {poller.failure.message}"
             elif poller.failure is not None and broker_id not in fenced:  # else it is among the health's reasons
                 yield f"this machine can't reach node {broker_id}: {poller.failure.problem}"
         yield from state.health["reasons"] if state.health else ()
         if self._groups.failure is not None and self._cluster.failure is None:
-            yield f"the lags of groups are not up to date: {self._groups.failure.message}"
+            yield f"the consumer lag is out of date: {self._groups.failure.message}"
 
     def _node_row(self, broker: BrokerData, rates: NodeRates | None) -> Row:
         poller = self._nodes.get(broker["broker_id"])

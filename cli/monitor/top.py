@@ -31,20 +31,20 @@ REDRAW_S: Final = 1.0
     *("-n", "--count", "reports_count"),
     type=click.IntRange(min=0),
     metavar="N",
-    help="Print N reports one after another instead of redrawing the screen. With 0, go on until Ctrl-C.",
+    help="Print N reports one after another instead of redrawing the screen. With 0, continue until Ctrl-C.",
 )
 @internal_option
 def top(*, interval_s: float, reports_count: int | None, internal: bool) -> None:
-    """Watch the cluster: its problems, its nodes, the groups with the most lag and the busiest topics.
+    """Watch the cluster: its problems, its nodes, consumer lag, queues and the busiest topics.
 
-    Keys: q quits, s sorts the topics by another column. Without a terminal it prints one report and ends.
+    Keys: q quits, s sorts the topics by another column. Without a terminal it prints one report and exits.
 
     \b
       kraft top
       kraft top --format ndjson -n 0 --interval 10 >> traffic.ndjson
 
-    It asks every node for its metrics, so this machine must be able to reach all nodes. Whether a group's lag grows or
-    falls is judged from the last 30 seconds.
+    The command reads the metrics of every node, so this machine must be able to reach all nodes. The change of a
+    group's lag is measured over the last 30 seconds.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     if invocation.format == "json" and reports_count not in (None, 1):

@@ -8,7 +8,7 @@ import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from cli.diagnosis.verdict import VERDICT_COLORS, verdict_of
+from cli.diagnosis.verdict import OFFLINE, VERDICT_COLORS, size_text, verdict_of
 from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import fit, printable, styled, width_of
 from cli.terminal.rendering import age, count, size
@@ -78,8 +78,8 @@ _TRAFFIC: Final = (
     _Column("IN/S", _size("bytes_in_per_s")),
     _Column("OUT/S", _size("bytes_out_per_s")),
 )
-STATE_WORDS: Final = {"down": "no answer", "fenced": "out of service"}
-"""The words for two states of the JSON report. A node that does not answer may be cut off, and not down."""
+STATE_WORDS: Final = {"down": OFFLINE, "fenced": OFFLINE, "no answer": "unreachable"}
+"""The words for three states of the JSON report. An unreachable node serves the cluster, but not this machine."""
 NODES: Final = (
     _Column("NODE", lambda row: str(row["node_id"]), to_right=False),
     _Column("STATE", lambda row: STATE_WORDS.get(row["state"]) or row["state"], to_right=False),
@@ -94,7 +94,7 @@ GROUPS: Final = (
     _Column("MEMBERS", _number("members_count")),
     _Column("LAG", _number("lag")),
     _Column("CHANGE", _growth),
-    _Column("MOST OF IT IN", _behind_most, to_right=False),
+    _Column("MAX LAG IN", _behind_most, to_right=False),
     _Column("TYPE", lambda row: row["type"].lower(), to_right=False),
 )
 QUEUES: Final = (
@@ -141,7 +141,14 @@ def lines(report: Row, *, space: Space | None = None, order: str = "traffic") ->
 def _summary(report: Row, columns: int, *, reasons_max: int) -> list[str]:
     counts = [count(len(report["nodes"]), "node")]
     if report["topics_count"] is not None:
-        counts += [count(report["topics_count"], "topic"), count(report["partitions_count"], "partition")]
+        counts.append(
+            size_text(
+                topics_count=report["topics_count"],
+                partitions_count=report["partitions_count"],
+                internal_topics=report["internal_topics_count"],
+                internal_partitions=report["internal_partitions_count"],
+            )
+        )
     word = verdict_of(report["reasons"])
     first = _styled(word, VERDICT_COLORS[word]) + f": {', '.join(counts)}"
     reasons = [line for reason in report["reasons"] for line in _wrapped(printable(reason), columns)]

@@ -145,7 +145,7 @@ async def test_a_topic_named_like_all_topics_shows_only_its_own_settings(tab, cl
     create(cluster, "beside")
     await tab.goto(address(cluster, "/console/topics?topic=-&show=settings"))
     await tab.get_by_placeholder("Search settings").fill("segment.jitter.ms")
-    await expect(tab.get_by_role("table", name="Without effect settings").locator("tr")).to_have_count(1)
+    await expect(tab.get_by_role("table", name="No effect settings").locator("tr")).to_have_count(1)
 
 
 @pytest.mark.long
@@ -164,8 +164,8 @@ async def test_a_queue_shows_its_jobs_by_state(tab, cluster):
         cluster, "POST", "/share-groups/senders/records:acknowledge", {"reject": [job["receipt"]], "reason": "<b>x</b>"}
     )
     await expect(tab.get_by_role("table", name="Dead letters")).to_contain_text("<b>x</b>")
-    await button(tab, "Try all again").click()
-    await button(tab.get_by_role("dialog"), "Try again").click()
+    await button(tab, "Retry all").click()
+    await button(tab.get_by_role("dialog"), "Retry").click()
     await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Acquired2Delayed0Dead letters0")
     ask(cluster, "PUT", "/groups/senders/configs/share.paused", {"value": "true"})
     await expect(tab.locator(".tiles").first).to_contain_text("Statepaused")
@@ -193,14 +193,14 @@ async def test_a_delayed_a_hanging_and_a_dead_job_are_found_from_the_overview(ta
         tab.get_by_role("grid", name="Running and delayed jobs"),
         tab.get_by_role("table", name="Dead letters"),
     )
-    await expect(jobs).to_contain_text(re.compile(r"0alicerunningfor .*1alicedelayednext try in .* min1 of 5.no paper"))
+    await expect(jobs).to_contain_text(re.compile(r"0alicerunningfor .*1alicedelayedretry in .* min1 of 5.no paper"))
     await expect(letters).to_contain_text("invoices-0 at 2alice<b>dead</b>")
     await tab.get_by_label("Offset", exact=True).fill("2")
     await button(tab, "Find job").click()
     await expect(tab.get_by_label("State of the record")).to_contain_text("dead 1 of 5 deliveries")
     await button(letters, "Discard").click()
     await button(tab.get_by_role("dialog"), "Discard").click()
-    await expect(tab.get_by_text("None waits.")).to_be_visible()
+    await expect(tab.get_by_text("No dead letters.")).to_be_visible()
     await jobs.get_by_role("link", name="invoices-0 at 0").click()
     await expect(tab.locator(".record")).to_contain_text("hangs")
     await expect(tab.get_by_role("region", name="Queues")).to_contain_text("printersrunning for")
@@ -218,7 +218,7 @@ async def test_a_name_that_browsers_drop_from_a_path_reaches_no_other_group(tab,
 async def test_each_setting_has_its_meaning_and_its_default(tab, cluster):
     create(cluster, "kept")
     await tab.goto(address(cluster, "/console/topics?topic=kept&show=settings"))
-    await expect(tab.locator("summary b")).to_have_text(["Common", "Other", "Without effect"])
+    await expect(tab.locator("summary b")).to_have_text(["Common", "Other", "No effect"])
     await expect(tab.get_by_text("segment.jitter.ms")).to_be_hidden()
     await button(tab, "Change retention.ms").click()
     dialog = tab.get_by_role("dialog")
@@ -245,7 +245,7 @@ async def test_one_changes_a_setting_of_all_nodes_on_the_page_of_one(tab, cluste
     await button(tab, "Change log.retention.bytes").click()
     await tab.get_by_label("Value").fill("1099511627776")
     await button(tab, "Save").click()
-    await expect(tab.get_by_role("table", name="Changed settings")).to_contain_text("(1 TiB) all nodes")
+    await expect(tab.get_by_role("table", name="Changed settings")).to_contain_text("(1.1 TB) all nodes")
     await button(tab, "Change log.retention.bytes").click()
     await tab.get_by_label("Use the default").check()
     await button(tab, "Save").click()
@@ -309,7 +309,7 @@ async def test_one_sees_a_lag_and_resets_it_after_a_dry_run(tab, cluster):
     await button(tab, "Reset offsets").click()
     dialog = tab.get_by_role("dialog")
     await expect(dialog).to_contain_text("2 of 2 partitions would change")
-    await dialog.get_by_label("Read again from").select_option("Some records back or on")
+    await dialog.get_by_label("Read again from").select_option("A shift by a number of records")
     await dialog.get_by_label("Where").fill("-3")
     await expect(await row(dialog, "What would change", re.compile("read.*10.*7.*3"))).to_be_visible()
     assert {0: 10, 1: 10} == committed(cluster, group), "nothing has changed yet"
@@ -344,12 +344,12 @@ async def test_one_creates_a_user_with_a_right_and_a_quota(tab, cluster):
     await dialog.get_by_label("Password").fill("a long password")
     await button(dialog, "Create").click()
     await row(tab, "Users", "zoë")
-    await button(tab, "Add right").click()
+    await button(tab, "Add ACL").click()
     await dialog.get_by_label("User").fill("zoë")
     await dialog.get_by_label("Operation").select_option("write")
     await dialog.get_by_label("Name").fill("bills-*")
     await button(dialog, "Add").click()
-    right = await row(tab, "Rights", "topic bills-*")
+    right = await row(tab, "ACLs", "topic bills-*")
     (acl,) = ask(cluster, "GET", "/acls")["data"]
     assert ("User:zoë", "WRITE", "bills-", "PREFIXED") == tuple(
         acl[name] for name in ("principal", "operation", "resource_name", "pattern_type")
@@ -380,10 +380,10 @@ async def test_one_tries_out_an_operation(tab, cluster):
     await expect(operation).to_contain_text(f"curl -s {address(cluster, C)}/topics/tried")
     await button(operation, "Send").click()
     await expect(operation).to_contain_text("200 OK")
-    await expect(operation.get_by_label("Answer")).to_contain_text('"topic_name": "tried"')
+    await expect(operation.get_by_label("Response")).to_contain_text('"topic_name": "tried"')
     await operation.locator("input[name=topic]").fill("none")
     await button(operation, "Send").click()
-    await expect(operation.get_by_label("Answer")).to_contain_text("40401")
+    await expect(operation.get_by_label("Response")).to_contain_text("40401")
     await tab.goto(address(cluster, "/console/docs?operation=produceRecord"))
     bodies = tab.locator("#produceRecord").get_by_role("table")
     await expect(bodies.locator("th")).to_have_text(["body", "writes"])

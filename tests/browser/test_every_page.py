@@ -49,7 +49,7 @@ async def click_through(tab, health, check):
         await check()
 
     await go(tab, "Pages", "Overview")
-    await sees(line(tab, "Groups that are behind", GROUP).filter(has_text="4,999"))
+    await sees(line(tab, "Consumer lag", GROUP).filter(has_text="4,999"))
     await go(tab, "Pages", "Topics")
     await tab.get_by_placeholder("Search topics").fill("visits")
     await sees(line(tab, "Topics", "visits"))
@@ -135,8 +135,8 @@ async def test_all_pages_work_and_warn_while_a_node_is_dead(tab, cluster, visits
     await tab.goto(f"{home(cluster)}/console")
     cluster[3].kill()
     try:
-        await expect(tab.get_by_text("The cluster needs help:")).to_be_visible()
-        await click_through(tab, "Node 3 is out of service", has_no_error)
+        await expect(tab.get_by_text("The cluster is unhealthy:")).to_be_visible()
+        await click_through(tab, "Node 3 is offline", has_no_error)
     finally:
         cluster[3].start()
         cluster.wait_well("visits", 1)
@@ -157,7 +157,7 @@ async def test_the_overview_has_the_busiest_topics_and_loads_only_its_own_files(
     create(cluster, "busy")
     write(cluster, "busy", *[{"value": text("x" * 500_000)}] * 4)
     await tab.goto(f"{home(cluster)}/console")
-    await expect(line(tab, "Busiest topics", "busy")).to_contain_text("KiB")
+    await expect(line(tab, "Busiest topics", "busy")).to_contain_text("kB")
     await expect(tab.get_by_role("img", name=re.compile(r"Bytes per second: written \d"))).to_be_visible()
     loaded = await tab.evaluate("performance.getEntriesByType('resource').map((one) => one.name)")
     assert [] == [name for name in loaded if "record_" in name or not name.startswith(home(cluster))]

@@ -102,7 +102,7 @@ async def test_the_page_says_which_partition_is_missing(tab, cluster, orders):
 
     await tab.route("**/orders/partitions", without_a_leader)
     await tab.goto(address(cluster, "orders"))
-    await expect(tab.get_by_role("alert")).to_contain_text("leader of partition 1 does not answer")
+    await expect(tab.get_by_role("alert")).to_contain_text("leader of partition 1 does not respond")
     await expect(rows(tab).first).to_contain_text("k299")
 
 
@@ -231,7 +231,7 @@ HOSTILE = {
     "schema-avro": (octets(b"\0\0\0\0\x2a\x06Ann"), "This is not decoded"),
     "deep": (text("[" * 20_000 + "]" * 20_000), "▾["),
     "large": (text(json.dumps({"rows": [{"n": n, "text": "x" * 80} for n in range(90_000)]})), '"rows": ['),
-    "gone": (None, "a deletion"),
+    "gone": (None, "a tombstone"),
 }  # fmt: skip
 
 
@@ -245,7 +245,7 @@ async def test_whatever_a_record_holds_is_shown_as_text(tab, cluster):
     record = tab.get_by_label("Record", exact=True)
     for key, (_, shown) in HOSTILE.items():
         await rows(tab).filter(has_text=re.compile(rf"\d{key}")).click()
-        await expect(record.locator("section").first).to_contain_text(key)
+        await expect(record.locator("section:visible").first).to_contain_text(key)
         await expect(record).to_contain_text(shown)
         await expect(record).to_contain_text("<i>")
     assert await tab.evaluate("window.broken === undefined")

@@ -393,7 +393,7 @@ def test_status_lists_troubled_partitions_the_worst_first(kraft, answering):
     assert lines[0].startswith("NOT WELL: 3 of 4 nodes ready, node 1 is the controller, 1 partition without a leader, ")
     assert "  - 1 partition (pay-2) has no leader: waiting for any of the brokers [3], start them" == lines[1]
     assert "1,234" in lines[5]
-    assert "4 out of service observer" == " ".join(lines[7].split()[:5])
+    assert "4 offline observer" == " ".join(lines[7].split()[:3])
     assert ["pay-2", "pay-0"] == [line.split()[0] for line in lines if line.startswith("pay-")]
     document = json.loads(kraft("status", *FOLDER, "--format", "json").out)
     assert (False, 2) == (document["healthy"], len(document["troubled_partitions"]))

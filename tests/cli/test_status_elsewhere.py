@@ -27,7 +27,7 @@ def test_the_given_node_reports_the_state_of_its_cluster(kraft, cluster, replica
     assert "All well: 4 of 4 nodes ready, node 1 is the controller" == lines[0]
     assert ["NODE", "STATE", "ROLE", "LEADS", "IN", "SYNC", "BEHIND", "HTTP"] == lines[2].split()
     assert ["controller", "voter", "voter", "observer"] == [line.split()[2] for line in lines[3:7]]
-    assert f"1 topic with 2 partitions.  Asked: {cluster.address}  Cluster: {replication.cluster_id}" == lines[-1]
+    assert f"1 topic with 2 partitions.  Server: {cluster.address}  Cluster: {replication.cluster_id}" == lines[-1]
     assert all(len(line) <= 80 for line in lines[:-1])
     cluster.add_topic("__consumer_offsets", 50)
     assert "1 topic with 2 partitions, 50 internal partitions.  " in kraft("status", "-b", cluster.address).out

@@ -33,7 +33,7 @@ def test_a_report_has_rates_groups_and_topics(kraft, cluster):
         ((one["consumer_group_id"], one["lag"]) for one in first["groups"]), reverse=True
     )
     text = kraft("top", "--interval", "0.5")
-    assert text.out.startswith("All well: 1 node, 1 topic, 1 partition\n"), text
+    assert text.out.startswith("All well: 1 node, 1 topic with 1 partition\n"), text
     assert r"a\x1b]0;title\x07\nb\x9b31m\u202e" in text.out
     assert (2, True) == ((refused := kraft("top", "--format", "json", "-n", "2")).code, "ndjson" in refused.err)
 
@@ -104,6 +104,8 @@ def test_a_report_fits_the_screen(space):
         "reasons": [f"{number} " + "reason " * 60 for number in range(9)],
         "topics_count": 1000,
         "partitions_count": 10_000,
+        "internal_topics_count": 1,
+        "internal_partitions_count": 50,
         **traffic,
         "nodes": [{"node_id": number, **facts, **traffic} for number in range(1, 30)],
         "groups": [{"consumer_group_id": "グループ" * 50, "max_lag_partition_id": 0, **lag}] * 50,
@@ -113,9 +115,10 @@ def test_a_report_fits_the_screen(space):
     shown = lines(report, space=space)
     assert len(shown) <= space.rows
     assert [] == [line for line in shown[1:] if width_of(line) > space.columns and not line.startswith("1,234")]
+    assert "NOT WELL: 29 nodes, 999 topics with 9,950 partitions, 50 internal partitions" == shown[0]
     assert "  - 0 reason" in shown[1]
     assert any(line.startswith("NODE (") for line in shown)
-    assert space.rows < 20 or ["1", "out", "of"] in [line.split()[:3] for line in shown]
+    assert space.rows < 20 or ["1", "offline"] in [line.split()[:2] for line in shown]
 
 
 def test_text_is_cut_by_the_columns_that_it_takes():

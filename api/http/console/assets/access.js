@@ -1,4 +1,4 @@
-// Who may do what: users, their rights (ACLs) and their quotas.
+// Who may do what: users, their ACLs and their quotas.
 
 import { createUser, deleteUser, grantRight, setControl, setPassword, setQuota } from "./access_changes.js";
 import { badge, choice, element, pageHead, show } from "./elements.js";
@@ -12,9 +12,9 @@ export const title = "Access";
 
 const LOAD_MS = 10_000;
 const MEANINGS = {
-  off: "Every client may do everything: the rights below are not applied.",
-  report: "Every client may do everything. Below is what would be refused.",
-  on: "Clients may do only what the rights below allow.",
+  off: "Every client may do everything: the ACLs below are not enforced.",
+  report: "Every client may do everything. Requests that the ACLs would deny are listed below.",
+  on: "Clients may do only what the ACLs below allow.",
 };
 const decimalBytes = (value) => (value < 100_000 ? `${rate(value / 1000)} kB/s` : `${rate(value / 1_000_000)} MB/s`); // as `kraft quota`
 const LIMITS = {
@@ -29,27 +29,27 @@ export function open(root) {
   const problem = element("div");
   const control = element("div", { class: "toolbar" });
   const refused = element("div", { class: "pane" });
-  const refusals = createTable({ label: "Refused", columns: [...rightColumns, { title: "Times", cell: (one) => count(one.count), isNumber: true, width: "80px", order: (one) => one.count }] });
+  const refusals = createTable({ label: "Denied", columns: [...rightColumns, { title: "Times", cell: (one) => count(one.count), isNumber: true, width: "80px", order: (one) => one.count }] });
   const users = createTable({
     label: "Users",
     empty: "There are no users",
     columns: [
       { title: "User", cell: (one) => one.user_name, order: (one) => one.user_name },
-      { title: "Logs in by", cell: (one) => one.mechanisms.join(", "), isWide: true },
+      { title: "Authentication", cell: (one) => one.mechanisms.join(", "), isWide: true },
       { title: "", cell: (one) => [button("Password", setPassword, one.user_name), button("Delete", deleteUser, one.user_name)], width: "205px", class: "end" },
     ],
   });
   const rights = createTable({
-    label: "Rights",
-    empty: "No right",
+    label: "ACLs",
+    empty: "There are no ACLs",
     columns: [...rightColumns, { title: "", cell: (one) => button("Remove", removeRight, one), width: "90px", class: "end" }],
   });
   const quotas = createTable({
     label: "Quotas",
-    empty: "No quota: clients may use what the nodes can give",
+    empty: "There are no quotas, so clients are not throttled",
     columns: [
       { title: "For", cell: quotaOwner },
-      { title: "At most", cell: (one) => Object.entries(one.limits).map(([name, value]) => `${LIMITS[name][0]} ${LIMITS[name][1](value)}`).join(", "), width: "45%" },
+      { title: "Limits", cell: (one) => Object.entries(one.limits).map(([name, value]) => `${LIMITS[name][0]} ${LIMITS[name][1](value)}`).join(", "), width: "45%" },
       { title: "", cell: (one) => button("Remove", removeQuota, one), width: "90px", class: "end" },
     ],
   });
@@ -74,7 +74,7 @@ export function open(root) {
       loading.now();
     };
     show(control, choice("Access control", [["off", "Off"], ["report", "Report"], ["on", "On"]], state.control, change), element("span", { class: "muted" }, MEANINGS[state.control]));
-    show(refused, state.refusals.length > 0 && [element("h2", {}, state.control === "on" ? "Refused lately" : "Would be refused"), refusals.root]);
+    show(refused, state.refusals.length > 0 && [element("h2", {}, state.control === "on" ? "Recently denied" : "Would be denied"), refusals.root]);
     refusals.setRows(state.refusals);
   }
 
@@ -86,7 +86,7 @@ export function open(root) {
     control,
     refused,
     section("Users", users, button("Create user", createUser, null, "")),
-    section("Rights", rights, button("Add right", grantRight, null, "")),
+    section("ACLs", rights, button("Add ACL", grantRight, null, "")),
     section("Quotas", quotas, button("Set quota", setQuota, null, "")),
   );
   const loading = keepLoaded(problem, load, LOAD_MS);
@@ -119,12 +119,12 @@ function quotaOwner({ entity }) {
 }
 
 async function removeRight({ kind, metadata, cluster_id, ...acl }) {
-  return done(call("deleteKafkaAcls", acl), "The right is removed.");
+  return done(call("deleteKafkaAcls", acl), "Removed the ACL.");
 }
 
 async function removeQuota({ entity, limits }) {
   const none = Object.fromEntries(Object.keys(limits).map((name) => [name, null]));
-  return done(call("updateKraftQuotas", {}, { body: { data: [{ entity, limits: none }] } }), "The quota is removed.");
+  return done(call("updateKraftQuotas", {}, { body: { data: [{ entity, limits: none }] } }), "Removed the quota.");
 }
 
 async function done(change, text) {

@@ -32,7 +32,7 @@ export function setPassword(user) {
   return openForm({
     title: `New password for ${user}`,
     action: "Set password",
-    fields: [field("Password", password, "The old one ends at once.")],
+    fields: [field("Password", password, "The old password stops working at once.")],
     submit: () => call("updateKraftUserPassword", { user }, { body: { password: password.value } }),
   });
 }
@@ -42,7 +42,7 @@ export function deleteUser(user) {
     title: `Delete ${user}`,
     action: "Delete user",
     isDangerous: true,
-    fields: [element("p", {}, "The user can no longer log in. Its rights stay, for the next user of that name.")],
+    fields: [element("p", {}, "The user can no longer log in. The user's ACLs stay, and apply to a new user with the same name.")],
     submit: () => call("deleteKraftUser", { user }),
   });
 }
@@ -54,7 +54,7 @@ export function grantRight() {
   const kind = select({ onchange: onKind }, Object.keys(OPERATIONS).map(words), "TOPIC");
   const name = element("input", { required: true, autocomplete: "off", spellcheck: "false" });
   const host = element("input", { placeholder: "anywhere", autocomplete: "off" });
-  const nameField = field("Name", name, "“orders”, “orders-*” for all that begin so, “*” for all");
+  const nameField = field("Name", name, "“orders”, “orders-*” for a prefix, “*” for all");
 
   function onKind() {
     operation.replaceChildren(...select({}, OPERATIONS[kind.value].map(words), "").children);
@@ -76,10 +76,10 @@ export function grantRight() {
   }
 
   return openForm({
-    title: "Add right",
+    title: "Add ACL",
     action: "Add",
     fields: [
-      element("div", { class: "columns" }, field("User", user, "“*” is every user"), field("Allowed", permission), field("Operation", operation)),
+      element("div", { class: "columns" }, field("User", user, "“*” is every user"), field("Permission", permission), field("Operation", operation)),
       element("div", { class: "columns" }, field("On", kind), nameField),
       field("From address", host),
     ],
@@ -89,7 +89,7 @@ export function grantRight() {
 
 export function setQuota() {
   const kind = select({}, [["user", "A user"], ["client_id", "An application, by its client id"]], "user");
-  const name = element("input", { placeholder: "each without a quota of its own", autofocus: true, autocomplete: "off", spellcheck: "false" });
+  const name = element("input", { placeholder: "empty for the default quota", autofocus: true, autocomplete: "off", spellcheck: "false" });
   const megabytes = () => element("input", { type: "number", min: 0.001, step: "any", placeholder: "no limit" });
   const [write, read] = [megabytes(), megabytes()];
   const limit = (input) => (input.value === "" ? null : Number(input.value) * MB);
@@ -99,7 +99,7 @@ export function setQuota() {
     fields: [
       element("div", { class: "columns" }, field("For", kind), field("Name", name)),
       element("div", { class: "columns" }, field("Write, MB/s", write), field("Read, MB/s", read)),
-      element("p", { class: "muted" }, "Each node measures for itself."),
+      element("p", { class: "muted" }, "The limits apply to each node separately."),
     ],
     submit: () => {
       const limits = { producer_byte_rate: limit(write), consumer_byte_rate: limit(read) };
@@ -112,11 +112,11 @@ export function setQuota() {
 export function setControl(control) {
   const texts = {
     off: "Every client may then do everything.",
-    report: "Nothing is refused. This page shows what would be, so that you can add the rights that are missing.",
-    on: "Clients may then do only what the rights allow, also on open connections. “Report” shows first what would be refused.",
+    report: "Nothing is denied. This page lists the requests that would be denied, so that you can add the missing ACLs.",
+    on: "Clients may then do only what the ACLs allow, also on open connections. Use “Report” first to see what would be denied.",
   };
   return openForm({
-    title: `Turn access control ${control === "report" ? "to report" : control}`,
+    title: `Set access control to “${control}”`,
     action: "Change",
     isDangerous: control === "on",
     fields: [element("p", {}, texts[control])],

@@ -14,10 +14,10 @@ const SHORTEST_MS = 300_000;
 const STEPS_MS = [10_000, 60_000, 300_000, 900_000, 3_600_000];
 
 /**
- * `format(value)` gives the texts; `base` is 1024 for bytes; `isWhole`: values have no fractions. Returns `{root, setSeries}`: `setSeries([{name, points}],
+ * `format(value)` gives the texts; `isWhole`: values have no fractions. Returns `{root, setSeries}`: `setSeries([{name, points}],
  * [from, to], remark?)` takes points `[ms, value]` in order; a null value is a gap.
  */
-export function createChart({ title, format, base = 1000, isWhole = false }) {
+export function createChart({ title, format, isWhole = false }) {
   const plot = drawing("svg", { role: "img", "aria-label": title, height: HEIGHT, onpointermove: onMove, onpointerleave: () => showValues(null) });
   const note = element("small");
   const values = element("span", { class: "values" });
@@ -34,7 +34,7 @@ export function createChart({ title, format, base = 1000, isWhole = false }) {
     show(note, [remark, timeZone.get()].filter(Boolean).join(", "));
     series = next;
     [from, to] = span;
-    highest = roundUp(Math.max(0, ...series.map(({ points }) => points.reduce((most, [, value]) => Math.max(most, value ?? 0), 0))), base);
+    highest = roundUp(Math.max(0, ...series.map(({ points }) => points.reduce((most, [, value]) => Math.max(most, value ?? 0), 0))));
     draw();
     showValues(null);
   }
@@ -99,12 +99,11 @@ export function lastHour(series) {
   return [Math.max(now - HOUR_MS, Math.min(first, now - SHORTEST_MS)), now];
 }
 
-/** The next 1, 2 or 5 times a power of the base's ten. */
-function roundUp(value, base) {
+/** The next 1, 2 or 5 times a power of ten. */
+function roundUp(value) {
   if (value <= 1) return 1;
-  const unit = base ** Math.floor(Math.log(value) / Math.log(base));
-  const power = 10 ** Math.floor(Math.log10(value / unit));
-  return [1, 2, 5, 10].map((digit) => digit * power * unit).find((one) => one >= value);
+  const power = 10 ** Math.floor(Math.log10(value));
+  return [1, 2, 5, 10].map((digit) => digit * power).find((one) => one >= value);
 }
 
 function timesOf(from, to) {

@@ -1,4 +1,4 @@
-// Which node the page talks to: its own, and while that one does not answer, another one of the cluster.
+// Which node the page talks to: its own, and while that one does not respond, another one of the cluster.
 
 import { HOME } from "./addresses.js";
 import { createStore, repeat } from "./store.js";

@@ -36,7 +36,7 @@ const WAYS = {
   },
   integer(part) {
     const octets = octetsOf(part);
-    if (![1, 2, 4, 8].includes(part.size ?? octets.length)) throw new Error("This is no integer, which has 1, 2, 4 or 8 bytes.");
+    if (![1, 2, 4, 8].includes(part.size ?? octets.length)) throw new Error("This is not an integer of 1, 2, 4 or 8 bytes.");
     return { text: String(BigInt.asIntN(8 * octets.length, octets.reduce((sum, octet) => (sum << 8n) + BigInt(octet), 0n))), isJson: true };
   },
   msgpack(part, isCut) {

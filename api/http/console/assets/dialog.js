@@ -53,7 +53,7 @@ export function confirmDeed({ title, text, action, nameToType = null, submit, di
   typed?.addEventListener("input", () => typed.setCustomValidity(visible(typed.value) === visible(nameToType) ? "" : `Type ${visible(nameToType)}`));
   const fields = [
     element("p", {}, text),
-    typed && element("label", { class: "field" }, element("span", {}, "Type ", element("code", {}, nameToType), " to go on"), typed),
+    typed && element("label", { class: "field" }, element("span", {}, "Type ", element("code", {}, nameToType), " to confirm"), typed),
   ];
   return openForm({ title, fields, action, submit, dismissal, isDangerous: true });
 }

@@ -32,7 +32,7 @@ function showOperations(root, route, document) {
     const own = entries.filter(({ operation }) => operation.tags[0] === name);
     return { own, node: element("section", {}, element("h2", {}, name), own.map(({ node }) => node)) };
   });
-  const none = emptyState("No operation has all of these words");
+  const none = emptyState("No operation matches");
   const search = element("input", { type: "search", placeholder: "Search operations", "aria-label": "Search operations", oninput: debounce(filter, 60) });
 
   function filter() {
@@ -45,7 +45,7 @@ function showOperations(root, route, document) {
     none.hidden = sections.some(({ node }) => !node.hidden);
   }
 
-  const intro = element("p", { class: "muted" }, prose(document.info.description), " Make clients for any language from ", element("a", { href: HOME + DOCUMENT }, "openapi.json"), ".");
+  const intro = element("p", { class: "muted" }, prose(document.info.description), " Generate a client for any language from ", element("a", { href: HOME + DOCUMENT }, "openapi.json"), ".");
   show(root, pageHead(document.info.title, search), intro, element("div", { class: "operations" }, sections.map(({ node }) => node), none));
   filter();
   const wanted = entries.find(({ operation }) => operation.operationId === route.query.get("operation"));
@@ -92,7 +92,7 @@ function contents(operation, document) {
   return [
     operation.description && element("div", { class: "prose" }, paragraphs(operation.description)),
     createTrial(operation, document),
-    element("h3", {}, "Answers"),
+    element("h3", {}, "Responses"),
     answers,
   ];
 }

@@ -25,7 +25,7 @@ export function copyBadge(topic) {
 /** The size of records that are on the disks, in the store or in both: the larger one. `stored` is null without a store. */
 export function sizeCell(local, stored) {
   if (local === null || !stored) return bytes(local);
-  return element("span", { title: `${bytes(local)} on the disks, ${bytes(stored)} in the store` }, bytes(Math.max(local, stored)));
+  return element("span", { title: `${bytes(local)} on disk, ${bytes(stored)} in remote storage` }, bytes(Math.max(local, stored)));
 }
 
 /** A bar that is full to `share` (0 to 1), with a text beside it. */

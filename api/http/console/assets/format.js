@@ -6,7 +6,7 @@ const ZONE = "kraft.zone";
 const TIME_MAX = 8e15; // a Date ends soon after
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
-const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+const UNITS = ["B", "kB", "MB", "GB", "TB", "PB"];
 const PERIODS = [[86_400_000, "d"], [3_600_000, "h"], [60_000, "min"], [1000, "s"]];
 
 /** `12,345`; a dash for what is not known. */
@@ -14,11 +14,11 @@ export function count(value) {
   return value === null || value === undefined ? "–" : whole.format(value);
 }
 
-/** `1.5 MiB`. */
+/** `1.5 MB`: decimal units, as the `kraft` command prints them. */
 export function bytes(value) {
   if (value === null || value === undefined) return "–";
   let unit = 0;
-  for (; value >= 1024 && unit < UNITS.length - 1; unit++) value /= 1024;
+  for (; value >= 1000 && unit < UNITS.length - 1; unit++) value /= 1000;
   return `${(unit || value < 10 ? short : whole).format(value)} ${UNITS[unit]}`;
 }
 

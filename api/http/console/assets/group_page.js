@@ -48,11 +48,11 @@ const longestRunText = (jobs) => (typeof jobs.longest_run_ms === "number" ? dura
 function queueTiles(queue) {
   return [
     ["Waiting", count(queue.waiting_count), "Jobs that wait for a worker"],
-    ["Acquired", count(queue.acquired_count), "Jobs that a worker has locked"],
-    ["Delayed", count(queue.delayed_count), "Jobs that were released, and wait for their next try"],
-    ["Dead letters", count(queue.dead_count), "Jobs that were given up, and wait for a person"],
-    ["Dropped", count(queue.dropped_count), "Jobs that were given up without a dead letter"],
-    ["Expired", (queue.expired_count_min < queue.expired_count ? "up to " : "") + count(queue.expired_count), "Jobs that left their topic before they were finished"],
+    ["Acquired", count(queue.acquired_count), "Running jobs, which a worker has locked"],
+    ["Delayed", count(queue.delayed_count), "Jobs that were released, and wait for a retry"],
+    ["Dead letters", count(queue.dead_count), "Jobs that failed for good, and wait to be retried or discarded"],
+    ["Dropped", count(queue.dropped_count), "Jobs that failed for good without a dead letter"],
+    ["Expired", (queue.expired_count_min < queue.expired_count ? "up to " : "") + count(queue.expired_count), "Jobs whose records were deleted before the jobs finished"],
     ["Oldest job", oldestText(queue)],
     ["Longest run", longestRunText(queue), "How long the oldest running job has been with its worker"],
   ];
@@ -72,14 +72,14 @@ export function openGroup(root, route, group) {
 
   const table = createTable({
     label: "Lag by partition",
-    empty: "The group has committed nothing, and reads nothing",
+    empty: "The group has no committed offsets and no assigned partitions",
     columns: [
       { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name), order: (one) => one.topic_name },
       { title: "Partition", cell: (one) => count(one.partition_id), isNumber: true, width: "85px", order: (one) => one.partition_id },
       { title: "Committed", cell: (one) => count(one.current_offset), isNumber: true, isWide: true, order: (one) => one.current_offset, hint: "The next offset that the group reads" },
       { title: "End", cell: (one) => count(one.log_end_offset), isNumber: true, isWide: true, order: (one) => one.log_end_offset },
       { title: "Lag", cell: (one) => count(one.lag), isNumber: true, order: (one) => one.lag },
-      { title: "Change/s", cell: (one) => growthText(change(one)), isNumber: true, width: "95px", order: change, hint: "Of the lag, in the last half minute" },
+      { title: "Change/s", cell: (one) => growthText(change(one)), isNumber: true, width: "95px", order: change, hint: "The change of the lag in the last 30 seconds" },
       { title: "Read by", cell: (one) => one.client_id ?? "–", isWide: true, order: (one) => one.client_id, hint: "The member's client id" },
     ],
   });
@@ -142,18 +142,18 @@ export function openGroup(root, route, group) {
       figures,
       tiles([
         ["State", stateBadge(facts.is_paused ? "PAUSED" : queue?.http_workers.length > 0 ? "STABLE" : facts.state)],
-        ["Lag", count(total), "Messages that the group has yet to read"],
+        ["Lag", count(total), "Consumer lag: records that the group has not read yet"],
         ["Change/s", growthText(perSecond)],
-        ["Caught up", total === 0 ? (shortfall(queue) ?? "yes") : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–", "At the speed of the last half minute"],
+        ["Caught up", total === 0 ? (shortfall(queue) ?? "yes") : isCatchingUp ? `in ${duration((-1000 * total) / perSecond)}` : "–", "Estimated from the last 30 seconds"],
         queue ? ["Workers", count(facts.members_count + queue.http_workers.length)] : ["Members", count(facts.members_count)],
-        ["Type", typeText(facts), "The protocol of its members; a mixed group still has classic ones"],
+        ["Type", typeText(facts), "The group's protocol. A mixed group still has members that use the classic protocol"],
         ["Coordinator", `node ${facts.coordinator_id}`],
       ]),
       queue && tiles(queueTiles(queue)),
       facts.is_paused && notice("warning", "The queue is paused and hands out no jobs, while retention continues. The command kraft group resume ends the pause."),
       queue?.settings[RATE_LIMIT] ? notice("", `The queue is limited to ${queue.settings[RATE_LIMIT]}, over all its workers.`) : null,
       queue?.dropped_count > 0 && notice("warning", `The group has dropped ${counted(queue.dropped_count, "job")} without a dead letter.`),
-      [...new Set(queue?.partitions.map((one) => one.copy_failure))].filter(Boolean).map((text) => notice("warning", `Dead letters wait: ${text}`)),
+      [...new Set(queue?.partitions.map((one) => one.copy_failure))].filter(Boolean).map((text) => notice("warning", `Dead letters can't be written: ${text}`)),
     );
   }
 
@@ -165,7 +165,7 @@ export function openGroup(root, route, group) {
   const remove = async () => {
     const isDone = await confirmDeed({
       title: `Delete ${group}`,
-      text: "The group forgets how far it has read. Its consumers start again where their settings say. The group must have no members.",
+      text: "This deletes the group's committed offsets. Its consumers then start where their settings say, such as auto.offset.reset. The group must have no members.",
       action: "Delete group",
       nameToType: group,
       submit: () => call("deleteKafkaConsumerGroup", { group }),

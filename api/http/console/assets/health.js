@@ -12,7 +12,7 @@ import { createTable } from "./table.js";
 const HEALTH_MS = 4000;
 const NAMED_MAX = 100;
 const TROUBLES = [
-  ["leaderless", "no leader", "bad"],
+  ["leaderless", "without a leader", "bad"],
   ["under_min_isr", "below min ISR", "bad"],
   ["under_replicated", "under-replicated", "warning"],
   ["reassigning", "moving", ""],
@@ -43,11 +43,11 @@ function summaryOf(state) {
   if (state.error) return ["warning", "Health unknown"];
   const fenced = state.fenced_brokers;
   const troubles = [
-    fenced.length > 0 && (fenced.length === 1 ? `Node ${fenced[0]} is out of service` : `${fenced.length} nodes are out of service`),
+    fenced.length > 0 && (fenced.length === 1 ? `Node ${fenced[0]} is offline` : `${fenced.length} nodes are offline`),
     state.leaderless_partitions_count > 0 && `${counted(state.leaderless_partitions_count, "partition")} without a leader`,
   ].filter(Boolean);
   if (isPending(state)) return ["warning", "Not known yet"];
-  if (!state.healthy) return ["bad", troubles.join(", ") || "Needs help"];
+  if (!state.healthy) return ["bad", troubles.join(", ") || "Unhealthy"];
   return state.notices?.length ? ["warning", counted(state.notices.length, "notice")] : ["good", "Healthy"];
 }
 
@@ -74,18 +74,18 @@ export function verdictOf(state) {
   const conditions = new Map(state.conditions?.map((condition) => [condition.message, condition]));
   const named = (text) => [text, conditions.has(text) && conditionLine(conditions.get(text))];
   const list = (texts) => element("ul", {}, texts.map((text) => element("li", {}, named(text))));
-  const [kind, heading] = isPending(state) ? ["warning", "Some checks have not run yet:"] : ["bad", "The cluster needs help:"];
+  const [kind, heading] = isPending(state) ? ["warning", "Some checks have not run yet:"] : ["bad", "The cluster is unhealthy:"];
   return [
     !state.healthy && notice(kind, element("div", {}, element("b", {}, heading), list(state.reasons))),
     (state.notices ?? []).map((text) => notice("warning", element("div", {}, named(text)))),
-    state.keeping?.length > 0 && notice("", list(state.keeping)),
+    state.keeping?.length > 0 && notice("", element("div", {}, element("b", {}, "Automatic repair:"), list(state.keeping))),
   ];
 }
 
 /** The table of partitions in trouble, hidden while there are none. Returns `{root, showState}`. */
 export function createTroubles() {
   const table = createTable({
-    label: "Partitions in trouble",
+    label: "Partitions with problems",
     columns: [
       { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "partitions") }, one.topic_name), order: (one) => one.topic_name },
       { title: "Partition", cell: (one) => count(one.partition_id), isNumber: true, width: "90px", order: (one) => one.partition_id },
@@ -93,7 +93,7 @@ export function createTroubles() {
     ],
   });
   const more = element("small");
-  const root = pane("Partitions in trouble", table.root, more);
+  const root = pane("Partitions with problems", table.root, more);
   root.classList.add("is-low");
   root.hidden = true;
 
@@ -106,7 +106,7 @@ export function createTroubles() {
       }
     }
     const isCut = TROUBLES.some(([name]) => state[`${name}_partitions_count`] > NAMED_MAX);
-    show(more, isCut && `These are the first ${NAMED_MAX} of each state; kraft partition list has all.`);
+    show(more, isCut && `These are the first ${NAMED_MAX} of each state. The command kraft partition list shows all.`);
     root.hidden = worst.size === 0;
     table.setRows([...worst.values()].sort((one, other) => one.topic_name.startsWith("__") - other.topic_name.startsWith("__")));
   }

@@ -37,7 +37,7 @@ export function growthText(perSecond, isAlarming = true) {
 }
 
 export function missingGroups({ is_complete }) {
-  return !is_complete && notice("warning", "Groups may be missing here: one of their coordinators does not answer.");
+  return !is_complete && notice("warning", "Groups may be missing here: one of their coordinators does not respond.");
 }
 
 /** Columns for tables of lags. */
@@ -45,9 +45,9 @@ export const LAG_COLUMNS = {
   group: { title: "Group", cell: (one) => element("a", { href: groupAddress(one.consumer_group_id) }, one.consumer_group_id), order: (one) => one.consumer_group_id },
   topic: { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name), order: (one) => one.topic_name },
   line: { title: "", cell: (one) => sparkline(pointsOf(one)), width: "100px", isWide: true },
-  lag: { title: "Lag", cell: (one) => count(one.lag), isNumber: true, width: "100px", order: (one) => one.lag, hint: "Messages that the group has yet to read" },
-  growth: { title: "Change/s", cell: (one) => growthText(growthOf(one), isFallingBehind(one)), isNumber: true, width: "85px", order: growthOf, hint: "Of the lag, in the last two minutes" },
+  lag: { title: "Lag", cell: (one) => count(one.lag), isNumber: true, width: "100px", order: (one) => one.lag, hint: "Consumer lag: records that the group has not read yet" },
+  growth: { title: "Change/s", cell: (one) => growthText(growthOf(one), isFallingBehind(one)), isNumber: true, width: "85px", order: growthOf, hint: "The change of the lag in the last two minutes" },
 };
 
 /** A column for tables of groups, in which only queues have a value. */
-export const DEAD_COLUMN = { title: "Dead letters", cell: (one) => element("span", { class: one.dead_count > 0 && "warning-text" }, count(one.dead_count)), isNumber: true, width: "105px", order: (one) => one.dead_count, hint: "Jobs of a queue that were given up, and wait for a person" };
+export const DEAD_COLUMN = { title: "Dead letters", cell: (one) => element("span", { class: one.dead_count > 0 && "warning-text" }, count(one.dead_count)), isNumber: true, width: "105px", order: (one) => one.dead_count, hint: "Jobs that failed for good, and wait to be retried or discarded" };

@@ -174,9 +174,9 @@ const addressAt = (node) => node + location.href.slice(HOME.length);
 connection.subscribe(({ home, node }) => {
   const line = document.getElementById("connection");
   if (node === home) return show(line);
-  if (node === null) return show(line, notice("bad", "No node of the cluster answers. The page goes on as soon as one does."));
+  if (node === null) return show(line, notice("bad", "No node of the cluster responds. The page resumes as soon as a node does."));
   const there = element("a", { href: addressAt(node) }, nameOf(node));
-  show(line, notice("warning", element("span", {}, `${nameOf(home)} does not answer. This page goes on with `, there, ".")));
+  show(line, notice("warning", element("span", {}, `${nameOf(home)} does not respond. Switched to `, there, ".")));
 });
 
 // -- the start ------------------------------------------------------------------------------------------------------

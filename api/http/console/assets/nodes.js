@@ -15,10 +15,10 @@ export const title = "Nodes";
 
 const LOAD_MS = 5000;
 const CHARTS = [
-  ["records_in_per_s", { title: "Messages written per second", format: rate }],
+  ["records_in_per_s", { title: "Records written per second", format: rate }],
   ["requests_per_s", { title: "Requests per second", format: rate }],
-  ["bytes_in_per_s", { title: "Written per second", format: bytes, base: 1024 }],
-  ["bytes_out_per_s", { title: "Read per second", format: bytes, base: 1024 }],
+  ["bytes_in_per_s", { title: "Bytes written per second", format: bytes }],
+  ["bytes_out_per_s", { title: "Bytes read per second", format: bytes }],
 ];
 
 export function open(root, route) {
@@ -33,7 +33,7 @@ async function readNodes(signal) {
   const nodes = brokers.data.map((broker) => {
     const isIt = (one) => one.broker_id === broker.broker_id;
     const isVoter = quorum.voters.some((one) => one.node_id === broker.broker_id);
-    const role = broker.broker_id === quorum.leader_id ? "controller" : isVoter ? "voter" : "broker";
+    const role = broker.broker_id === quorum.leader_id ? "controller" : isVoter ? "voter" : "observer";
     const directories = disks.data.find(isIt)?.log_directories;
     return { ...broker, role, directories, version: versions.data.find(isIt)?.version ?? (directories ? "before 0.2" : "–") };
   });
@@ -44,11 +44,11 @@ async function readNodes(signal) {
 function quorumTiles({ leader_id, term, voters, observers, wanted_voters, generation }) {
   return tiles([
     ["Controller", leader_id === null ? element("span", { class: "bad-text" }, "none") : `node ${leader_id}`, "The leader of the metadata quorum"],
-    ["Term", count(term), "Grows with each election"],
+    ["Term", count(term), "The Raft term, which grows with each election"],
     ["Voters", count(voters.length)],
-    ["Wanted voters", wanted_voters === 0 ? "on request" : count(wanted_voters), "How many the cluster keeps by itself"],
+    ["Wanted voters", wanted_voters === 0 ? "manual" : count(wanted_voters), "The number of voters that automatic repair maintains"],
     ["Observers", count(observers?.length), "Running nodes that keep the metadata without a vote"],
-    ["Recoveries", count(generation), "From the loss of a majority of the voters"],
+    ["Recoveries", count(generation), "How often the quorum was recovered after it lost a majority of its voters"],
   ]);
 }
 
@@ -65,9 +65,9 @@ function openList(root, route) {
       { title: "Role", cell: (one) => one.role, order: (one) => one.role, width: "min(100px, 22vw)", hint: "Every node is a broker. Voters elect one of them as the controller" },
       { title: "Version", cell: (one) => one.version, isWide: true, width: "95px", order: (one) => one.version },
       { title: "Address", cell: (one) => [`${one.host}:${one.port} `, one.rack && badge(one.rack)], isWide: true },
-      { title: "Leads", cell: (one) => count(one.leaders_count), isNumber: true, isWide: true, width: "80px", order: (one) => one.leaders_count, hint: "Partitions whose writes it takes" },
+      { title: "Leads", cell: (one) => count(one.leaders_count), isNumber: true, isWide: true, width: "80px", order: (one) => one.leaders_count, hint: "The number of partitions that this node leads" },
       { title: "Replicas", cell: (one) => count(one.replicas_count), isNumber: true, isWide: true, width: "85px", order: (one) => one.replicas_count },
-      { title: "Behind", cell: behindCell, isNumber: true, isWide: true, width: "75px", order: (one) => one.out_of_sync_replicas_count, hint: "Replicas that are not in sync" },
+      { title: "Out of sync", cell: behindCell, isNumber: true, isWide: true, width: "100px", order: (one) => one.out_of_sync_replicas_count, hint: "Replicas that are not in sync" },
       { title: "Disk", cell: (one) => diskCell(one.directories), width: "min(210px, 30vw)", hint: "Space used, over all log directories" },
     ],
   });
@@ -95,7 +95,7 @@ function openNode(root, route, id) {
   const addresses = element("dl", { class: "facts" });
   const disks = createTable({
     label: "Disks",
-    empty: "The node does not answer",
+    empty: "The node does not respond",
     columns: [
       { title: "Log directory", cell: (one) => element("code", { title: one.path }, one.path) },
       { title: "Replicas", cell: (one) => count(one.replicas_count), isNumber: true, isWide: true, width: "85px" },
@@ -109,7 +109,7 @@ function openNode(root, route, id) {
     const node = (await readNodes(signal)).nodes.find((one) => String(one.broker_id) === id);
     if (!node) throw new RequestError(404, { message: `The cluster has no node ${id}.` });
     const facts = [["State", stateBadge(node)], ["Role", node.role], ["Version", node.version], ["Rack", node.rack ?? "–"]];
-    show(figures, tiles([...facts, ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Behind", behindCell(node), "Replicas that are not in sync"]]));
+    show(figures, tiles([...facts, ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Out of sync", behindCell(node), "Replicas that are not in sync"]]));
     const listeners = [...Object.entries(node.listeners), ["HTTP", node.http], ["Peers", node.peer]];
     show(addresses, listeners.map(([name, at]) => [element("dt", {}, name), element("dd", { class: "mono" }, `${at.host}:${at.port}`)]));
     disks.setRows(node.directories ?? []);
@@ -141,7 +141,7 @@ function createCharts(isShown) {
 }
 
 function stateBadge(node) {
-  return node.is_fenced ? badge("out of service", "bad") : node.is_draining ? badge("stopping", "warning") : badge("in service", "good");
+  return node.is_fenced ? badge("offline", "bad") : node.is_draining ? badge("stopping", "warning") : badge("online", "good");
 }
 
 function behindCell({ out_of_sync_replicas_count: behind }) {

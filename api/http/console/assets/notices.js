@@ -10,7 +10,7 @@ export function errorNotice(error, again) {
     "div",
     { class: "notice bad", role: "alert" },
     element("span", {}, error.message),
-    again && element("button", { type: "button", onclick: again }, "Try again"),
+    again && element("button", { type: "button", onclick: again }, "Retry"),
   );
 }
 

@@ -12,14 +12,14 @@ const TARGETS = [
   ["earliest", "The first record"],
   ["latest", "The end: only new records"],
   ["timestamp", "A time"],
-  ["shift", "Some records back or on"],
+  ["shift", "A shift by a number of records"],
   ["offset", "An offset"],
 ];
 const ALL = "";
 
 /** `topics`: those that the group has committed. Returns whether the offsets were reset. */
 export async function resetOffsets(group, topics) {
-  const topic = select({ onchange: preview }, [[ALL, "All that the group has read"], ...topics.map((one) => [one, one])], ALL);
+  const topic = select({ onchange: preview }, [[ALL, "All topics of the group"], ...topics.map((one) => [one, one])], ALL);
   const target = select({ onchange: onTarget }, TARGETS, "earliest");
   const value = element("input", { oninput: debounce(preview, 300) });
   const zone = element("span");
@@ -49,7 +49,7 @@ export async function resetOffsets(group, topics) {
   async function preview() {
     const mine = ++asked;
     const body = wanted();
-    if (body === null) return show(place, element("p", { class: "muted" }, "Say where to."));
+    if (body === null) return show(place, element("p", { class: "muted" }, "Enter the new position."));
     try {
       const { data } = await call("resetKafkaConsumerGroupOffsets", { group }, { body: { ...body, dry_run: true } });
       if (mine === asked) showMoves(data);
@@ -65,9 +65,9 @@ export async function resetOffsets(group, topics) {
       columns: [
         { title: "Topic", cell: (one) => one.topic_name },
         { title: "Partition", cell: (one) => count(one.partition_id), isNumber: true, width: "85px" },
-        { title: "Now", cell: (one) => count(one.old_offset), isNumber: true },
-        { title: "Then", cell: (one) => count(one.new_offset), isNumber: true },
-        { title: "Reads again", cell: (one) => (one.old_offset === null ? "–" : count(one.old_offset - one.new_offset)), isNumber: true, hint: "Negative: skips so many" },
+        { title: "Current offset", cell: (one) => count(one.old_offset), isNumber: true },
+        { title: "New offset", cell: (one) => count(one.new_offset), isNumber: true },
+        { title: "Reads again", cell: (one) => (one.old_offset === null ? "–" : count(one.old_offset - one.new_offset)), isNumber: true, hint: "A negative number means that records are skipped" },
       ],
     });
     table.setRows(moved);
@@ -84,7 +84,7 @@ export async function resetOffsets(group, topics) {
     fields: [element("div", { class: "columns" }, field("Topic", topic), field("Read again from", target), valueField), place],
     submit: async () => {
       const body = wanted();
-      if (body === null) throw new Error("Say where to.");
+      if (body === null) throw new Error("Enter the new position.");
       const reset = (sent) => call("resetKafkaConsumerGroupOffsets", { group }, { body: sent, isRead: sent.dry_run });
       const { data } = await reset({ ...body, dry_run: true });
       const offsets = data.map(({ topic_name, partition_id, new_offset }) => ({ topic_name, partition_id, offset: new_offset }));

@@ -35,19 +35,20 @@ export function open(root) {
     const state = health.get();
     if (!state || state.error) return show(figures);
     const alarm = (number, kind) => element("span", { class: number > 0 && `${kind}-text` }, count(number));
+    const internalCount = state.internal_partitions_count ?? 0;
     const store = state.remote_storage;
     const nodes = `${state.brokers_count - state.fenced_brokers.length} of ${state.brokers_count}`;
     show(
       figures,
       tiles([
-        ["Nodes", element("a", { href: pageAddress("nodes"), class: state.fenced_brokers.length > 0 && "bad-text" }, nodes), "In service"],
-        ["Topics", element("a", { href: pageAddress("topics") }, count(ownTopicsCount(state))), "Without the internal ones"],
-        ["Partitions", count(state.partitions_count - (state.internal_partitions_count ?? 0)), "Without those of internal topics"],
-        ["Without a leader", alarm(state.leaderless_partitions_count, "bad"), "They can neither be written nor read"],
-        ["Below min ISR", alarm(state.under_min_isr_partitions_count, "bad"), "They refuse writes with acks=all"],
-        ["Under-replicated", alarm(state.under_replicated_partitions_count, "warning"), "A replica is out of service or behind"],
-        ["Messages/s", rate(rates), "Written to all topics"],
-        ...(store ? [["Stored", bytes(store.size_bytes), `In the cluster's store; ${bytes(store.waiting_bytes)} wait for it`], ["Checkpoint age", duration(store.checkpoint_age_ms), "What a cluster that is lost whole would lose"]] : []),
+        ["Nodes", element("a", { href: pageAddress("nodes"), class: state.fenced_brokers.length > 0 && "bad-text" }, nodes), "Nodes that are online"],
+        ["Topics", element("a", { href: pageAddress("topics") }, count(ownTopicsCount(state))), "Not counting internal topics"],
+        ["Partitions", [count(state.partitions_count - internalCount), internalCount > 0 && element("small", {}, ` + ${count(internalCount)} internal`)], "Internal partitions hold the cluster's own state, such as committed offsets"],
+        ["Without a leader", alarm(state.leaderless_partitions_count, "bad"), "Partitions that can be neither written nor read. Includes internal partitions"],
+        ["Below min ISR", alarm(state.under_min_isr_partitions_count, "bad"), "Partitions that reject writes with acks=all. Includes internal partitions"],
+        ["Under-replicated", alarm(state.under_replicated_partitions_count, "warning"), "Partitions with a replica that is offline or behind. Includes internal partitions"],
+        ["Records/s", rate(rates), "Records written per second, to all topics"],
+        ...(store ? [["Remote storage", bytes(store.size_bytes), `${bytes(store.waiting_bytes)} more wait for their upload`], ["Checkpoint age", duration(store.checkpoint_age_ms), "If all nodes were lost, the changes since this checkpoint would be lost too"]] : []),
       ]),
     );
   }
@@ -81,8 +82,8 @@ export function open(root) {
 
 function createTrafficCharts(onRate) {
   const traffic = createTraffic();
-  const messages = createChart({ title: "Messages written per second", format: rate });
-  const volume = createChart({ title: "Bytes per second", format: bytes, base: 1024 });
+  const messages = createChart({ title: "Records written per second", format: rate });
+  const volume = createChart({ title: "Bytes per second", format: bytes });
   const root = element("div", { class: "pair" }, messages.root, volume.root);
 
   async function load(signal) {
@@ -101,10 +102,10 @@ function createBusiestTopics() {
   const problem = element("div");
   const table = createTable({
     label: "Busiest topics",
-    empty: "No topic is written or read now",
+    empty: "No topic has traffic now",
     columns: [
       { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name) }, one.topic_name) },
-      { title: "Messages/s", cell: (one) => rate(one.records_in_per_s), isNumber: true, width: "100px", hint: "Written in the last half minute" },
+      { title: "Records/s", cell: (one) => rate(one.records_in_per_s), isNumber: true, width: "100px", hint: "Records written per second, in the last 30 seconds" },
       { title: "Written/s", cell: (one) => bytes(one.bytes_in_per_s), isNumber: true, width: "100px" },
       { title: "Read/s", cell: (one) => bytes(one.bytes_out_per_s), isNumber: true, width: "100px", isWide: true },
     ],
@@ -124,7 +125,7 @@ function createLaggingGroups() {
   const missing = element("div");
   const { group, topic, line, lag, growth } = LAG_COLUMNS;
   let latest = null; // the promise of the latest response
-  const table = createTable({ label: "Groups that are behind", empty: "No group is behind", columns: [group, { ...topic, isWide: true }, line, lag, growth] });
+  const table = createTable({ label: "Consumer lag", empty: "No group has lag", columns: [group, { ...topic, isWide: true }, line, lag, growth] });
 
   /** Those that fall behind come first: a large lag that shrinks needs no help. One that is unknown now stays listed. */
   async function load(signal) {
@@ -140,7 +141,7 @@ function createLaggingGroups() {
     return new Map(data.toReversed().map((one) => [one.consumer_group_id, one.lag]));
   }
 
-  const root = pane(["Groups that are behind", element("a", { href: pageAddress("groups") }, "All groups")], problem, table.root, missing);
+  const root = pane(["Consumer lag", element("a", { href: pageAddress("groups") }, "All groups")], problem, table.root, missing);
   return { root, largestLags, end: keepLoaded(problem, load, LAGS_MS).end };
 }
 
@@ -155,10 +156,10 @@ function createQueues(largestLags) {
     label: "Queues",
     columns: [
       { title: "Queue", cell: (one) => [element("a", { href: groupAddress(one.share_group_id) }, one.share_group_id), ...(one.is_paused ? [" ", badge("paused", "warning")] : [])] },
-      { title: "Waiting", cell: (one) => cell(one.share_group_id, (jobs) => count(jobs?.waiting_count)), isNumber: true, width: "min(110px, 22vw)", hint: "Jobs that wait for a worker" },
-      { title: "Oldest job", cell: (one) => cell(one.share_group_id, (jobs) => duration(jobs?.oldest_age_ms)), isNumber: true, width: "min(100px, 20vw)", hint: "The age of the oldest unfinished job" },
+      { title: "Waiting", cell: (one) => cell(one.share_group_id, (jobs) => count(jobs?.waiting_count)), isNumber: true, width: "min(110px, 21vw)", hint: "Jobs that wait for a worker" },
+      { title: "Oldest job", cell: (one) => cell(one.share_group_id, (jobs) => duration(jobs?.oldest_age_ms)), isNumber: true, width: "min(100px, 22vw)", hint: "The age of the oldest unfinished job" },
       { title: "Workers", cell: (one) => count(one.workers_count), isNumber: true, width: "100px", isWide: true },
-      { ...DEAD_COLUMN, width: "min(105px, 23vw)", order: null },
+      { ...DEAD_COLUMN, width: "min(105px, 26vw)", order: null },
     ],
   });
   const list = pane("Queues", table.root);

@@ -38,7 +38,7 @@ export async function produce(topic, partitions, like = null, stored = like) {
     field("Partition", partition),
     key.fields,
     value.fields,
-    field("Headers", headers, "One a line. name:: value is Base64."),
+    field("Headers", headers, "One per line. name:: value is Base64."),
   ];
   await openForm({ title: `Produce to ${topic}`, fields, action: "Produce", submit, isWide: true });
   return receipt && { ...receipt, text: `Written to partition ${receipt.partition_id} at offset ${count(receipt.offset)}` };

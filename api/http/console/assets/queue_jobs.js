@@ -23,7 +23,7 @@ const textCell = (text) => (text ? element("span", { title: text }, text) : "–
 
 function timeText({ running_ms, next_try_ms }) {
   if (running_ms !== null) return `for ${duration(running_ms)}`;
-  return next_try_ms === null ? null : `next try in ${duration(next_try_ms)}`;
+  return next_try_ms === null ? null : `retry in ${duration(next_try_ms)}`;
 }
 
 /** Returns a cell that reads a job's key from its topic. So only users who may read that topic see the key. */
@@ -57,12 +57,12 @@ export function createJobs(group) {
   let deliveriesMax = null;
   const table = createTable({
     label: "Running and delayed jobs",
-    empty: "No job runs, or waits for another try",
+    empty: "No job is running or waiting for a retry",
     columns: [
       { title: "Job", cell: (job) => jobLink(job.topic_name, job.partition_id, job.offset) },
       { title: "Key", cell: createKeyCells(), class: "mono" },
       { title: "State", cell: (job) => badge(job.state, KINDS[job.state]), order: (job) => job.state, width: "90px" },
-      { title: "Time", cell: (job) => timeText(job) ?? "–", width: "160px" },
+      { title: "Time", cell: (job) => timeText(job) ?? "–", width: "min(160px, 26vw)" },
       { title: "Deliveries", cell: (job) => `${job.delivery_count} of ${deliveriesMax}`, order: (job) => job.delivery_count, isNumber: true, isWide: true, width: "95px" },
       { title: "Worker", cell: (job) => textCell(job.worker), order: (job) => job.worker ?? "", isWide: true },
       { title: "Last failure", cell: (job) => textCell([job.reason, job.note && `(${job.note})`].filter(Boolean).join(" ")), isWide: true },
@@ -81,7 +81,7 @@ export function createJobs(group) {
       table.setRows(jobs);
       show(
         remarks,
-        unanswered.length > 0 && notice("warning", `Jobs may be missing here: the leader of ${unanswered[0]} does not answer.`),
+        unanswered.length > 0 && notice("warning", `Jobs may be missing here: the leader of ${unanswered[0]} does not respond.`),
         total_count > jobs.length && element("small", {}, `${count(jobs.length)} of ${count(total_count)} are listed.`),
       );
     } catch (error) {
@@ -123,7 +123,7 @@ export function jobState({ jobs: [job], deliveries_max }) {
   const facts = [
     timeText(job),
     job.delivery_count !== null && `${job.delivery_count} of ${deliveries_max} deliveries`,
-    job.dead_letter && `dead letter ${job.dead_letter.offset}`,
+    job.dead_letter && `dead letter at offset ${job.dead_letter.offset}`,
     job.worker,
     job.reason,
     job.note,

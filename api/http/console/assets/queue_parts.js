@@ -20,7 +20,7 @@ export function workerPane(queue, members) {
     ...members.map((member) => [member.client_id, member.host.replace(/^\//, ""), "Kafka", "–", "–"]),
   ];
   const heads = [["Client"], ["Host"], ["Protocol", "wide"], ["Jobs", "end"], ["Last request", "end wide"]];
-  return pane("Workers", rows.length > 0 ? plainTable("Workers", heads, rows) : element("p", { class: "muted" }, "No worker runs."));
+  return pane("Workers", rows.length > 0 ? plainTable("Workers", heads, rows) : element("p", { class: "muted" }, "No worker is running."));
 }
 
 export async function settingsPane(group, signal) {
@@ -28,7 +28,7 @@ export async function settingsPane(group, signal) {
   const rows = data
     .filter(({ name, has_effect }) => has_effect && !name.startsWith("consumer."))
     .map(({ name, value, source }) => [name, value || "–", source.toLowerCase().replace("_config", "").replaceAll("_", " ")]);
-  return pane("Settings", plainTable("Settings", [["Setting"], ["In force"], ["Source"]], rows));
+  return pane("Settings", plainTable("Settings", [["Setting"], ["Value"], ["Source"]], rows));
 }
 
 /** The beginning of a key or value. The link of its letter leads to the whole record, with its decoders. */
@@ -49,9 +49,9 @@ export function createDeadLetters(group, onChange) {
     const key = JSON.stringify([topic, queue.partitions.map((partition) => partition.dead_count)]);
     if (key === listedFor) return;
     listedFor = key;
-    if (topic === "") return show(root, pane("Dead letters", notice("warning", `This group has none, so it drops the jobs that it gives up. Name a topic in ${DEAD_LETTER_TOPIC}.`)));
-    if (queue.dead_count === 0) return show(root, pane("Dead letters", outcome, element("p", { class: "muted" }, "None waits.")));
-    const all = element("button", { type: "button", onclick: () => retryAll(queue.dead_count) }, "Try all again");
+    if (topic === "") return show(root, pane("Dead letters", notice("warning", `This queue has no dead-letter queue, so it drops jobs that fail for good. To keep them, set ${DEAD_LETTER_TOPIC}.`)));
+    if (queue.dead_count === 0) return show(root, pane("Dead letters", outcome, element("p", { class: "muted" }, "No dead letters.")));
+    const all = element("button", { type: "button", onclick: () => retryAll(queue.dead_count) }, "Retry all");
     const list = await firstLetters(signal).then((letters) => letterList(letters, queue.dead_count, topic), (error) => {
       listedFor = null;
       return errorNotice(error);
@@ -79,12 +79,12 @@ export function createDeadLetters(group, onChange) {
       element("span", { title: letter.worker }, zonedTime(letter.failure_timestamp)),
       count(letter.delivery_count),
       [letter.reason, letter.problem && `(${letter.problem})`].filter(Boolean).join(" ") || "–",
-      [element("button", { type: "button", onclick: () => retryChosen(letter) }, "Try again"), " ", element("button", { type: "button", onclick: () => discard(letter) }, "Discard")],
+      [element("button", { type: "button", onclick: () => retryChosen(letter) }, "Retry"), " ", element("button", { type: "button", onclick: () => discard(letter) }, "Discard")],
     ]);
-    const heads = [["Letter", "end", "70px"], ["Job", "wide", "13%"], ["Key", "wide", "8%"], ["Value", "wide"], ["Failed", "wide", "240px"], ["Deliveries", "end wide", "90px"], ["Reason"], ["Action", "end", "200px"]];
+    const heads = [["Offset", "end", "70px"], ["Job", "wide", "13%"], ["Key", "wide", "8%"], ["Value", "wide"], ["Failed", "wide", "240px"], ["Deliveries", "end wide", "90px"], ["Reason"], ["Action", "end", "200px"]];
     const link = element("a", { href: topicAddress(topic) }, topic);
     const shown = letters.length < waitingCount ? `${count(letters.length)} of ${count(waitingCount)} are listed. ` : "";
-    return [plainTable("Dead letters", heads, rows), element("p", { class: "muted" }, shown, "Their records are in ", link, ".")];
+    return [plainTable("Dead letters", heads, rows), element("p", { class: "muted" }, shown, "The dead-letter queue is the topic ", link, ".")];
   }
 
   /** Follows the cursor until the end, or until a partition has no space for more jobs. */
@@ -97,11 +97,11 @@ export function createDeadLetters(group, onChange) {
       clearedCount += answer.cleared_count;
       kept.push(...answer.kept);
     } while (answer.cursor !== null && !answer.waits_for_space);
-    announce(`Trying again: ${counted(clearedCount, "dead letter")}.`);
+    announce(`Retrying ${counted(clearedCount, "dead letter")}.`);
     show(
       outcome,
-      kept.length > 0 && notice("warning", `${counted(kept.length, "letter")} kept. Letter ${kept[0].offset}: ${kept[0].problem}.`),
-      answer.waits_for_space && notice("warning", "A partition has no space for more jobs: go on when its workers have caught up."),
+      kept.length > 0 && notice("warning", `${counted(kept.length, "dead letter")} could not be retried. Dead letter ${kept[0].offset}: ${kept[0].problem}.`),
+      answer.waits_for_space && notice("warning", "A partition has no space for more jobs. Retry the remaining dead letters when its workers have caught up."),
     );
     listedFor = null;
     onChange();
@@ -110,22 +110,22 @@ export function createDeadLetters(group, onChange) {
   const retryChosen = ({ partition_id, offset }) => send([{ partition_id, offset }]).catch((error) => show(outcome, errorNotice(error)));
   const discard = ({ partition_id, offset }) =>
     confirmDeed({
-      title: `Discard letter ${offset}`,
-      text: "Its job can't be tried again after that. The letter's record stays in its topic.",
+      title: `Discard dead letter ${offset}`,
+      text: "Its job can't be retried after that. The record stays in the dead-letter queue.",
       action: "Discard",
       submit: async () => {
         const { kept } = await call("retryKraftShareGroupDeadLetters", { group }, { body: { letters: [{ partition_id, offset }], discard: true } });
-        if (kept.length > 0) throw new Error(`The letter is kept: ${kept[0].problem}.`);
-        announce(`Letter ${offset} is discarded.`);
+        if (kept.length > 0) throw new Error(`The dead letter was not discarded: ${kept[0].problem}.`);
+        announce(`Discarded dead letter ${offset}.`);
         listedFor = null;
         onChange();
       },
     });
   const retryAll = (waitingCount) =>
     confirmDeed({
-      title: `Try ${counted(waitingCount, "dead letter")} again`,
+      title: `Retry ${counted(waitingCount, "dead letter")}`,
       text: `Their original records become jobs of ${group} again. Other readers of the topics see nothing new.`,
-      action: "Try again",
+      action: "Retry",
       submit: () => send(null),
     });
 

@@ -23,7 +23,7 @@ export function openExport(topic, query, records, signal) {
 
   const fields = [
     element("p", {}, `Save the ${count(records.length)} records of the list as lines of JSON, with their keys and values as they are stored.`),
-    element("p", {}, query.text === "" ? "For the whole topic use the command line:" : "For all that the search finds use the command line:"),
+    element("p", {}, query.text === "" ? "To export the whole topic, use the command line:" : "To export all matches, use the command line:"),
     element("pre", { class: "wrapped", tabindex: "0" }, command),
     element("div", {}, copyButton("Copy command", "Command", () => command)),
   ];

@@ -43,7 +43,7 @@ async function browse({ topic, query, signal, sinceMs, ...calls }) {
   const isBack = isBackwards(query);
   const positions = partitions.map((one) => startIn(one, query));
   const silent = partitions.filter((one) => one.end === null).map((one) => one.id);
-  if (silent.length) calls.onGap({ message: `The leader of partition ${silent.join(", ")} does not answer: its records are missing here.` });
+  if (silent.length) calls.onGap({ message: `The leader of partition ${silent.join(", ")} does not respond: its records are missing here.` });
 
   async function readPage(calls) {
     await (isBack ? readBack : readOn)(topic, partitions, positions, calls);

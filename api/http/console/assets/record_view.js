@@ -41,7 +41,7 @@ export function createRecordView({ topic, query, display }, record, { stored, on
 
 function createPart(title, part, { topic, decoder, stored, matchesOf, fileName }) {
   if (part === null) {
-    const what = title === "Key" ? "none" : "none: a deletion, where the topic is compacted";
+    const what = title === "Key" ? "none" : "none: in a compacted topic, this is a tombstone";
     return element("section", {}, element("div", { class: "toolbar" }, element("h2", {}, title), element("span", { class: "muted" }, what)));
   }
   const facts = element("span", { class: "toolbar muted" });

@@ -65,7 +65,7 @@ export async function stream(operation, parameters, { signal, onHeaders, onLines
 async function lostStream(error) {
   if (error.name === "AbortError") throw error;
   await findNode();
-  throw new RequestError(0, { message: "The node went away." });
+  throw new RequestError(0, { message: "The connection to the node was lost." });
 }
 
 /** The address of an operation, for `curl` and links. */
@@ -74,7 +74,7 @@ export function addressOf(operation, parameters = {}) {
   const path = OPERATIONS[operation][1].replace(/^[^/]/, "/v3/clusters/-/$&").replace(/\{(\w+)\}/g, (_, name) => {
     const value = left[name];
     delete left[name];
-    if (/^\.\.?$/.test(value)) throw new Error(`A browser cannot ask for the name "${value}": use the command line.`);
+    if (/^\.\.?$/.test(value)) throw new Error(`A browser cannot request the name "${value}": use the command line.`);
     return encodeURIComponent(value);
   });
   const query = new URLSearchParams(Object.entries(left).filter(([, value]) => value !== null && value !== undefined));
@@ -91,26 +91,26 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
   const patientUntil = performance.now() + ELECTION_MS;
   for (let tries = knownNodes().length + 2; ; tries--) {
     const node = connection.get().node ?? (await findNode());
-    if (node === null) throw new RequestError(0, { message: "No node of the cluster answers. The page goes on as soon as one does." });
+    if (node === null) throw new RequestError(0, { message: "No node of the cluster responds. The page resumes as soon as a node does." });
     try {
       return await checked(await fetch(node + address, options));
     } catch (error) {
       const isOfProxy = error.status >= 500 && error.body.error_code === undefined;
-      if (isOfProxy && !mayRepeat) throw new RequestError(error.status, { message: `A proxy answered ${error.status}: what you sent may have happened or not. Look before you send it again.` });
+      if (isOfProxy && !mayRepeat) throw new RequestError(error.status, { message: `A proxy responded with ${error.status}, so the change may or may not have been made. Check before you retry.` });
       if (mayRepeat && (isOfProxy || [502, 503].includes(error.status)) && performance.now() < patientUntil) {
         await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
         tries++;
         continue;
       }
       if (error.status === 401) {
-        const refusal = login.get().authorization ? error.message : "Only users can see this.";
+        const refusal = login.get().authorization ? error.message : "Log in to see this page.";
         keepLogin({ user: null, refusal, takesTokens: error.takesTokens });
         throw new DOMException(refusal, "AbortError"); // the login stands in the place of the page
       }
       if (!(error instanceof TypeError)) throw error; // TypeError: there is no answer
       await findNode();
-      if (!mayRepeat) throw new RequestError(0, { message: `${node} went away before it answered: what you sent may have happened or not. Look before you send it again.` });
-      if (tries <= 0) throw new RequestError(0, { message: `${node} ends the connection without an answer.` });
+      if (!mayRepeat) throw new RequestError(0, { message: `${node} disconnected before it responded, so the change may or may not have been made. Check before you retry.` });
+      if (tries <= 0) throw new RequestError(0, { message: `${node} closed the connection without a response.` });
     }
   }
 }
@@ -140,7 +140,7 @@ function loginHeaders(authorization) {
   return { "X-Requested-With": "XMLHttpRequest", ...(authorization ? { Authorization: authorization } : {}) };
 }
 
-/** Logs in by `{user, password}` or `{token}`; throws the refusal. */
+/** Authentication `{user, password}` or `{token}`; throws the refusal. */
 export async function logIn({ user, password, token }) {
   const octets = new TextEncoder().encode(`${user}:${password}`);
   const authorization = token ? `Bearer ${token}` : `Basic ${btoa(String.fromCharCode(...octets))}`;

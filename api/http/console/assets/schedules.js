@@ -40,7 +40,7 @@ function openAll(root, route) {
   const total = element("small", { role: "status" });
   const none = emptyState(
     "No pending schedule",
-    withCode("A schedule writes a record later, once or again and again: `kraft schedule create TOPIC VALUE --delay 10m`"),
+    withCode("A schedule writes a delayed record, once or repeatedly: `kraft schedule create TOPIC VALUE --delay 10m`"),
   );
   const table = createTable({
     label: "Topics with schedules",

@@ -56,7 +56,7 @@ export async function registerSchema({ subject = "", like = null, latest = null 
       const { is_compatible, messages } = await call("checkCompatibility", { subject: name.value, verbose: true }, { body: wanted, isRead: true });
       if (JSON.stringify(wanted) !== JSON.stringify(body())) return; // it was changed meanwhile
       const reasons = element("ul", {}, (messages ?? []).map((one) => element("li", {}, one)));
-      const answer = is_compatible ? notice("good", "The schema is valid and compatible.") : notice("bad", element("div", {}, element("b", {}, "The registry would refuse it:"), reasons));
+      const answer = is_compatible ? notice("good", "The schema is valid and compatible.") : notice("bad", element("div", {}, element("b", {}, "The registry would reject this schema:"), reasons));
       show(verdict, answer, latest && createDifferences(comparedText(latest), comparedText(wanted)));
     } catch (error) {
       show(verdict, errorNotice(error));
@@ -68,7 +68,7 @@ export async function registerSchema({ subject = "", like = null, latest = null 
     show(verdict);
     const { version, id } = await call("registerSchema", { subject: name.value }, { body: body() });
     made = { subject: name.value, version };
-    announce(version <= latest?.version ? `This is version ${version}, which was there already.` : `Registered as version ${version}, with the id ${id}.`);
+    announce(version <= latest?.version ? `This is version ${version}, which was already registered.` : `Registered as version ${version}, with the id ${id}.`);
   }
 
   const fields = element(
@@ -76,7 +76,7 @@ export async function registerSchema({ subject = "", like = null, latest = null 
     { class: "form", oninput: () => show(verdict) },
     element("div", { class: "columns" }, field("Subject", name, like === null && "TOPIC-value for the values of a topic, TOPIC-key for its keys."), field("Type", type)),
     field("Schema", text),
-    element("details", { open: references.value !== "" }, element("summary", {}, "References"), field("One a line", references, "The name of the type or file in this schema, and the subject and version that have it.")),
+    element("details", { open: references.value !== "" }, element("summary", {}, "References"), field("One per line", references, "The name of the type or file in this schema, and the subject and version that have it.")),
     verdict,
     file,
   );

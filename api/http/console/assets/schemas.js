@@ -35,7 +35,7 @@ function openList(root, route, signal) {
   const latest = (draw) => (subject) => lazyCell(subject, (one) => (one === null ? "–" : draw(one)));
   const table = createTable({
     label: "Subjects",
-    empty: "No subject has this in its name",
+    empty: "No subject matches",
     onOpen: (subject) => route.go(subjectAddress(subject)),
     columns: [
       { title: "Subject", cell: (subject) => element("a", { href: subjectAddress(subject) }, subject), order: (subject) => subject },

@@ -44,7 +44,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
 
   function sectionOf(one) {
     if (!one.is_default) return "Changed";
-    if (one.has_effect === false) return "Without effect"; // a node of an older release does not say
+    if (one.has_effect === false) return "No effect"; // a node of an older release does not say
     return common.includes(one.name) ? "Common" : "Other";
   }
 
@@ -52,7 +52,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
     const wanted = search.value.trim().toLowerCase();
     const found = Map.groupBy(settings.filter((one) => `${one.name} ${one.documentation}`.toLowerCase().includes(wanted)), sectionOf);
     found.get("Common")?.sort((one, other) => common.indexOf(one.name) - common.indexOf(other.name));
-    const sections = ["Changed", "Common", "Other", "Without effect"].filter((name) => found.has(name)).map((name) =>
+    const sections = ["Changed", "Common", "Other", "No effect"].filter((name) => found.has(name)).map((name) =>
       element(
         "details",
         { open: wanted !== "" || opened.get(name), ontoggle: ({ target }) => wanted === "" && opened.set(name, target.open) },
@@ -60,7 +60,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
         element("table", { "aria-label": `${name} settings` }, element("tbody", {}, found.get(name).map(rowOf))),
       ),
     );
-    show(place, sections.length ? sections : element("p", { class: "muted" }, "No setting has this in its name or meaning."));
+    show(place, sections.length ? sections : element("p", { class: "muted" }, "No setting matches."));
   }
 
   function rowOf(one) {

@@ -83,7 +83,7 @@ export function createSubjectView(subject, route, signal, { onDelete }) {
 
     return tiles([
       ["Type", TYPES.get(shown.schemaType)],
-      ["Schema id", String(shown.id), "Records name their schema by it"],
+      ["Schema id", String(shown.id), "Records refer to their schema by this id"],
       ["Versions", count(versions.length)],
       ["Registered", time(shown.ts).slice(0, 16)],
       ["Compatibility", element("button", { type: "button", class: "link", onclick: changeLevel }, level), LEVELS[level.split("_")[0]]],

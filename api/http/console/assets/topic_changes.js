@@ -13,7 +13,7 @@ const RETENTIONS = [
   [DAY_MS, "1 day"],
   [7 * DAY_MS, "7 days"],
   [30 * DAY_MS, "30 days"],
-  [-1, "For ever"],
+  [-1, "Forever"],
 ];
 const POLICIES = [
   ["", "Delete old records"],
@@ -41,10 +41,10 @@ export async function createTopic() {
       element(
         "div",
         { class: "columns" },
-        field("Partitions", partitions, "At most so many members of a group can read at once."),
-        field("Replicas", replicas, "On so many nodes; 3 survive the loss of one without a pause."),
+        field("Partitions", partitions, "The most consumers of one group that can read in parallel."),
+        field("Replicas", replicas, "The replication factor. With 3, the topic stays available if one node fails."),
       ),
-      element("div", { class: "columns" }, field("Keep records for", retention), field("Clean up", policy)),
+      element("div", { class: "columns" }, field("Keep records for", retention), field("Cleanup policy", policy)),
       element("p", { class: "muted" }, "The topic's page has all other settings."),
     ],
     submit: () => {
@@ -64,7 +64,7 @@ export async function growTopic(topic, partitionsCount) {
     title: `Add partitions to ${topic}`,
     action: "Add partitions",
     fields: [
-      field("Partitions in all", wanted, `There are ${count(partitionsCount)} now. They cannot become fewer.`),
+      field("Total partitions", wanted, `There are ${count(partitionsCount)} now. The number can't be reduced.`),
       element("p", { class: "muted" }, "Records with a key may go to another partition from then on, so the order of a key's records can break."),
     ],
     submit: () => call("updatePartitionCountKafkaTopic", { topic }, { body: { partitions_count: Number(wanted.value) } }),
@@ -78,7 +78,7 @@ export function trimPartition(topic, partition) {
     title: `Trim partition ${partition_id} of ${topic}`,
     action: "Delete records",
     isDangerous: true,
-    fields: [field("Delete all records before offset", before, `It has ${count(log_start_offset)} to ${count(high_watermark)}. Deleted records cannot be restored.`)],
+    fields: [field("Delete all records before offset", before, `The partition's offsets run from ${count(log_start_offset)} to ${count(high_watermark)}. Deleted records cannot be restored.`)],
     submit: () => call("trimKafkaPartition", { topic, partition: partition_id }, { body: { before_offset: Number(before.value) } }),
   });
 }

@@ -24,11 +24,11 @@ export function createConsumersTab({ topic, route }) {
     columns: [
       group,
       { title: "State", cell: (one) => stateBadge(stateOf(one)), order: stateOf, width: "150px", isWide: true },
-      { title: "Members", cell: (one) => count(membersOf(one)), isNumber: true, isWide: true, width: "90px", order: membersOf, hint: "Those that read this topic; of a queue, all its workers" },
+      { title: "Members", cell: (one) => count(membersOf(one)), isNumber: true, isWide: true, width: "90px", order: membersOf, hint: "The members that read this topic. For a queue, all its workers" },
       line,
       lag,
       growth,
-      { ...DEAD_COLUMN, isWide: true, hint: "Of a queue, in all its topics" },
+      { ...DEAD_COLUMN, isWide: true, hint: "The dead letters of a queue, from all its topics" },
     ],
   });
 

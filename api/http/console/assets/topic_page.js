@@ -20,7 +20,7 @@ import { createSchemaTab } from "./topic_schemas.js";
 const PARTITIONS_MS = 5000;
 const LOOKS_KEPT = 7;
 const TABS = new Map([
-  ["messages", ["Messages", createMessagesTab]],
+  ["messages", ["Records", createMessagesTab]],
   ["consumers", ["Consumers", createConsumersTab]],
   ["partitions", ["Partitions", createPartitionsTab]],
   ["schema", ["Schema", createSchemaTab]],
@@ -69,10 +69,10 @@ export function openTopic(root, route, topic) {
       tiles([
         ["Partitions", count(data?.length)],
         ["Replicas", count(data?.[0]?.replica_ids.length)],
-        ["Offsets", count(offsets), "From the first to the last record: compacted ones count"],
-        [isStored ? "On disk" : "Size", bytes(size), "Without the copies of followers"],
-        ...(isStored ? [["Stored", inStore("size_bytes"), "In the cluster's store"], ["Waiting", inStore("waiting_bytes"), "Not in the store yet"]] : []),
-        ["Messages/s", rate(perSecond), "Written in the last half minute"],
+        ["Offsets", count(offsets), "The offsets from the first record to the last, including those that compaction removed"],
+        [isStored ? "On disk" : "Size", bytes(size), "The size of one replica"],
+        ...(isStored ? [["Remote", inStore("size_bytes"), "In remote storage"], ["To upload", inStore("waiting_bytes"), "Not in remote storage yet"]] : []),
+        ["Records/s", rate(perSecond), "Records written per second, in the last 30 seconds"],
       ]),
     );
   }
@@ -104,7 +104,7 @@ export function openTopic(root, route, topic) {
 function readOnlyNotice(about) {
   const cluster = mirroredCluster(about);
   const code = (text) => element("code", {}, text);
-  const text = cluster === undefined ? ["Read-only until ", code("kraft restore"), " has run to its end."] : ["A mirror of cluster ", code(cluster), ", read-only until ", code("kraft mirror promote"), "."];
+  const text = cluster === undefined ? ["Read-only until ", code("kraft restore"), " has finished."] : ["A mirror of cluster ", code(cluster), ", read-only until ", code("kraft mirror promote"), "."];
   return notice("warning", element("span", {}, text));
 }
 

@@ -12,15 +12,15 @@ import { growTopic, trimPartition } from "./topic_changes.js";
 const RATES_MS = 20_000;
 
 export function createPartitionsTab({ topic, partitions }) {
-  const messages = createChart({ title: "Messages written per second", format: rate });
-  const volume = createChart({ title: "Bytes per second", format: bytes, base: 1024 });
+  const messages = createChart({ title: "Records written per second", format: rate });
+  const volume = createChart({ title: "Bytes per second", format: bytes });
   const charts = element("div", { class: "pair" }, messages.root, volume.root);
   const table = createTable({
     label: "Partitions",
     columns: [
       { title: "Partition", cell: partitionCell, order: (one) => one.partition_id },
       { title: "Leader", cell: (one) => (one.leader_id === null ? "–" : element("a", { href: nodeAddress(one.leader_id) }, `node ${one.leader_id}`)), width: "80px", order: (one) => one.leader_id },
-      { title: "Replicas", cell: replicasCell, isWide: true, width: "130px", hint: "By node; those that are behind are marked" },
+      { title: "Replicas", cell: replicasCell, isWide: true, width: "130px", hint: "The nodes that have a replica. Out-of-sync replicas are marked" },
       { title: "First offset", cell: (one) => count(one.log_start_offset), isNumber: true, isWide: true, order: (one) => one.log_start_offset, width: "115px" },
       { title: "Next offset", cell: (one) => count(one.high_watermark), isNumber: true, order: (one) => one.high_watermark, width: "min(115px, 24vw)" },
       { title: "Size", cell: (one) => sizeCell(one.size_bytes, one.remote?.size_bytes), isNumber: true, order: (one) => (one.remote?.size_bytes > one.size_bytes ? one.remote.size_bytes : one.size_bytes), width: "100px", isWide: true },

@@ -38,8 +38,8 @@ function openList(root, route) {
       { title: "Topic", cell: nameCell, class: "has-dots", order: (topic) => topic.topic_name },
       { title: "Partitions", cell: (topic) => count(topic.partitions_count), isNumber: true, isWide: true, width: "90px", order: (topic) => topic.partitions_count },
       { title: "Replicas", cell: (topic) => count(topic.replication_factor), isNumber: true, isWide: true, width: "80px", order: (topic) => topic.replication_factor },
-      { title: "Messages/s", cell: (topic) => rate(rateOf(topic)), isNumber: true, width: "105px", order: rateOf, hint: "Written in the last half minute" },
-      { title: "Size", cell: (topic) => sizeCell(topic.size_bytes, topic.remote_size_bytes), isNumber: true, width: "100px", order: (topic) => (topic.remote_size_bytes > topic.size_bytes ? topic.remote_size_bytes : topic.size_bytes), hint: "Without the copies of followers" },
+      { title: "Records/s", cell: (topic) => rate(rateOf(topic)), isNumber: true, width: "105px", order: rateOf, hint: "Records written per second, in the last 30 seconds" },
+      { title: "Size", cell: (topic) => sizeCell(topic.size_bytes, topic.remote_size_bytes), isNumber: true, width: "100px", order: (topic) => (topic.remote_size_bytes > topic.size_bytes ? topic.remote_size_bytes : topic.size_bytes), hint: "The size of one replica" },
       { title: "Retention", cell: retentionText, isWide: true, width: "170px", order: (topic) => (topic.retention_ms === -1 ? Infinity : topic.retention_ms) },
     ],
   });
@@ -92,5 +92,5 @@ export function retentionText({ cleanup_policy, retention_ms, retention_bytes })
   if (cleanup_policy === null) return "–";
   if (!cleanup_policy.includes("delete")) return "latest of each key";
   const limits = [retention_ms >= 0 && duration(retention_ms), retention_bytes >= 0 && bytes(retention_bytes)].filter(Boolean);
-  return limits.join(" or ") || "for ever";
+  return limits.join(" or ") || "forever";
 }

@@ -52,7 +52,7 @@ export function createTrial(operation, document) {
       const response = await fetchAsUser(address, options);
       const received = await response.text();
       const took = `${response.status} ${response.statusText} · ${Math.round(performance.now() - began)} ms`;
-      show(answer, element("p", { class: response.ok ? "good-text" : "bad-text" }, took), received && element("pre", { tabindex: "0", "aria-label": "Answer" }, indented(received).slice(0, SHOWN_MAX)));
+      show(answer, element("p", { class: response.ok ? "good-text" : "bad-text" }, took), received && element("pre", { tabindex: "0", "aria-label": "Response" }, indented(received).slice(0, SHOWN_MAX)));
     });
     button.disabled = false;
   }
