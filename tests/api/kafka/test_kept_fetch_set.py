@@ -8,7 +8,7 @@ from msgspec import structs
 from broker.access.identity import Identity
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
-from metadata.requests import SetAccessControlRequest
+from metadata.requests import ElectLeadersRequest, PartitionName, SetAccessControlRequest
 from tests.api.kafka.messages import fetch, fetched, produce, values
 from tests.api.kafka.raw_client import RawClient
 from tests.api.kafka.rights import CLOSED, allow, connect_as, set_acls
@@ -189,3 +189,18 @@ async def test_a_connection_that_closes_during_a_wait_leaves_nothing(cluster, cl
     client.close()
     await until(lambda: not context.fetches.waiting_count)
     assert (0, before) == (context.kept_partitions.count, watchers(cluster))
+
+
+async def test_a_former_leader_refuses_the_next_fetch_and_names_its_successor(three):
+    topic = await three.create("t", 1, 3)
+    old = three.leader(topic)
+    client = await RawClient.connect(old.listener.port)
+    assert not fetched(await ask(client, fetch("t"))).error_code
+    assert 2 == old.listener._context.kept_partitions.count
+    await until(lambda: 3 == len(old.node.image.topic("t").partitions[0].in_sync_replicas))
+    new_id = next(node.broker_id for node in three.running_nodes if node is not old.node)
+    names = (PartitionName(topic_id=topic.topic_id, partition=0),)
+    await old.node.admin(ElectLeadersRequest(partitions=names, election="DESIGNATED", leader=new_id), timeout_s=30)
+    await until(lambda: new_id == old.node.image.topic("t").partitions[0].leader)
+    refused = fetched(await ask(client, fetch("t")))
+    assert (ErrorCode.NOT_LEADER_OR_FOLLOWER, new_id) == (refused.error_code, refused.current_leader.leader_id)
