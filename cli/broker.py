@@ -38,7 +38,7 @@ POLL_S: Final = 0.2
 
 
 def state_of(broker: BrokerData) -> str:
-    """Return the broker's state in words: `in service`, `out of service`, `stopping` or `drained`.
+    """Return the broker's state in words: `online`, `offline`, `stopping` or `drained`.
 
     A broker is offline while it is fenced. It may have stopped, be cut off, or still be starting.
     """
