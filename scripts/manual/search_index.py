@@ -1,43 +1,46 @@
-"""Rewrites the site's search index, so that the pages written for users rank above all others.
+"""Rewrites the site's search index, so that guides rank above the reference, and both above all other pages.
 
-The generator's search has no weights for pages. It ranks a match in a section's heading first, then one in the
-navigation path, and then one in the text; among equals, the earlier section of the index wins. So the other pages get
-their headings moved into their text, and go to the end of the index.
+The generator's search has no weights for pages. It ranks a match in a section's title first, then one in its navigation
+path, and then one in its text. Among equals, the earlier section of the index wins. So a section of the reference gets
+its heading moved into its path, and a section of a generated page or of one for contributors into its text.
 """
 
 import json
 from collections.abc import Collection
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from scripts.manual.references import WRITERS
 
-USER_PAGES: Final = ("start/", "guides/", "operate/", "project/SECURITY/", "project/examples/", "reference/")
-"""The beginnings of the addresses of pages for users, in the order of their rank."""
+GUIDES: Final = ("start/", "guides/", "operate/", "project/SECURITY/", "project/examples/")
 GENERATED_PAGES: Final = {f"reference/{name.removesuffix('.md')}/" for name in WRITERS}
+FRONT_PAGES: Final = {"", "project/", "project/CHANGELOG/"}
+
+Section: TypeAlias = dict[str, Any]
 
 
 def rank(index_file: Path, *, left_out: Collection[str]) -> None:
     """Rewrite the index in place. The search will not find the pages whose addresses are in `left_out`."""
     index = json.loads(index_file.read_text(encoding="utf-8"))
-    ranked: list[tuple[int, dict[str, Any]]] = []
+    guides: list[Section] = []
+    reference: list[Section] = []
+    others: list[Section] = []
     page_title = ""
     for section in index["items"]:
         page, _, anchor = section["location"].partition("#")
-        if not anchor and section["level"] == 1:
+        if not anchor:
             page_title = section["title"]
         if page in left_out:
             continue
-        if page in GENERATED_PAGES:
-            ranked.append((len(USER_PAGES), _demoted(section, page_title)))
-        elif page.startswith(USER_PAGES):
-            ranked.append((next(place for place, start in enumerate(USER_PAGES) if page.startswith(start)), section))
+        if page.startswith(GUIDES):
+            guides.append(section)
+        elif page.startswith("reference/") and page not in GENERATED_PAGES:
+            reference.append(
+                {**section, "title": "Reference", "path": [page_title, section["title"]]} if anchor else section
+            )
         else:
-            title = page_title if page in {"", "project/", "project/CHANGELOG/"} else "For contributors"
-            ranked.append((len(USER_PAGES) + 1, _demoted(section, title)))
-    index["items"] = [section for _, section in sorted(ranked, key=lambda pair: pair[0])]
-    index_file.write_text(json.dumps(index), encoding="utf-8")
-
-
-def _demoted(section: dict[str, Any], title: str) -> dict[str, Any]:
-    return {**section, "title": title, "path": [], "text": f"<p>{section['title']}</p> {section['text']}"}
+            title = page_title if page in GENERATED_PAGES | FRONT_PAGES else "For contributors"
+            others.append(
+                {**section, "title": title, "path": [], "text": f"<p>{section['title']}</p> {section['text']}"}
+            )
+    index_file.write_text(json.dumps({**index, "items": guides + reference + others}), encoding="utf-8")
