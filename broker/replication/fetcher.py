@@ -63,7 +63,9 @@ from wire.messages.fetch import (
 )
 from wire.record_batch import LENGTH_END
 
-FETCH_VERSION: Final = 18
+FETCH_VERSION: Final = 17
+HIGH_WATERMARK_VERSION: Final = 18
+"""The version that carries a follower's high watermark. The oldest nodes lack it, so only follower reads turn it on."""
 STARTS_AT_ONCE: Final = 16
 """How many new log starts share a checkpoint and a turn of the loop. Each may need a file of its own to be fsynced."""
 SLICE_S: Final = 0.005
@@ -166,6 +168,7 @@ class LeaderFetcher:
         self._was_answer_empty = False
         self._idle_poll_end: asyncio.TimerHandle | None = None
         self._is_known = False
+        self._version = FETCH_VERSION
         self._log = logger(leader_id=leader_id)
 
     # ---- what to follow
@@ -282,10 +285,11 @@ class LeaderFetcher:
         """Send one fetch and make its records durable; raises OSError."""
         self._soon.clear()
         self._poll_s = self._poll_ms() / 1000
+        request = self._request(self._session.next_request())
         answer = await connection.ask(
             ApiKey.FETCH,
-            FETCH_VERSION,
-            self._request(self._session.next_request()),
+            self._version,
+            request,
             timeout_s=self._poll_s + self._settings.bounds.answer_timeout_ms / 1000,
         )
         assert isinstance(answer, FetchResponse), answer
@@ -544,6 +548,8 @@ class LeaderFetcher:
             followed = self._followed[key]
             until_ms = followed.replica.read_until_ms
             has_consumers = until_ms > 0 and settings.clock.monotonic_ms() < until_ms
+            if has_consumers:
+                self._version = HIGH_WATERMARK_VERSION
             max_bytes = bite_bytes if key in throttled else settings.bounds.partition_max_bytes
             one = FetchPartition(
                 partition=partition,
