@@ -146,6 +146,7 @@ async def test_s31_a_lagging_follower_makes_no_consumer_reset_its_position(zones
 @scenario()
 async def test_a_follower_leaves_epochs_that_may_not_fit_to_the_leader(zones):
     await zones.admin(election_of(FAR))
+    assert FAR == await zones.fetch(NEAR, 0), "the new leader has not confirmed the follower's log yet"
     await zones.write(b"new", b"newer")
     await zones.run_for(1)
     now = zones.state.leader_epoch
@@ -182,34 +183,36 @@ async def test_a_waiting_consumer_follows_the_leadership(zones):
     waiting = await Consumer(zones, has_session=True).begin_wait(NEAR, END)
     await zones.admin(election_of(FAR))
     assert FAR == waiting.result()
+    assert WRITTEN == await zones.fetch(NEAR, 0), "a follower with consumers gets the new leader's response at once"
 
 
 # ---- the rounds of replication
 
 
-async def requests_for_single_writes(zones, consumer=None):
-    """Write one record a second, and return the followers' requests. The consumer must get each record at once."""
+async def requests_per_write(zones, pause_s, consumer=None):
+    """Write single records, and return the followers' requests for each. The consumer must get each record at once."""
     await zones.write(b"first")
-    await zones.run_for(1.2)
+    await zones.run_for(pause_s)
     before = zones.replication_requests()
-    for _ in range(5):
+    for _ in range(3):
         await zones.write(b"single")
         await zones.run_for(0.015)
         assert consumer is None or zones.replica(LEADER).high_watermark == len(consumer.seen)
-        await zones.run_for(1)
-    return zones.replication_requests() - before
+        await zones.run_for(pause_s)
+    return (zones.replication_requests() - before) / 3
 
 
 @scenario()
 async def test_only_a_follower_with_consumers_gets_each_high_watermark_at_once(zones):
-    """KAFKA-9731. Without consumers a write costs each follower three rounds: the record, and the ends of two polls."""
-    assert 2 * 3 * 5 == await requests_for_single_writes(zones)
+    """KAFKA-9731. Without consumers a write costs each follower one round, and two more if the polls after it end."""
+    assert [2, 6] == [await requests_per_write(zones, pause_s) for pause_s in (0.1, 1.2)]
     consumer = Consumer(zones, has_session=True).start()
-    assert 2 * 3 * 5 + 5 >= await requests_for_single_writes(zones, consumer)
+    assert 3 == await requests_per_write(zones, 0.1, consumer)
+    assert await requests_per_write(zones, 1.2, consumer) < 7
     assert {NEAR} == {*consumer.served_by}
     consumer.os_process.kill()
     await zones.run_for(75)
-    assert 2 * 3 * 5 == await requests_for_single_writes(zones)
+    assert 2 == await requests_per_write(zones, 0.1)
 
 
 class WithoutSessions(InRacks):
@@ -223,7 +226,7 @@ class WithoutSessions(InRacks):
 @scenario(make=WithoutSessions)
 async def test_a_follower_without_a_fetch_session_gets_them_at_once_too_and_does_not_spin(zones):
     assert 0 == len(zones.cluster.processes[LEADER].kafka.sessions)
-    assert await requests_for_single_writes(zones, Consumer(zones).start()) <= 2 * 4 * 5
+    assert 3 == await requests_per_write(zones, 0.1, Consumer(zones).start())
 
 
 # ---- turning it on and off
@@ -251,7 +254,10 @@ def _older_cluster(monkeypatch):
 @scenario()
 async def test_only_leaders_serve_until_the_cluster_has_metadata_version_8(zones):
     assert (WRITTEN, NOT_LEADER) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))
+    await zones.write(b"next")
+    assert 17 == zones.node(NEAR)._fetchers._fetchers[LEADER]._version, "the first release serves no later Fetch"
     with pytest.raises(RefusedError, match="metadata version 8"):
         await zones.admin(turn("false"))
     await zones.admin(SetMetadataVersionRequest(version=LONGEVITY_METADATA_VERSION))
-    assert (NEAR, WRITTEN) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))
+    await zones.run_for(1)
+    assert (NEAR, [*WRITTEN, b"next"]) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))
