@@ -6,6 +6,8 @@ batch is tiny. A row is named by its number of partitions, and `-highest` means 
 - `1`, `100`, `1000`: librdkafka, with idempotence and `linger.ms=1`. It sends one partition in a request, and five
   requests at a time to a broker, so its rate depends on the time from one small append to its answer.
 - `1000-gathered`: a minimal client that puts all waiting partitions of a broker into one request.
+- `new-topic`, `deleted-topic`: the p99 of a writer of 200 records a second, while another topic with 100 partitions
+  is created and first written, or while one of 2 GB is deleted (6 GB of disk).
 - `java-1`, `java-100`: Java's producer, which does the same. It needs a JDK and Kafka's jars, as do all rows below.
 - `java-16-busy`, `java-100-busy`: 2,000 records a second. Their bounds are those beside release 0.4.0.
 - `java-acks-1`: 100 partitions with `acks=1`.

@@ -4,7 +4,7 @@ import random
 import selectors
 import time
 from collections import Counter, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache, partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -112,13 +112,20 @@ class Figures(NamedTuple):
     machine_us: float
 
 
-def run(nodes: Sequence[Node], client: Client, *, per_s: int | None, seconds: float) -> Figures:
-    """Write for so long, and wait for all answers."""
+def run(
+    nodes: Sequence[Node],
+    client: Client,
+    *,
+    per_s: int | None,
+    seconds: float,
+    is_over: Callable[[], bool] | None = None,
+) -> Figures:
+    """Write for so long or until `is_over`, and wait for all answers."""
     latencies_s = client.latencies_s
     latencies_s.clear()
     cpu_s, machine_s = sum(node.cpu_seconds() for node in nodes), _machine_seconds()
     began_s, count = time.perf_counter(), 0
-    while (now_s := time.perf_counter()) < began_s + seconds:
+    while (now_s := time.perf_counter()) < began_s + seconds and not (is_over and count and is_over()):
         due_s = now_s if per_s is None else began_s + count / per_s
         if due_s <= now_s and count - len(latencies_s) < RECORDS_IN_FLIGHT_MAX:
             client.write(due_s)

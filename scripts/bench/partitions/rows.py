@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, nullcont
 from functools import partial
 from typing import Final, NamedTuple
 
-from scripts.bench.partitions import clients, outages
+from scripts.bench.partitions import clients, neighbours, outages
 from scripts.bench.partitions.clients import GatheringClient, LibraryClient
 from scripts.bench.partitions.sides import Side
 from scripts.bench.peers.keyed_loads import JavaClient
@@ -95,6 +95,7 @@ def _outage(
 
 _NO_SLOWER: Final = (Bound("p50_ms", at_most=1), Bound("p99_ms", at_most=1))
 _NO_FEWER: Final = (Bound("per_s", at_least=1),)
+_UNDISTURBED: Final = (Bound("times", at_most=3, is_own=True),)
 
 PYTHON_ROWS: Final[Mapping[str, Row]] = {
     "1": Row(partial(_python_load, LibraryClient, 1, 2_000)),
@@ -105,6 +106,8 @@ PYTHON_ROWS: Final[Mapping[str, Row]] = {
     "1000-highest": Row(partial(_python_load, LibraryClient, 1_000, None)),
     "1000-gathered": Row(partial(_python_load, GatheringClient, 1_000, 2_000)),
     "1000-gathered-highest": Row(partial(_python_load, GatheringClient, 1_000, None)),
+    "new-topic": Row(partial(neighbours.beside_writer, neighbours.new_topic), _UNDISTURBED, pairs_max=3),
+    "deleted-topic": Row(partial(neighbours.beside_writer, neighbours.deleted_topic), _UNDISTURBED, pairs_max=1),
 }
 JAVA_ROWS: Final[Mapping[str, Row]] = {
     "java-100": Row(partial(_java_load, 100, 1_000), (Bound("p50_ms", 0.15), Bound("p99_ms", 1)), _NO_SLOWER),

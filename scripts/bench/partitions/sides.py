@@ -35,23 +35,27 @@ class Side:
         return self.cluster.nodes
 
     def topic(self, partitions: int) -> str:
-        """Return the topic with so many partitions. A new one gets a record in each, since that also creates files."""
+        """Return the topic with so many partitions, and create it if it is missing."""
         name = f"keyed-{partitions}"
         if name not in self._topics:
-            self._topics.add(name)
-            with self.nodes[0].connect() as connection:
-                create_topic(connection, name, partitions, NODES)
-            producer = Producer({"bootstrap.servers": f"127.0.0.1:{self.port}", "log_level": 0})
-            for partition in range(partitions):
-                producer.produce(name, VALUE, partition=partition)
-            if producer.flush(SETTLED_S_MAX):
-                raise SystemExit(f"bench: a topic of {partitions} partitions takes no records")
-            producer.close()
+            self.create_topic(name, partitions)
             self.settle()
         return name
 
+    def create_topic(self, name: str, partitions: int) -> None:
+        """Create a topic and write a record to each partition, since that also creates files."""
+        self._topics.add(name)
+        with self.nodes[0].connect() as connection:
+            create_topic(connection, name, partitions, NODES)
+        producer = Producer({"bootstrap.servers": f"127.0.0.1:{self.port}", "log_level": 0})
+        for partition in range(partitions):
+            producer.produce(name, VALUE, partition=partition)
+        if producer.flush(SETTLED_S_MAX):
+            raise SystemExit(f"bench: a topic of {partitions} partitions takes no records")
+        producer.close()
+
     def delete_topic(self, name: str) -> None:
-        self._topics.remove(name)
+        self._topics.discard(name)
         with self._client() as client:
             client.api.delete_topic(name)
 
