@@ -56,9 +56,9 @@ class Machine:
     threads: Callable[[int, str], Executor] = _threads
     job_threads: Callable[[int, str], JobRunner] = JobThreads
     has_kernel_syncs: bool = False
-    """Whether the kernel runs small syncs (`KernelSyncs`).
+    """Whether the kernel runs small syncs (`KernelSyncs`), and large files are freed in steps (`Removals`).
 
-    Those syncs bypass `storage`. So only a node's real process, whose storage is the real disk, switches this on.
+    Both bypass `storage`. So only a node's real process, whose storage is the real disk, switches this on.
     """
     new_id: Callable[[], UUID] = uuid.uuid4
     quorum_for: QuorumFor = quorum_for

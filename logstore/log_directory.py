@@ -73,6 +73,7 @@ class LogDirectory:
         checkpoint_bytes: int = CHECKPOINT_BYTES,
         redo: RedoSettings | None = None,
         run_removal: Callable[[Callable[[], None]], None] = lambda removal: removal(),
+        unlink: Callable[[str], None] | None = None,
     ) -> None:
         """Set the directory up without touching the disk.
 
@@ -82,6 +83,7 @@ class LogDirectory:
         - `checkpoint_bytes` is the number of appended bytes after which the checkpoints are written.
         - Without `redo`, no redo log is written, but one that a crash has left is still replayed.
         - `run_removal` gets the removal of each deleted folder in a thread of the flusher, and may run it later.
+        - `unlink` replaces that of `storage` for the files of deleted folders and old segments, and may take its time.
         """
         self.path = path = path.rstrip("/") or "/"
         self.defaults = defaults if defaults is not None else LogConfig()
@@ -97,6 +99,7 @@ class LogDirectory:
         self.storage = storage
         self._flusher = flusher
         self._run_removal = run_removal
+        self._unlink = unlink or (lambda path: storage.unlink(path))  # noqa: PLW0108 - tests replace the method
         self._lock_handle = -1
         self._deletions = 0
         self._checkpoint_bytes = checkpoint_bytes
@@ -112,6 +115,7 @@ class LogDirectory:
             checkpoint=self._write_checkpoints,
             finish_checkpoint=self._finish_checkpoint,
             on_failure=flusher.fail,
+            unlink=self._unlink,
         )
         self._checkpoints = CheckpointWriter(self._disk, self.logs, submit=flusher.submit, post=flusher.post)
         self.producer_expiry = ProducerExpiry(self._disk, self.logs)
@@ -420,7 +424,7 @@ class LogDirectory:
         log = self._load(
             name, folder, config=config, point=None, tail_may_be_torn=True, log_start_offset=0, high_watermark=0
         )
-        log.sync_later(paths=[metadata_path], directories=[folder, self.path])
+        log.sync_later(paths=[metadata_path], directories=[self.path])  # `_load` has added the folder
         self.logs[log.key] = log
         return log
 
@@ -493,7 +497,10 @@ class LogDirectory:
         self._remove_later(hidden)
 
     def _remove_later(self, folder: str) -> None:
-        self._flusher.submit(partial(self._remove_hidden, folder))
+        self._submit_removal(partial(self._remove_hidden, folder))
+
+    def _submit_removal(self, removal: Callable[[], None]) -> None:
+        self._flusher.submit(partial(self._run_removal, removal))
 
     def _remove_hidden(self, folder: str) -> None:
         """Delete a partition folder that was renamed to `.deleted`. Any thread may call this.
@@ -507,7 +514,17 @@ class LogDirectory:
             if error.errno not in TRANSIENT_ERRORS:
                 self._flusher.post(partial(self._disk.fail, error))
         else:
-            self._run_removal(partial(remove_folder, self.storage, folder))
+            self._remove_folder(folder)
+
+    def _remove_folder(self, folder: str) -> None:
+        """Delete a partition folder with its files. Any thread may call this.
+
+        Errors are ignored, because what is left is deleted again after the next start.
+        """
+        with contextlib.suppress(OSError):
+            for name in self.storage.list_directory(folder):
+                self._unlink(f"{folder}/{name}")
+            self.storage.remove_directory(folder)
 
     # ---- the proof (S22)
 
@@ -565,14 +582,14 @@ class LogDirectory:
         """
         if not self.is_offline:
             with contextlib.suppress(OSError):  # the next call tries again
-                if folders := expired_tails(self.storage, self.path, now_ms):
-                    self._flusher.submit(partial(_remove_folders, self.storage, folders))
+                for folder in expired_tails(self.storage, self.path, now_ms):
+                    self.remove_tail(folder)
         return expire_segments(self.logs.values(), now_ms) if not self.is_offline else 0
 
     def remove_tail(self, folder: str) -> None:
         """Delete a partition folder under `cut-tails/` in the background, without waiting until it expires."""
         if not self.is_offline:
-            self._flusher.submit(partial(remove_folder, self.storage, folder))
+            self._submit_removal(partial(self._remove_folder, folder))
 
     def prepare_checkpoint(self, keys: Iterable[tuple[UUID, int]]) -> None:
         """Flush the indexes of these logs, so that the next checkpoint of very many logs takes less time."""
@@ -632,19 +649,3 @@ class LogDirectory:
         self._checkpoints.write_now()
         if writes_marker:
             replace_file(self.storage, f"{self.path}/{CLEAN_SHUTDOWN_FILE}", b"")
-
-
-def _remove_folders(storage: Storage, folders: Sequence[str]) -> None:
-    for folder in folders:
-        remove_folder(storage, folder)
-
-
-def remove_folder(storage: Storage, folder: str) -> None:
-    """Delete a partition folder with its files. Any thread may call this.
-
-    Errors are ignored, because what is left is deleted again after the next start.
-    """
-    with contextlib.suppress(OSError):
-        for name in storage.list_directory(folder):
-            storage.unlink(f"{folder}/{name}")
-        storage.remove_directory(folder)

@@ -41,12 +41,13 @@ from logstore.set_aside import SET_ASIDE, Reason, permanent_place
 from metadata.broker_reports import DiskSpeed, SetAsideRecords
 from metadata.image import PROGRESS_METADATA_VERSION, Crash, Image
 from metadata.topic_names import INTERNAL_TOPICS
+from runtime.system import IS_LINUX
 from wire.errors import ErrorCode, RefusedError
 
-THREADS: Final = 4
+THREADS: Final = 6
 """The number of sync threads for each directory, so that a slow disk leaves threads for the other disks.
 
-The threads start when they are needed.
+The threads start when they are needed. Removals and retention may each occupy one for a long time.
 """
 PARALLEL_SYNCS: Final = 2
 """How many jobs of syncs run at the same time for each directory.
@@ -166,6 +167,7 @@ class LogDirectories:
         """The directory in which each partition lies."""
         self._opened: list[LogDirectory] = []
         self._sync_queues: list[KernelSyncs] = []
+        self._removals: list[Removals] = []
         self._directories = [self._directory(str(path)) for path in config.log_directories]
         self.on_config_change(config)
         self.space = DiskSpace(
@@ -189,16 +191,21 @@ class LogDirectories:
             now_ms=self._clock.monotonic_ms,
             on_synced=on_synced,
         )
+        storage, reserved_bytes = self._machine.storage(), self._config.log_dir_reserved_bytes
+        frees_in_steps = IS_LINUX and self._machine.has_kernel_syncs
+        removals = Removals(storage, reserved_bytes=reserved_bytes, frees_in_steps=frees_in_steps)
+        self._removals.append(removals)
         directory = LogDirectory(
             path,
-            storage=self._machine.storage(),
+            storage=storage,
             flusher=flusher,
             defaults=self.defaults,
-            reserved_bytes=self._config.log_dir_reserved_bytes,
+            reserved_bytes=reserved_bytes,
             coordinator_topics=INTERNAL_TOPICS,
             open_files_max=max(1, self._config.log_max_open_files // len(self._config.log_directories)),
             redo=RedoSettings(self._config.log_redo_bytes, lambda: self._machine.new_id().bytes, self._kernel_queue()),
-            run_removal=Removals().run,
+            run_removal=removals.run,
+            unlink=removals.unlink,
         )
         directory.redo.on_replaced = partial(
             self._log.error, "redo log deleted or cut: logs synced, file replaced", path=directory.redo.path
@@ -381,6 +388,8 @@ class LogDirectories:
 
     async def close(self) -> None:
         """Sync all logs and write checkpoints and clean-shutdown markers."""
+        for removals in self._removals:
+            removals.hurry()
         self.space.close()
         self.proofs.close()
         for directory in self._opened:

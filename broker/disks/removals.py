@@ -1,19 +1,56 @@
-"""Keeps the removal of deleted partitions from taking all the threads that a log directory needs for its syncs (L1)."""
+"""Removes deleted files so that the writers of other partitions do not wait for it (L1).
 
+A file system frees all blocks of a file when it is unlinked, and may have the disk discard them at once. For a segment
+of 1 GiB that can occupy the disk for a second. So a large file is freed in steps, with pauses for the other writes.
+Invariants:
+
+- A file is shortened only when it durably has no name, and nobody else has it open. So no reader, hard link or start
+  after a power cut ever finds a shortened file. If the process dies meanwhile, the kernel frees the rest.
+- The pauses never make a disk full. They are left out while space is short or writers use it up half as fast as it is
+  freed, and when the node stops.
+"""
+
+import contextlib
+import fcntl
+import os
+import signal
 import threading
+import time
 from collections import deque
 from collections.abc import Callable
+from typing import Final
+
+from logstore.storage import Storage, parent_directory
+
+STEP_BYTES: Final = 2 << 20
+PAUSE_FACTOR: Final = 4
+"""The pause after a step, as a multiple of the time that the step took."""
+PAUSE_S_MIN: Final = 0.002
+"""Limits the rate to 1 GiB a second where a step returns at once, because the file system does the work later."""
+PAUSE_S_MAX: Final = 0.1
+FREE_SHARE_MIN: Final = 0.1
+"""Space counts as short if less than this share of the disk is free beyond its reserve."""
+READER_WAITS_MAX: Final = 10
+"""How many times a removal waits `PAUSE_S_MAX` for a reader of the file. After that, the last `close` frees it."""
 
 
 class Removals:
-    """Runs the removals of one log directory one after the other, in the threads that bring them."""
+    """The removals of one log directory. Any thread may call the methods."""
 
-    def __init__(self) -> None:
+    def __init__(self, storage: Storage, *, reserved_bytes: int = 0, frees_in_steps: bool = False) -> None:
+        """`frees_in_steps` needs Linux, and a `storage` that is the real disk."""
+        self._storage = storage
+        self._reserved_bytes = reserved_bytes
+        self._frees_in_steps = frees_in_steps
         self._waiting: deque[Callable[[], None]] = deque()
         self._running = threading.Lock()
+        self._is_stopping = threading.Event()
 
     def run(self, removal: Callable[[], None]) -> None:
-        """Run `removal` now. If another thread is running one, leave it to that thread and return at once."""
+        """Run `removal` now. If another thread is running one, leave it to that thread and return at once.
+
+        So the removal of many folders occupies only one of the threads that the directory needs for its syncs.
+        """
         self._waiting.append(removal)
         # A thread looks again after it has released the lock, so it finds every removal that was left to it.
         while self._waiting and self._running.acquire(blocking=False):
@@ -22,3 +59,58 @@ class Removals:
                     self._waiting.popleft()()
             finally:
                 self._running.release()
+
+    def hurry(self) -> None:
+        """Make no more pauses, because the node stops."""
+        self._is_stopping.set()
+
+    def unlink(self, path: str) -> None:
+        """Delete a file, and return when its space is free or only another user of the file holds it. Raise OSError."""
+        handle = self._open_if_large(path)
+        try:
+            self._storage.unlink(path)
+            if handle is not None:
+                with contextlib.suppress(OSError):  # the `close` frees what is left
+                    self._free_in_steps(handle, parent_directory(path))
+        finally:
+            if handle is not None:
+                self._storage.close(handle)
+
+    def _open_if_large(self, path: str) -> int | None:
+        with contextlib.suppress(OSError):  # a file can be unlinked without a descriptor
+            if self._frees_in_steps and os.lstat(path).st_size > STEP_BYTES:
+                return self._storage.open(path)
+        return None
+
+    def _free_in_steps(self, handle: int, folder: str) -> None:
+        storage, status = self._storage, os.fstat(handle)
+        free_bytes_min = self._reserved_bytes + FREE_SHARE_MIN * storage.total_bytes(folder)
+        free_bytes_before = storage.free_bytes(folder)
+        if status.st_nlink or free_bytes_before < free_bytes_min or not self._wait_until_unused(handle):
+            return
+        storage.fsync_directory(folder)
+        for size_bytes in range(status.st_size - STEP_BYTES, 0, -STEP_BYTES):
+            began_s = time.monotonic()
+            storage.truncate(handle, size_bytes)
+            pause_s = min(max(PAUSE_FACTOR * (time.monotonic() - began_s), PAUSE_S_MIN), PAUSE_S_MAX)
+            is_gaining = storage.free_bytes(folder) - free_bytes_before > (status.st_size - size_bytes) // 2
+            if self._is_stopping.wait(pause_s if is_gaining else 0):
+                return
+
+    def _wait_until_unused(self, handle: int) -> bool:
+        """Return whether `handle` is, or soon becomes, the only descriptor of its file in all processes.
+
+        Linux grants a write lease only then (fcntl(2)). Raise OSError if the file system has no leases.
+        """
+        # Whoever opens a leased file sends its holder a signal. SIGIO would end the process, and SIGURG is ignored.
+        fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)
+        for _ in range(READER_WAITS_MAX):
+            try:
+                fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+            except BlockingIOError:
+                if self._is_stopping.wait(PAUSE_S_MAX):
+                    break
+            else:
+                fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+                return True
+        return False

@@ -53,8 +53,13 @@ class Deletions:
         submit: Callable[[Callable[[], None]], object],
         post: Callable[[Callable[[], None]], object],
         on_failure: Callable[[OSError], None],
+        unlink: Callable[[str], None],
     ) -> None:
-        """`submit` runs a callable in another thread, and `post` runs a callable on the node's loop."""
+        """`submit` runs a callable in another thread, and `post` runs a callable on the node's loop.
+
+        `unlink` deletes the files of the steps, and may take its time.
+        """
+        self._unlink = unlink
         self._storage = storage
         self._submit = submit
         self._post = post
@@ -118,5 +123,7 @@ class Deletions:
         return hidden
 
     def _unlink_in_thread(self, hidden: list[str]) -> None:
-        unlink_all(self._storage, hidden)
+        for path in hidden:
+            with contextlib.suppress(OSError):  # the next start removes leftover files
+                self._unlink(path)
         self._post(self._step)

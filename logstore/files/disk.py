@@ -98,18 +98,20 @@ class Disk:
         checkpoint: Callable[[], None],
         finish_checkpoint: Callable[[], None],
         on_failure: Callable[[OSError], None],
+        unlink: Callable[[str], None],
         coordinator_topics: Collection[str] = (),
     ) -> None:
         """Take the callbacks through which the logs reach their directory.
 
         `checkpoint` writes the checkpoint files of all logs at once. `finish_checkpoint` waits for a checkpoint that
         another thread is writing. `submit` runs a callable in another thread, and `post` on the node's loop.
+        `unlink` deletes the files of old segments.
         """
         self.path = path
         self.storage = storage
         self.open_files = OpenFiles(storage, capacity=open_files_max)
         self.checked_slices = CheckedSlices()
-        self.deletions = Deletions(storage, submit=submit, post=post, on_failure=self.fail)
+        self.deletions = Deletions(storage, submit=submit, post=post, on_failure=self.fail, unlink=unlink)
         self.proof = ProofFile(storage, path)
         self.redo: Redo | None = None
         """The directory's redo log, while it is in use."""

@@ -32,7 +32,13 @@ def test_l1_a_write_does_not_wait_for_the_removal_of_another_topic(tmp_path, has
     posted, threads, storage = SimpleQueue(), JobThreads(THREADS, "sync"), SlowRemovals()
     flusher = Flusher(submit=threads.submit, post=posted.put, on_failure=pytest.fail)
     redo = RedoSettings(1 << 20, lambda: uuid4().bytes, None) if has_redo_log else None
-    directory = LogDirectory(str(tmp_path), storage=storage, flusher=flusher, redo=redo, run_removal=Removals().run)
+    directory = LogDirectory(
+        str(tmp_path),
+        storage=storage,
+        flusher=flusher,
+        redo=redo,
+        run_removal=Removals(storage).run,
+    )
 
     def run_until(condition):
         while not condition():
