@@ -8,7 +8,8 @@ slices, and waits until all changed logs are synced. The next Fetch then acknowl
 - S11: only the answer to the request in flight is used. `follow`, `unfollow` and a new connection make that answer
   stale.
 - S31: consumers may read a partition here only while it is in sync and is being copied (`_is_copying`).
-- A partition that has an error, is fenced or is throttled does not delay the other partitions.
+- A partition that has an error, is fenced or is throttled does not delay the other partitions. Nor does a partition
+  with a new folder or segment, whose sync takes several fsyncs: it sits out the rounds until that sync has ended.
 
 After an empty answer, the next fetch is a long poll of several seconds, because each pair of brokers repeats that fetch
 for as long as the cluster is idle. The leader ends the poll when something changes on its side, and this fetcher ends
@@ -72,6 +73,11 @@ SLICE_S: Final = 0.005
 """How long the fetcher works on an answer before it lets the other tasks of the loop run, also below `STEP_BYTES`."""
 RECONNECT_S_MAX: Final = 1.0
 PRODUCERS_POLL_S: Final = 0.05
+SHORT_POLL_MS: Final = 10
+"""How long a fetch may wait at the leader if further partitions are likely to join the next fetch.
+
+A longer poll would have to be ended by a new connection, which delays all partitions by a login and a full fetch.
+"""
 STALE_POLL_S: Final = 0.05
 """A fetch that has been in flight for longer is taken for a long poll that has found no new records."""
 OVERDUE_S: Final = 0.5
@@ -157,6 +163,8 @@ class LeaderFetcher:
         """A heap of the partitions that pause, as (loop time at which the pause ends, topic id, partition)."""
         self._unsynced: dict[Key, int] = {}
         """For each partition with records in this round, the offset up to which its log must still be synced."""
+        self._sitting_out: set[Key] = set()
+        """The partitions whose new files are being synced. No round waits for them."""
         self._loop = asyncio.get_running_loop()
         self._all_synced: asyncio.Future[None] | None = None
         self._soon = asyncio.Event()
@@ -165,6 +173,10 @@ class LeaderFetcher:
         self._reconnects_at_once = False
         self._poll_check = Timer(self._loop)
         self._poll_s = 0.0
+        self._is_poll_long = False
+        """Whether the request in flight is a fetch that may wait for longer than `SHORT_POLL_MS`."""
+        self._has_newcomers = False
+        """Whether `fetch_soon` was called since the last fetch was sent. A new topic's partitions come one by one."""
         self._was_answer_empty = False
         self._idle_poll_end: asyncio.TimerHandle | None = None
         self._is_known = False
@@ -211,13 +223,14 @@ class LeaderFetcher:
             followed.is_in_sync
             and followed.core.leader_high_watermark >= 0
             and followed.takes_records
-            and followed.key in self._session.wanted
+            and (followed.key in self._session.wanted or followed.key in self._sitting_out)
             and not self.is_unanswered
         )
 
     def fetch_soon(self, key: Key) -> None:
         """Include this partition in the next request, and end a long poll that would delay that request."""
         self._due[key] = None
+        self._has_newcomers = True
         self._soon.set()
         self._end_long_poll()
 
@@ -230,6 +243,7 @@ class LeaderFetcher:
             followed.replica.wake_follower_readers()
             self._session.drop(key)
             self._due.pop(key, None)
+            self._sitting_out.discard(key)
             self._mark_synced(key)
             is_polling = self._connection is not None and self._connection.is_waiting
             if is_polling and self._was_answer_empty and self._idle_poll_end is None:
@@ -264,7 +278,7 @@ class LeaderFetcher:
             endpoint, client_id=name, leader_id=self.leader_id, tls=settings.tls(), buffers=settings.buffers
         )
         self._connection = connection
-        self._reconnects_at_once = False
+        self._reconnects_at_once = self._is_poll_long = False
         self._session.reset()
         self._due.update(dict.fromkeys(self._followed))
         try:
@@ -286,6 +300,7 @@ class LeaderFetcher:
         self._soon.clear()
         self._poll_s = self._poll_ms() / 1000
         request = self._request(self._session.next_request())
+        self._is_poll_long, self._has_newcomers = request.max_wait_ms > SHORT_POLL_MS, False
         answer = await connection.ask(
             ApiKey.FETCH,
             self._version,
@@ -293,6 +308,7 @@ class LeaderFetcher:
             timeout_s=self._poll_s + self._settings.bounds.answer_timeout_ms / 1000,
         )
         assert isinstance(answer, FetchResponse), answer
+        self._is_poll_long = False
         self._answers_count += 1
         self._packets_count += connection.answer_bytes // PACKET_BYTES
         self._end_idling()
@@ -459,7 +475,10 @@ class LeaderFetcher:
         if followed.is_throttled:
             self._settings.throttle.spend(len(records))
         if log.durable_end_offset < log.log_end_offset:
-            self._unsynced[followed.key] = log.log_end_offset
+            if log.has_unsynced_names:
+                self._sitting_out.add(followed.key)
+            else:
+                self._unsynced[followed.key] = log.log_end_offset
 
     def _has_space(self, followed: FollowedPartition) -> bool:
         try:
@@ -473,6 +492,11 @@ class LeaderFetcher:
         if (wanted := self._unsynced.get(key)) is not None:
             if log.durable_end_offset >= wanted:
                 self._mark_synced(key)
+        elif key in self._sitting_out:
+            if log.durable_end_offset >= log.log_end_offset:
+                self._sitting_out.remove(key)
+                self._due[key] = None  # a poll that is in flight is short, and need not be ended
+                self._soon.set()
         elif key not in self._session.wanted:
             self.fetch_soon(key)  # it was not fetched before, since its end was not durable
 
@@ -595,6 +619,8 @@ class LeaderFetcher:
 
     def _max_wait_ms(self) -> int:
         """Return how long the leader may delay its answer: the poll's time, or less if a pause ends sooner."""
+        if self._sitting_out or self._has_newcomers or self._due:
+            return min(self._settings.bounds.max_wait_ms, SHORT_POLL_MS)
         next_s = self._next_s()
         if next_s is None:
             return self._poll_ms()
@@ -630,7 +656,7 @@ class LeaderFetcher:
         may be answered soon, so it is left alone and checked again later.
         """
         connection = self._connection
-        if connection is None or not connection.is_waiting or not self._due or self._poll_check.is_set:
+        if connection is None or not self._is_poll_long or not self._due or self._poll_check.is_set:
             return
         young_s = STALE_POLL_S - connection.waiting_s
         if young_s > 0:

@@ -12,7 +12,14 @@ import pytest
 from broker.errors import OutcomeUnknownError
 from broker.replication.divergence import ReplicaLog
 from broker.replication.fetch_session import FetchSession
-from broker.replication.fetcher import FETCH_VERSION, GATHER_MS, GATHERED_BYTES_MAX, STALE_POLL_S, LeaderFetcher
+from broker.replication.fetcher import (
+    FETCH_VERSION,
+    GATHER_MS,
+    GATHERED_BYTES_MAX,
+    SHORT_POLL_MS,
+    STALE_POLL_S,
+    LeaderFetcher,
+)
 from broker.replication.follower import FetchPosition, PartitionFollower
 from broker.replication.leader_connection import open_connection
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER
@@ -220,7 +227,8 @@ async def test_a_follower_adopts_many_starts_in_steps_and_with_few_checkpoints(t
         state = state_of((1, 2))
         leaders = [one.lead(state, partition) for partition in range(12)]
         logs = [two.follow(one, state, partition).log for partition in range(12)]
-        await asyncio.gather(*(each.append(batch(b"a", b"b"), acks=ACKS_ALL, timeout_ms=20_000) for each in leaders))
+        for each in leaders:  # one by one, so that the partitions return to the fetch session in this order
+            await each.append(batch(b"a", b"b"), acks=ACKS_ALL, timeout_ms=20_000)
         await until(lambda: all(log.high_watermark == 2 for log in logs))
         moved_counts, checkpoint = [], logs[0].disk.checkpoint
 
@@ -270,6 +278,35 @@ async def test_a_partition_whose_log_end_becomes_durable_does_not_wait_for_a_lon
             disk_answers.set()
         await one.replica(1).append(batch(b"a"), acks=ACKS_ALL, timeout_ms=20_000)
         assert [b"a"] == values_of(two.replica(1))
+
+
+async def test_a_partition_whose_new_files_are_being_synced_does_not_delay_the_others(tmp_path: Path) -> None:
+    async with brokers(tmp_path, 2, **LONG_POLL) as (one, two):
+        state, may_sync = state_of((1, 2)), threading.Event()
+        old, new = one.lead(state, 0), one.lead(state, 1)
+        two.follow(one, state, 0)
+        follower, storage = two.follow(one, state, 1), two.directory.storage
+        await old.append(batch(b"a"), acks=ACKS_ALL, timeout_ms=20_000)
+        sync = storage.fsync_directory
+        storage.fsync_directory = lambda path: (path != follower.log.folder or may_sync.wait(60)) and sync(path)
+        try:
+            first = asyncio.ensure_future(new.append(batch(b"first"), acks=ACKS_ALL, timeout_ms=20_000))
+            await until(lambda: follower.log.log_end_offset == new.log.durable_end_offset == 1)
+            for _ in range(3):
+                await old.append(batch(b"b"), acks=ACKS_ALL, timeout_ms=5_000)
+            assert (0, False) == (new.high_watermark, first.done())  # S2
+        finally:
+            may_sync.set()
+        await first
+
+
+async def test_only_the_fetch_after_a_new_partition_is_a_short_poll(tmp_path: Path) -> None:
+    async with brokers(tmp_path, 2, **LONG_POLL) as (one, two):
+        state = state_of((1, 2))
+        one.lead(state, 0)
+        two.follow(one, state, 0)
+        await until(lambda: len(one.listener.asked) >= 2)
+        assert [SHORT_POLL_MS] == [asked.max_wait_ms for asked in one.listener.asked if asked.max_wait_ms < 500]
 
 
 async def test_a_lifted_throttle_does_not_wait_for_the_end_of_a_long_poll(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ A name such as KAFKA-14372 is the bug of another broker that a test guards again
 """
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
@@ -145,8 +146,9 @@ async def test_s31_a_lagging_follower_makes_no_consumer_reset_its_position(zones
 
 @scenario()
 async def test_a_follower_leaves_epochs_that_may_not_fit_to_the_leader(zones):
-    await zones.admin(election_of(FAR))
-    assert FAR == await zones.fetch(NEAR, 0), "the new leader has not confirmed the follower's log yet"
+    with patch("broker.replication.fetcher.SHORT_POLL_MS", 400):  # delays the new leader's first response
+        await zones.admin(election_of(FAR))
+        assert FAR == await zones.fetch(NEAR, 0), "the new leader has not confirmed the follower's log yet"
     await zones.write(b"new", b"newer")
     await zones.run_for(1)
     now = zones.state.leader_epoch
