@@ -10,7 +10,7 @@ from metadata.applying.broker_entries import registered_broker
 from metadata.applying.partition_entries import check_change, partition_of
 from metadata.commands import ChangePartitions, PartitionChange
 from metadata.deciding.decision_context import DecisionContext
-from metadata.deciding.elections import eligible_after
+from metadata.deciding.elections import eligible_after, recalling_consumers
 from metadata.deciding.named_partitions import collect_changes
 from metadata.image import Partition
 from metadata.requests import AlterPartitionRequest, InSyncReplicasChange
@@ -40,6 +40,7 @@ def _change(
 ) -> PartitionChange:
     image = context.image
     current = partition_of(image, requested.topic_id, requested.partition)
+    rules = context.rules_of(image.topics[requested.topic_id])
     epochs = dict(requested.in_sync_replicas)
     in_sync = _in_replica_order(current, [broker_id for broker_id, _ in requested.in_sync_replicas])
     change = PartitionChange(
@@ -50,9 +51,7 @@ def _change(
         leader=request.broker_id,
         leader_broker_epoch=request.broker_epoch,
         in_sync_replicas=in_sync,
-        eligible_leader_replicas=eligible_after(
-            current, in_sync, image.brokers, context.rules_of(image.topics[requested.topic_id])
-        ),
+        eligible_leader_replicas=eligible_after(current, in_sync, image.brokers, rules),
         joining_broker_epochs=tuple((r, epochs[r]) for r in in_sync if r not in current.in_sync_replicas),
         last_known_leader=request.broker_id,
     )
@@ -64,7 +63,7 @@ def _change(
             f"broker {request.broker_id} does not lead in leader epoch {current.leader_epoch}: only the leader changes "
             "the in-sync replicas",
         )
-    return change
+    return recalling_consumers(change, image, rules)
 
 
 def _in_replica_order(current: Partition, in_sync: list[int]) -> tuple[int, ...]:
