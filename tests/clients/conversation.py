@@ -14,6 +14,9 @@ Every client has a driver (`drivers/`) in its own language with the same calls, 
                     and reads committed records; the strategy "consumer" is KIP-848, in the clients that have it
     copy            group, topics, topic, transactional_id, timeout_ms -> None: in those clients, copies the values of
                     `topics` to `topic` in transactions from now on; an error ends the process
+    follow          topic, rack -> None: this process reads the committed records of partition 0 from now on, by
+                    assignment, with this `client.rack` and with `auto.offset.reset=earliest`. Its metadata has
+                    the default lifetime, which in several clients also limits the stay at a follower
     state           -> {"assignment": [[topic, partition], ...], "records": those since the last call}
     commit          -> None: the positions of all records that `state` has returned, in its partitions
     leave           -> None

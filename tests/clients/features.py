@@ -36,6 +36,7 @@ FEATURES = {
     "consumer transactions": "KIP-848: copy a topic exactly once, while members and the coordinator are killed",
     "leader killed": "the leader is killed while an idempotent producer writes",
     "coordinator killed": "the coordinator is killed while a group reads",
+    "follower killed": "read from a follower with `client.rack`, and the follower is killed",
     "share group": "a share group: a worker is killed, then a leader",
     "transaction commit": "transactions: commit",
     "transaction abort": "transactions: abort",

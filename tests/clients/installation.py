@@ -90,6 +90,10 @@ def _kafka_go() -> list[str]:
     return [str(_installed("kafka-go", files, _go_build, needs=("go",)) / "driver")]
 
 
+def _sarama() -> list[str]:
+    return [str(_installed("sarama", ["go.mod", "go.sum", "main.go"], _go_build, needs=("go",)) / "driver")]
+
+
 def _go_build(folder: Path) -> None:
     _run(["go", "build", "-o", "driver", "."], folder)
 
@@ -140,6 +144,7 @@ _COMMANDS: dict[str, Callable[[], list[str]]] = {
     "kafkajs": _kafkajs,
     "franz-go": _franz_go,
     "kafka-go": _kafka_go,
+    "sarama": _sarama,
     "java": _java,
 }
 

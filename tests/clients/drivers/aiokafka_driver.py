@@ -141,6 +141,20 @@ class AiokafkaDriver(Driver):
         self._run(work())
         self.is_member = True
 
+    def follow(self, topic: str, rack: str) -> None:
+        async def work() -> None:
+            self.member = AIOKafkaConsumer(
+                bootstrap_servers=self.common["bootstrap_servers"],
+                client_rack=rack,
+                isolation_level="read_committed",
+                auto_offset_reset="earliest",
+            )
+            await self.member.start()
+            self.member.assign([TopicPartition(topic, 0)])
+
+        self._run(work())
+        self.records, self.positions, self.is_member = [], {}, True
+
     def poll(self) -> None:
         for partition, found in self._run(self.member.getmany(timeout_ms=50)).items():
             self.records += [_record(one) for one in found]

@@ -126,6 +126,12 @@ class ConfluentDriver(Driver):
         self.member.subscribe(topics)
         self.is_member = True
 
+    def follow(self, topic: str, rack: str) -> None:
+        settings = {"group.id": "none", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        self.member = Consumer(settings | {"bootstrap.servers": self.common["bootstrap.servers"], "client.rack": rack})
+        self.member.assign([TopicPartition(topic, 0, 0)])
+        self.records, self.positions, self.is_member = [], {}, True
+
     def copy(self, group: str, topics: list[str], topic: str, transactional_id: str, timeout_ms: int) -> None:
         self.init_transactions(topic, transactional_id, timeout_ms)
         self.join(group, topics, "consumer", 0)

@@ -128,6 +128,16 @@ class KafkaPythonDriver(Driver):
         self.positions: dict[TopicPartition, int] = {}
         self.is_member = True
 
+    def follow(self, topic: str, rack: str) -> None:
+        self.member = KafkaConsumer(
+            bootstrap_servers=self.common["bootstrap_servers"],
+            client_rack=rack,
+            isolation_level="read_committed",
+            auto_offset_reset="earliest",
+        )
+        self.member.assign([TopicPartition(topic, 0)])
+        self.records, self.positions, self.is_member = [], {}, True
+
     def poll(self) -> None:
         for partition, found in self.member.poll(timeout_ms=50).items():
             self.records += [_record(one) for one in found]

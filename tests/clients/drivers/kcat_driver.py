@@ -108,17 +108,22 @@ class KcatDriver(Driver):
     # -- a member of a group: a kcat that stays, and two threads that read what it prints
 
     def join(self, group: str, topics: list[str], strategy: str, session_timeout_ms: int) -> None:
+        chosen = "cooperative-sticky" if strategy == "cooperative" else strategy
+        self._stay(
+            *("-G", group, "-X", f"session.timeout.ms={session_timeout_ms}"),
+            *("-X", "heartbeat.interval.ms=500", "-X", f"partition.assignment.strategy={chosen}"),
+            *("-X", f"auto.commit.interval.ms={COMMIT_INTERVAL_MS}", *topics),
+        )
+
+    def follow(self, topic: str, rack: str) -> None:
+        self._stay("-C", "-t", topic, "-p", "0", "-o", "0", "-X", f"client.rack={rack}")
+
+    def _stay(self, *arguments: str) -> None:
         self.assigned: set[tuple[str, int]] = set()
         self.printed = bytearray()
         self.lock = threading.Lock()
-        chosen = "cooperative-sticky" if strategy == "cooperative" else strategy
         self.member = subprocess.Popen(
-            [
-                *(self.program, *self.to_cluster, "-G", group, "-u", "-f", FORMAT),
-                *("-X", "auto.offset.reset=earliest", "-X", f"session.timeout.ms={session_timeout_ms}"),
-                *("-X", "heartbeat.interval.ms=500", "-X", f"partition.assignment.strategy={chosen}"),
-                *("-X", f"auto.commit.interval.ms={COMMIT_INTERVAL_MS}", *topics),
-            ],
+            [self.program, *self.to_cluster, "-u", "-f", FORMAT, "-X", "auto.offset.reset=earliest", *arguments],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             env=self.environment,

@@ -52,6 +52,7 @@ type call struct {
 	Timestamp         int64             `json:"timestamp"`
 	Group             string            `json:"group"`
 	Strategy          string            `json:"strategy"`
+	Rack              string            `json:"rack"`
 	SessionTimeoutMs  int               `json:"session_timeout_ms"`
 	ReplicationFactor int16             `json:"replication_factor"`
 	Config            map[string]string `json:"config"`
@@ -277,6 +278,20 @@ func (d *driver) join(c call) (any, error) {
 	return nil, nil
 }
 
+func (d *driver) follow(c call) error {
+	start := kgo.NewOffset().AtStart()
+	client, err := kgo.NewClient(
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{c.Topic: {0: start}}), kgo.ConsumeResetOffset(start),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.Rack(c.Rack), kgo.SeedBrokers(d.seeds...),
+	)
+	if err != nil {
+		return err
+	}
+	d.member = &member{client: client, positions: map[string]map[int32]kgo.EpochOffset{}}
+	go d.member.run()
+	return nil
+}
+
 func (m *member) assign(changed map[string][]int32, have bool) {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
@@ -468,6 +483,8 @@ func (d *driver) answer(c call) (any, error) {
 		return d.offsetForTime(ctx, c)
 	case "join":
 		return d.join(c)
+	case "follow":
+		return nil, d.follow(c)
 	case "copy":
 		return nil, d.copy(c)
 	case "state":

@@ -119,6 +119,7 @@ public class Driver {
             case "ends": return ends(new TopicPartition(topic, partition));
             case "offset_for_time": return offsetForTime(new TopicPartition(topic, partition), call.get("timestamp").asLong());
             case "join": return join(call);
+            case "follow": return follow(new TopicPartition(topic, 0), call.get("rack").asText());
             case "copy": return copy(call);
             case "state": return state();
             case "commit": positions.keySet().retainAll(member.assignment()); member.commitSync(positions); return null;
@@ -254,6 +255,13 @@ public class Driver {
         List<String> topics = new ArrayList<>();
         call.get("topics").forEach(one -> topics.add(one.asText()));
         member.subscribe(topics);
+        return null;
+    }
+
+    private Object follow(TopicPartition partition, String rack) {
+        member = consumer("client.rack", rack, "auto.offset.reset", "earliest", "isolation.level", "read_committed",
+            "metadata.max.age.ms", 300_000);
+        member.assign(List.of(partition));
         return null;
     }
 

@@ -199,6 +199,8 @@ func (d *driver) answer(c call) (any, error) {
 		return d.offsets(ctx, c)
 	case "join":
 		return nil, d.join(c)
+	case "follow":
+		return nil, unsupported("its Reader sends no rack")
 	case "commit":
 		return nil, d.member.commit(ctx)
 	case "leave":

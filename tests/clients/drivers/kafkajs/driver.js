@@ -206,12 +206,12 @@ const calls = {
     return Number(found.find((one) => one.partition === partition).offset)
   },
 
-  async join ({ group, topics, strategy, session_timeout_ms: sessionTimeout }) {
+  async join ({ group, topics, strategy, session_timeout_ms: sessionTimeout, rack }) {
     if (strategy !== 'range') throw new Unsupported('has no cooperative rebalancing')
     state = { group, assignment: [], records: [], positions: new Map() }
     member = kafka.consumer({
       groupId: group, sessionTimeout, heartbeatInterval: 500, maxWaitTimeInMs: 300, metadataMaxAge: 2000,
-      rebalanceTimeout: 10000,
+      rebalanceTimeout: 10000, rackId: rack,
     })
     member.on(member.events.GROUP_JOIN, ({ payload }) => {
       state.assignment = Object.entries(payload.memberAssignment)
@@ -229,6 +229,10 @@ const calls = {
       },
     })
     return null
+  },
+
+  async follow ({ topic, rack }) {
+    return calls.join({ group: topic, topics: [topic], strategy: 'range', session_timeout_ms: 30000, rack })
   },
 
   async state () {
