@@ -59,6 +59,7 @@ class _Facts:
         self.sightings += [
             Sighting(got.partition, got.offset, got.text, self.sent_s.get(got.text, -inf), got.at_s)
             for got in evidence.deliveries
+            if not got.may_be_aborted
         ]
 
     def is_calm(self, began_s: float, ended_s: float) -> bool:
@@ -80,7 +81,10 @@ class _Facts:
 
 def check(evidence: Evidence) -> list[Violation]:
     facts = _Facts(evidence)
-    rules = (_writes, _readers, _offsets, _losses, _isolation, _jobs, _schedules, _copies, _schemas, _health, _replicas)
+    rules = (
+        *(_writes, _readers, _offsets, _losses, _isolation, _watermarks),
+        *(_jobs, _schedules, _copies, _schemas, _health, _replicas),
+    )
     return [violation for rule in rules for violation in rule(facts)]
 
 
@@ -211,6 +215,20 @@ def _isolation(facts: _Facts) -> Iterator[Violation]:
         if seen.text in facts.refused and facts.is_calm(facts.sent_s[seen.text], seen.ended_s)
     ]
     yield from _report("aborted-read", "read, although they were refused or aborted", read)
+
+
+def _watermarks(facts: _Facts) -> Iterator[Violation]:
+    """S2, S31: no reader gets a record before the high watermark has passed it, from a leader or from a follower."""
+    early = {
+        Sighting(got.partition, got.offset, got.text, 0, 0)
+        for mark in facts.evidence.watermarks
+        for got in facts.evidence.deliveries
+        if got.partition == mark.partition
+        and got.offset >= mark.offset
+        and got.at_s < mark.at_s
+        and facts.is_calm(facts.sent_s.get(got.text, -inf), mark.at_s)
+    }
+    yield from _report("read-beyond-high-watermark", "read before they were committed", early)
 
 
 def _jobs(facts: _Facts) -> Iterator[Violation]:

@@ -45,10 +45,17 @@ REGISTRATION_PAUSE_S = 5.0
 DELIVERY_TIMEOUT_S = 15
 QUEUE = "queue"
 PYTHON_GROUPS = ("python", "python-async")
+RACK_GROUPS = ("rack-committed", "rack-uncommitted")
+"""The groups that always have a rack, and so read most partitions from a follower."""
+UNCOMMITTED = RACK_GROUPS[1]
+"""The only reader with `read_uncommitted`."""
 PYTHON_GROUP_TIMEOUT_S = 8
 """A poll, a commit and the leaving, one after the other, must end in the time that a reader has to stop."""
 PIPELINES = {"pipeline-librdkafka": (LibrdkafkaProducer, STATE, EVENTS), "pipeline-raw": (RawProducer, EVENTS, STATE)}
 """By the name of its group: the producer of a transactional application, its output and its input."""
+OPEN = "open"
+IN_TRANSACTIONS = tuple(f"{writer}/" for writer in (*PIPELINES, OPEN))
+"""How the texts of transactions begin."""
 
 
 @dataclass(slots=True)
@@ -69,7 +76,8 @@ class Shared:
         return records.serialize(text, self.schema_ids[topic])
 
     def note_delivery(self, reader: str, partition: str, offset: int, text: str) -> None:
-        self.evidence.deliveries.append(Delivery(reader, partition, offset, text, time.monotonic()))
+        may_be_aborted = reader == UNCOMMITTED and text.startswith(IN_TRANSACTIONS)
+        self.evidence.deliveries.append(Delivery(reader, partition, offset, text, time.monotonic(), may_be_aborted))
         self.got[reader].add(text)
 
     def send(
@@ -262,17 +270,20 @@ class Pipeline(Application):
 class Group(ClientThreads):
     """The one member of a group, with librdkafka; it commits by itself what it has got."""
 
-    def __init__(self, shared: Shared, name: str, protocol: str, chance: random.Random) -> None:
+    def __init__(self, shared: Shared, name: str, protocol: str, chance: random.Random, rack: str = "") -> None:
         super().__init__(chance)
         self._shared = shared
         self._name = name
         self._protocol = protocol
+        self._rack = rack
         self._begin_reader(self._consume, 1)
 
     def _consume(self, *_: object) -> None:
         settings = {
             "group.id": self._name,
             "group.protocol": self._protocol,
+            "client.rack": self._rack,
+            "isolation.level": "read_uncommitted" if self._name == UNCOMMITTED else "read_committed",
             "auto.offset.reset": "earliest",
             "auto.commit.interval.ms": 1000,
             # By itself librdkafka stores the offset of every transaction marker that it takes from its queue, also

@@ -42,6 +42,17 @@ class Delivery:
     offset: int
     text: str
     at_s: float
+    may_be_aborted: bool = False
+    """Whether the record is part of a transaction, and its reader has `read_uncommitted`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Watermark:
+    """The high watermark of a partition was at most `offset` at this time, according to its leader."""
+
+    partition: str
+    offset: int
+    at_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,6 +178,7 @@ class Evidence:
     """A record of a transaction is acknowledged with its commit, and refused if the transaction can't have one."""
     transactional: set[str] = field(default_factory=set)
     deliveries: list[Delivery] = field(default_factory=list)
+    watermarks: list[Watermark] = field(default_factory=list)
     held_positions: list[HeldPosition] = field(default_factory=list)
     jobs: dict[str, Job] = field(default_factory=dict)
     dead_letters: set[str] | None = None

@@ -17,8 +17,9 @@ from tests.faults import slow_disks
 from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything import commands
 from tests.faults.everything.advisor import REFUSED
-from tests.faults.everything.clients import QUEUE, Group
+from tests.faults.everything.clients import OPEN, QUEUE, Group
 from tests.faults.everything.evidence import EVENTS, STATE, TOPICS
+from tests.faults.everything.followers import frozen_follower
 from tests.faults.everything.lasting_producers import LastingProducers
 from tests.faults.everything.power import lost_redo_log, power_cut
 from tests.faults.everything.proxies import faulty_proxy
@@ -398,7 +399,7 @@ def open_transaction(world: World) -> None:
     """A backup runs while a transaction is open, with committed records behind it."""
     topic, began_s = world.chance.choice(TOPICS), time.monotonic()
     serialize = functools.partial(world.shared.serialize, topic)
-    (text,) = world.shared.new_texts("open", 1)
+    (text,) = world.shared.new_texts(OPEN, 1)
     with contextlib.closing(KafkaRequests(world.nodes)) as requests, contextlib.suppress(StepError):
         context = ProducerContext(world.cluster.kafka_servers, requests, topic, topic, world.chance, serialize)
         producer = LibrdkafkaProducer(context, "long transaction", 45)
@@ -473,7 +474,7 @@ RECIPES: dict[str, Callable[[World], None]] = {
     recipe.__name__.replace("_", "-"): recipe
     for recipe in (
         *(killed, rejecting_link, new_disk, slow_disk, lost_majority, lost_directories, second_quorum),
-        *(faulty_proxy, power_cut, lost_redo_log),
+        *(frozen_follower, faulty_proxy, power_cut, lost_redo_log),
         *(restore_everything, restore_data, restore_metadata, restore_two, moved, drill),
         *(restore_topic, restore_beside_clients, keep_backups, twin, open_transaction),
         *(compacted_recovery, compacted_election),

@@ -18,6 +18,7 @@ from tests.faults.everything.evidence import (
     Survey,
     UselessAdvice,
     Wait,
+    Watermark,
     key_of,
     load,
 )
@@ -121,6 +122,14 @@ PLANTED = {
         {"surveys": surveys(set_aside=frozenset(), notices=("set aside",)), "removals": [Removal(9, frozenset({CUT}))]},
     ),
     "an aborted record is read": ("aborted-read", {"deliveries": [Delivery("other", EVENTS, 2, ABORTED, 25)]}),
+    "a record is read before its commit": ("read-beyond-high-watermark", {"watermarks": [Watermark(EVENTS, 1, 18)]}),
+    "a reader of uncommitted records is ahead of the high watermark": (
+        "read-beyond-high-watermark",
+        {
+            "deliveries": [Delivery("other", EVENTS, 2, ABORTED, 14.2, may_be_aborted=True)],
+            "watermarks": [Watermark(EVENTS, 2, 14.5)],
+        },
+    ),
     "a scheduled record comes early": ("early-record", {"schedules": [Scheduled(NEW, 12, 18, 19)]}),
     "a cancelled record is written": (
         "cancelled-record",
@@ -156,6 +165,15 @@ PLANTED = {
 def test_a_planted_defect_is_found(defect):
     name, changes = PLANTED[defect]
     assert name in names_after(**changes)
+
+
+def test_a_reader_of_uncommitted_records_may_get_an_aborted_one():
+    deliveries = [*clean().deliveries, Delivery("other", EVENTS, 2, ABORTED, 15, may_be_aborted=True)]
+    assert [] == names_after(deliveries=deliveries)
+
+
+def test_a_high_watermark_counts_neither_for_later_reads_nor_for_records_from_before_a_step():
+    assert [] == names_after(watermarks=[Watermark(EVENTS, 1, 16.5), Watermark(EVENTS, 2, 18)])
 
 
 def test_what_no_node_can_know_of_needs_neither_a_folder_nor_a_notice():

@@ -4,10 +4,29 @@ from pathlib import Path
 
 import pytest
 
+from broker.replication import replica
 from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything.recipes import RECIPES
 from tests.faults.everything.rounds import EverythingCampaign
+from tests.faults.everything.world import FOLLOWER_BYTES
 from tests.faults.redo_logs import ROOMY_BYTES
+
+BEYOND_THE_HIGH_WATERMARK = """
+import sys
+if "kraft_bundle.server" in sys.orig_argv:
+    from kraft_bundle import put_packages_first
+    put_packages_first()
+    from broker.replication.replica import Replica
+    read = Replica._read
+
+    def read_too_far(self, offset, max_bytes, **options):
+        if options.get("is_consumer") and not self.is_leader and not options["lists_aborted"]:
+            options["upper_offset"] = self.log.log_end_offset
+        return read(self, offset, max_bytes, **options)
+
+    Replica._read = read_too_far
+"""
+"""The planted bug spares `read_committed`, because an aborted record would give it away more easily."""
 
 
 def test_the_page_names_every_recipe():
@@ -24,6 +43,29 @@ def test_a_round_with_a_lost_majority_finds_nothing(tmp_path):
     assert campaign.counts["advice: kraft quorum recover --dry-run"] >= 1
     assert campaign.counts["records read by python"]
     assert campaign.counts["records read by python-async"]
+    assert campaign.counts[FOLLOWER_BYTES]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_s31_followers_serve_only_committed_records_while_a_node_stands_still(tmp_path):
+    campaign = EverythingCampaign(4, tmp_path, print, ("frozen-follower",))
+    campaign.run(0)
+    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
+    assert campaign.counts[FOLLOWER_BYTES]
+    assert campaign.counts["high watermarks seen below the log's end"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.skipif(not replica.__file__.endswith(".py"), reason="a compiled class can't be patched")
+def test_s31_a_follower_that_serves_beyond_its_high_watermark_is_found(tmp_path, monkeypatch):
+    (tmp_path / "planted").mkdir()
+    (tmp_path / "planted/sitecustomize.py").write_text(BEYOND_THE_HIGH_WATERMARK)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "planted"))
+    campaign = EverythingCampaign(4, tmp_path, print, ("frozen-follower",))
+    campaign.run(0)
+    assert {"read-beyond-high-watermark"} == {violation.name for violation in campaign.violations}
 
 
 @pytest.mark.long

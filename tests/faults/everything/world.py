@@ -8,10 +8,21 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
+from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.everything import records
 from tests.faults.everything.advisor import Advisor
 from tests.faults.everything.checker import unread
-from tests.faults.everything.clients import PIPELINES, PYTHON_GROUPS, QUEUE, Group, PythonGroup, Queue, Shared, Writers
+from tests.faults.everything.clients import (
+    PIPELINES,
+    PYTHON_GROUPS,
+    QUEUE,
+    RACK_GROUPS,
+    Group,
+    PythonGroup,
+    Queue,
+    Shared,
+    Writers,
+)
 from tests.faults.everything.copies import Backups, Mirror, SecondCluster
 from tests.faults.everything.evidence import (
     EVENTS,
@@ -30,6 +41,7 @@ from tests.faults.everything.scheduling import Scheduler, has_delivered
 from tests.faults.harness import Cluster, Node
 from tests.faults.history import Outcome
 from tests.faults.operator import backups
+from tests.faults.racks import SERVED_AS_FOLLOWER, assign_racks, rack_of, served_bytes
 from tests.faults.store import STORE, make_switchable
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
 
@@ -54,9 +66,10 @@ BEHIND, AHEAD = SLEEPERS = ("behind", "ahead")
 """Groups that are stopped in a recipe. `behind` has read nothing since the recipe before, so its records are only in
 the store. `ahead` reads until the last moment, so a cut leaves its commit beyond the end of the log."""
 PROTOCOLS = ("classic", "consumer")
-AWAKE = (*PROTOCOLS, *PYTHON_GROUPS)
+AWAKE = (*PROTOCOLS, *PYTHON_GROUPS, *RACK_GROUPS)
 """The groups that go on reading at once after a stop of all applications."""
 GROUPS = (*AWAKE, *SLEEPERS)
+FOLLOWER_BYTES = "bytes that followers served to consumers"
 
 
 class World:
@@ -77,8 +90,13 @@ class World:
         """The copies of the nodes' directories, once there are some."""
         self.is_copy_before_store = False
         """Whether these copies are older than the first stored topic."""
+        self.reader_rack: str | None = None
+        """The rack of the `RACK_GROUPS` that start from now on. If it is None, each start draws a rack."""
+        self._follower_bytes: dict[int, int] = {}
+        """By pid, what a node's process has served as a follower, as far as that is counted in the evidence."""
         self._running: dict[str, Writers | Scheduler | Queue | Group | PythonGroup] = {}
         self._protocols = {name: chance.choice(PROTOCOLS) if name in SLEEPERS else name for name in GROUPS}
+        self._protocols |= dict(zip(RACK_GROUPS, PROTOCOLS, strict=True))
         try:
             self.second = SecondCluster(directory / "second")
         except BaseException:
@@ -89,6 +107,7 @@ class World:
 
     def begin(self, *, copies_before_store: bool) -> None:
         make_switchable(self.cluster.directory)
+        assign_racks(self.cluster)
         for topic, own in ((EVENTS, ()), (STATE, ("cleanup.policy=compact", "min.cleanable.dirty.ratio=0.1"))):
             options = [word for setting in (*TOPIC_SETTINGS, *own) for word in ("-c", setting)]
             self.advisor.complete("topic", "create", topic, "-p", str(PARTITIONS), *options)
@@ -121,11 +140,18 @@ class World:
             if name in PYTHON_GROUPS:
                 self._running[name] = PythonGroup(self.shared, name, chance)
             elif name in GROUPS:
-                self._running[name] = Group(self.shared, name, self._protocols[name], chance)
+                self._running[name] = Group(self.shared, name, self._protocols[name], chance, self._rack(name, chance))
             else:
                 self._running[name] = (Queue if name == QUEUE else Writers)(self.shared, chance)
                 if name == WRITERS:
                     self._running[SCHEDULER] = Scheduler(self.shared, random.Random(f"{chance.random()} schedules"))
+
+    def _rack(self, group: str, chance: random.Random) -> str:
+        """Return the rack for one start of a group, or "" for none. The sleepers have a rack half of the time."""
+        drawn = rack_of(chance.choice(self.nodes))
+        if group in RACK_GROUPS:
+            return self.reader_rack or drawn
+        return drawn if group in SLEEPERS and chance.random() < 0.5 else ""
 
     def pause(self, *names: str) -> None:
         """Stop these applications, and raise what went wrong in them."""
@@ -273,8 +299,18 @@ class World:
         )
         self.evidence.surveys.append(survey)
         self._wait_for_readers()
+        self._count_follower_reads()
         self.pause(BEHIND)
         self.mirror.verify(began_s)
+
+    def _count_follower_reads(self) -> None:
+        """Add what the nodes' metrics show. The bytes of processes that have ended since the last count are missing."""
+        for node in self.advisor.running:
+            with contextlib.suppress(NotSentError, DoubtfulError):
+                served = served_bytes(node, SERVED_AS_FOLLOWER, TOPICS)
+                # The counter of a topic that was recreated starts again.
+                self.evidence.counts[FOLLOWER_BYTES] += max(0, served - self._follower_bytes.get(node.pid, 0))
+                self._follower_bytes[node.pid] = served
 
     def _wait_for_success(self, command: str) -> None:
         advisor, what = self.advisor, f"the cluster is well, and kraft {command} ends with 0"
