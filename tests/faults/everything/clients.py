@@ -301,7 +301,7 @@ class Group(ClientThreads):
                     pass
 
     def _poll(self, consumer: confluent_kafka.Consumer) -> bool:
-        """Returns False after a fatal error, which restarts the application."""
+        """Return False after an error that the consumer does not recover from, which restarts the application."""
         for message in consumer.consume(500, THINK_S):
             if (error := message.error()) is None:
                 partition, text = f"{message.topic()}-{message.partition()}", records.text_of(message.value())
@@ -311,6 +311,9 @@ class Group(ClientThreads):
                 continue
             self._shared.evidence.counts[f"a group got {error.name()}"] += 1
             if error.fatal() or error.code() == confluent_kafka.KafkaError._FATAL:
+                return False
+            # If the coordinator moves just after the join, librdkafka never asks for the offsets again (its bug 5586).
+            if "Failed to fetch committed offsets" in error.str():
                 return False
         return True
 
