@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
-from click.core import ParameterSource
 
 from cli.local import node_process
 from cli.local.data_directory import (
@@ -46,9 +45,11 @@ def down(data_directory: str, node_ids: tuple[int, ...], throttle: str | None, *
     """
     invocation = current()
     began_s = time.monotonic()
-    cluster = _cluster_to_stop(invocation, Path(data_directory))
     if remove and not node_ids:
         raise click.UsageError("--remove needs a node: --node 4 --remove.")
+    options = [word for node_id in node_ids for word in ("--node", str(node_id))]
+    options += (["--remove"] if remove else []) + (["--throttle", throttle] if throttle else [])
+    cluster = _cluster_to_stop(invocation, Path(data_directory), options)
     if remove:
         _remove(invocation, cluster, nodes_of(cluster, node_ids), throttle)
         return
@@ -74,18 +75,19 @@ def down(data_directory: str, node_ids: tuple[int, ...], throttle: str | None, *
     print_document(invocation, document, [stopped_text if stopped or killed else "No node was running."])
 
 
-def _cluster_to_stop(invocation: Invocation, directory: Path) -> LocalCluster:
+def _cluster_to_stop(invocation: Invocation, directory: Path, options: Sequence[str]) -> LocalCluster:
     """Return the cluster in this folder. Without one, raise a Failure that says where a running cluster has its folder.
 
-    That cluster is never stopped unasked, because it may belong to another project.
+    That cluster is never stopped unasked, because it may belong to another project. The suggested command keeps
+    `options`, so that a user who wanted to stop one node does not stop all.
     """
-    if click.get_current_context().get_parameter_source("data_directory") is not ParameterSource.DEFAULT:
+    if invocation.data_directory is not None:
         return require_cluster(directory)
     if (cluster := read_cluster(directory)) is not None:
         return cluster
     from cli.client.running_cluster import advice_to_stop  # noqa: PLC0415 - slow to import
 
-    if advice := advice_to_stop(invocation):
+    if advice := advice_to_stop(invocation, options):
         problem = f"no cluster in {display_path(directory)}, so nothing was stopped"
         raise Failure(problem, ExitCode.NOT_FOUND, advice=advice)
     return require_cluster(directory)

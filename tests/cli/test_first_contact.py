@@ -67,7 +67,7 @@ def test_the_doctor_mentions_an_uncompiled_installation_as_no_problem(away, clus
     assert [] == json.loads(capfd.readouterr().out)["notices"]
 
 
-def test_down_in_another_folder_names_the_folder_and_stops_nothing(kraft, cluster, away, fake_nodes):
+def test_down_in_another_folder_names_the_folder_and_stops_nothing(kraft, cluster, away, fake_nodes, monkeypatch):
     folder = away / "my project"
     started = json.loads(kraft("up", "--any-port", "--data-dir", str(folder), "--format", "json").out)
     responses = {
@@ -78,9 +78,20 @@ def test_down_in_another_folder_names_the_folder_and_stops_nothing(kraft, cluste
     ended = kraft("down")
     advised = shlex.split(ended.err.splitlines()[-1])
     assert (3, ["kraft", "down", "--data-dir", str(folder)]) == (ended.code, advised)
+    for options in ["--node", "1", "--node", "2"], ["--node", "1", "--remove", "--throttle", "5MB/s"]:
+        assert ["kraft", "down", *options, *advised[2:]] == shlex.split(kraft("down", *options).err.splitlines()[-1])
+    monkeypatch.setenv("KRAFT_DATA_DIR", str(away / "empty"))  # `status` then looks beyond the folder too
+    assert ended.err.splitlines()[-1] in kraft("down").err
     responses["quorum"]["cluster_id"] = "one on another machine, in a folder of the same name"
     assert "--data-dir" not in kraft("down").err
     assert "Stopped 1 node" in kraft(*advised[1:]).out
+
+
+def test_down_mentions_a_cluster_whose_folder_the_user_may_not_see(kraft, cluster):
+    quorum, denial = {"node_id": 1, "cluster_id": "other"}, {"error_code": 40301, "message": "denied"}
+    cluster.rules.append(lambda _, path: (200, quorum) if path.endswith("/quorum") else (403, denial))
+    ended = kraft("down")
+    assert (3, True) == (ended.code, f"A cluster runs at {cluster.address}." in ended.err)
 
 
 def test_down_without_a_folder_says_whether_a_cluster_runs(away, kraft_cluster, monkeypatch, capfd):
