@@ -88,7 +88,7 @@ def ask_once(client: HttpClient, call: Call[T], body: object = None) -> T:
 
 
 def with_distance(due: str) -> str:
-    """Return a time from an answer together with its distance from now, such as `2030-01-04T08:00:00Z (in 3h)`."""
+    """Return a time from an answer together with its distance from now, such as `2030-01-04T08:00:00Z (in 3 h)`."""
     moment = dt.datetime.fromisoformat(due)
     ahead_ms = round((moment - dt.datetime.now(dt.UTC)).total_seconds()) * 1000
     distance = f"in {age(ahead_ms)}" if ahead_ms > 0 else f"{age(-ahead_ms)} ago" if ahead_ms else "now"

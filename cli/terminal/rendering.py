@@ -183,12 +183,12 @@ def nodes_text(node_ids: Sequence[int], *, verb: bool = True) -> str:
 
 
 def age(milliseconds: int | None) -> str:
-    """Format an age in one whole unit, such as `4s`, `12m`, `3h` or `9d`. Return `-` for None."""
+    """Format an age in one whole unit, such as `4 s`, `12 min`, `3 h` or `9 d`. Return `-` for None."""
     if milliseconds is None:
         return "-"
-    units = ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000)
+    units = ("d", 86_400_000), ("h", 3_600_000), ("min", 60_000)
     unit, length_ms = next((one for one in units if milliseconds >= 2 * one[1]), ("s", 1000))
-    return f"{milliseconds // length_ms}{unit}"
+    return f"{milliseconds // length_ms} {unit}"
 
 
 def size(number_bytes: float) -> str:

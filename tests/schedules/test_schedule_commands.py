@@ -13,7 +13,7 @@ async def test_a_schedule_is_created_listed_described_and_cancelled(site, kraft)
         site, "schedule", "create", "t", "remind", "--id", "c", "--delay", "2h30m", "-k", "k", "-H", "a=b"
     )
     assert made.out.startswith("Scheduled c in t. It is due at 20")
-    assert made.out.endswith("Z (in 2h).\n")
+    assert made.out.endswith("Z (in 2 h).\n")
     await kraft(site, "schedule", "create", "t", "ping", "--id", "p", "--every", "10m")
     assert "p\nc\n" == (await kraft(site, "schedule", "list", "t", "-q")).out
     first = await kraft(site, "schedule", "list", "t", "--limit", "1")
