@@ -55,7 +55,7 @@ def parse_store_url(text: str) -> FolderUrl | S3Url:
             raise ValueError("a file URL has three slashes, as in file:///var/backups/kraft")
         return FolderUrl(unquote(rest))
     if scheme.lower() != "s3":
-        raise ValueError(f"there is no store of the kind {scheme}://: {_FORMS}")
+        raise ValueError(f"remote storage at {scheme}:// is not supported: {_FORMS}")
     return _parse_s3(rest)
 
 

@@ -337,7 +337,7 @@ class ThreadedQuorum:
         if member is None or not self._is_open:
             raise OutcomeUnknown("this node's quorum member is not running")
         if len(self._open) >= MAX_OPEN_PROPOSALS:
-            refusal = f"{MAX_OPEN_PROPOSALS} metadata commands are open on this node: wait for their answers"
+            refusal = f"{MAX_OPEN_PROPOSALS} metadata commands are open on this node: wait for their results"
             raise RefusedError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, refusal)
         future: asyncio.Future[object] = self._node_loop.create_future()
         self._to_member.call(self._call_member, getattr(member, method), arguments, future)
@@ -371,11 +371,11 @@ class ThreadedQuorum:
         future: asyncio.Future[bytes] = self._node_loop.create_future()
         if node_id == self._config.node_id:
             self._serve(node_id, payload, lambda outcome, answer: _answer_locally(future, outcome, answer))
-            own_answer: bytes = await self._await_answer(future, timeout_s, "no answer from this node's own handler")
+            own_answer: bytes = await self._await_answer(future, timeout_s, "no response from this node's handler")
             return own_answer
         self._to_member.call(self._send_peer_request, node_id, payload, future)
         try:
-            answer: bytes = await self._await_answer(future, timeout_s, f"no answer from node {node_id}")
+            answer: bytes = await self._await_answer(future, timeout_s, f"no response from node {node_id}")
         except (OutcomeUnknown, asyncio.CancelledError):
             self._to_member.call(self._cancel_peer_request, future)
             raise

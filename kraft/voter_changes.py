@@ -180,7 +180,7 @@ class VoterChanges(Replication):
         if len(self.voters.members) >= VOTERS_MAX:
             raise RefusedError(ErrorCode.INVALID_REQUEST, f"a quorum has at most {VOTERS_MAX} voters: remove one first")
         if peer is None or progress is None or progress.answered_at < request.since_s:
-            raise _not_now(f"node {node_id} does not answer, and a new voter must be running")
+            raise _not_now(f"node {node_id} does not respond, and a new voter must be running")
         if not peer.may_vote:
             raise RefusedError(
                 ErrorCode.INVALID_REQUEST,

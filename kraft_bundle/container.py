@@ -75,7 +75,7 @@ def _health(at: "Listener") -> int:
             while received := connection.recv(65536):
                 answer += received
     except OSError as error:
-        print(f"{at} does not answer: {error}")  # noqa: T201 - the result of the check
+        print(f"{at} does not respond: {error}")  # noqa: T201 - the result of the check
         return 1
     head, _, body = answer.partition(b"\r\n\r\n")
     print(body.decode(errors="replace"))  # noqa: T201 - as above

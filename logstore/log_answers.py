@@ -102,7 +102,7 @@ class DamagedRangeError(RefusedError):
         super().__init__(
             ErrorCode.CORRUPT_MESSAGE,
             f"offsets {offset} to {next_offset - 1} of {log_name} are damaged on disk (see `kraft log verify`):"
-            f" read on at offset {next_offset}",
+            f" resume at offset {next_offset}",
         )
         self.offset = offset
         self.next_offset = next_offset

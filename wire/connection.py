@@ -257,13 +257,13 @@ class ClientConnection:
 
     def _answer(self, frame: memoryview) -> tuple[int, Message]:
         if not self._awaited:
-            raise DecodeError("an answer without a request")
+            raise DecodeError("a response without a request")
         correlation_id, api, version = self._awaited.popleft()
         # The answer to ApiVersions has header version 0 even in flexible versions (KIP-511).
         header_version = 0 if api.key is ApiKey.API_VERSIONS else int(version >= api.flexible_from)
         header, start = decode_from(ResponseHeader, frame, 0, header_version)
         if header.correlation_id != correlation_id:
-            raise DecodeError(f"an answer to request {header.correlation_id}, expected {correlation_id}")
+            raise DecodeError(f"a response to request {header.correlation_id}, expected {correlation_id}")
         return correlation_id, decode(api.response, frame[start:], version, exact=True)
 
 

@@ -307,7 +307,7 @@ def _with_stored_topics(config: NodeConfig, settings: Mapping[str, Setting]) -> 
     if config.remote.url or not config.remote.stores_new_topics:
         return config
     if (setting := settings.get("log.remote.storage.enable")) is not None:
-        raise refuse(setting, "there is no store; set remote.storage.url too")
+        raise refuse(setting, "there is no remote storage; set remote.storage.url too")
     return replace(config, remote=replace(config.remote, stores_new_topics=False))
 
 

@@ -120,7 +120,7 @@ class ControllerLink:
         try:
             await asyncio.wait({asking, moved}, return_when=asyncio.FIRST_COMPLETED)
             if not asking.done():
-                raise OutcomeUnknown(f"leadership of the quorum moved before node {leader_id} answered")
+                raise OutcomeUnknown(f"leadership of the quorum moved before node {leader_id} responded")
             return codec.decode_answer(asking.result())
         finally:
             asking.cancel()

@@ -154,7 +154,7 @@ async def _validate(client: SchemaClient, validation: Validation, checked: Check
                     continue
             problems = await _problems(client, validation, records, is_key=is_key) | problems
     except (RefusedError, OutcomeUnknownError, RegistryError, TimeoutError) as error:
-        reason = f"the records cannot be validated now: {str(error) or 'the schema registry does not answer'}"
+        reason = f"the records cannot be validated now: {str(error) or 'the schema registry does not respond'}"
         # Producers retry after this error code (C3).
         return CheckedBatches(checked.batches, RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, reason))
     if not problems:

@@ -149,7 +149,7 @@ class EphemeralCluster:
     def move_time(self, ms: int) -> None:
         """Move the nodes' wall clocks ahead by `ms`, and wait for the retention and the schedules that are due."""
         if ms < 0:
-            raise Failure(f"ms={ms}: time moves only ahead; mend sets it back", ExitCode.USAGE)
+            raise Failure(f"ms={ms}: time moves only ahead; mend() sets it back", ExitCode.USAGE)
         self._ahead_ms += ms
         self._send_time(members := self._ready())
         # This is a second order, because a leader whose clock has not moved yet may refuse a record from the future.

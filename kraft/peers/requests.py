@@ -61,7 +61,7 @@ class PeerRequests:
             raise PeerUnavailable(f"no connection to node {node_id}")
         open_requests = self._open_requests.setdefault(connection, {})
         if len(open_requests) >= MAX_OPEN_REQUESTS or connection.is_slow:
-            raise PeerUnavailable(f"node {node_id} is too slow: {len(open_requests)} requests wait for its answer")
+            raise PeerUnavailable(f"node {node_id} is too slow: {len(open_requests)} requests await its response")
         correlation_id = self._next_correlation_id
         self._next_correlation_id += 1
         open_requests[correlation_id] = on_answer
@@ -86,7 +86,7 @@ class PeerRequests:
             async with asyncio.timeout(timeout_s):
                 answer = await answered
         except TimeoutError:
-            raise OutcomeUnknown(f"node {node_id} did not answer within {timeout_s} s") from None
+            raise OutcomeUnknown(f"node {node_id} did not respond within {timeout_s} s") from None
         finally:
             self.cancel(sent)
         if isinstance(answer, Exception):
@@ -114,7 +114,7 @@ class PeerRequests:
         """End the requests on a lost link with OutcomeUnknown."""
         self._accepted_counts.pop(connection, None)
         for on_answer in self._open_requests.pop(connection, {}).values():
-            on_answer(OutcomeUnknown(f"the connection to node {connection.node_id} was lost before its answer"))
+            on_answer(OutcomeUnknown(f"the connection to node {connection.node_id} was lost before its response"))
 
     def _reply_to(self, connection: PeerConnection, correlation_id: int) -> Reply:
         def reply(outcome: ReplyKind, payload: bytes) -> None:
@@ -122,7 +122,7 @@ class PeerRequests:
                 return  # the link is lost
             self._accepted_counts[connection] -= 1
             if len(payload) > MAX_PAYLOAD_BYTES:
-                outcome, payload = ReplyKind.FAILED, f"its answer of {len(payload)} bytes is too long".encode()
+                outcome, payload = ReplyKind.FAILED, f"its response of {len(payload)} bytes is too long".encode()
             _send_answer(connection, Answer(correlation_id, outcome, payload))
 
         return reply

@@ -360,7 +360,7 @@ def _log_attempt(server: Address, call: Call[Any], result: Answer | NoAnswerErro
     if not _log.isEnabledFor(logging.DEBUG):
         return
     if result is None or isinstance(result, NoAnswerError):
-        outcome = "no answer" if result is None else _logged_reason(result)
+        outcome = "no response" if result is None else _logged_reason(result)
     elif result.status >= 400 and (error := node_error(result)) is not None:
         outcome = f"{result.status} with error_code {error['error_code']}"
     else:

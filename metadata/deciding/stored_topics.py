@@ -45,7 +45,7 @@ def _check(name: str, before: Mapping[str, str], after: Mapping[str, str], conte
         if name in INTERNAL_TOPICS:
             raise _refusal(f"{name} is internal, and checkpoints have what a restore needs of it")
         if not context.policy.has_store:
-            raise _refusal("the cluster has no store: set remote.storage.url on all nodes")
+            raise _refusal("the cluster has no remote storage: set remote.storage.url on all nodes")
         check_setting(context.image, STORAGE_ENABLE, OPERATIONS_METADATA_VERSION)
     check_settings(before, after, context.topic_defaults)
 

@@ -54,7 +54,7 @@ class _Name:
                 await asyncio.wait_for(asyncio.wrap_future(lookup), wait_s)
         if addresses := self._addresses:
             return addresses
-        reason = f"failed: {self._failure}" if lookup.done() else f"has no answer after {timeout_s:g} s"
+        reason = f"failed: {self._failure}" if lookup.done() else f"has no response after {timeout_s:g} s"
         raise socket.gaierror(socket.EAI_AGAIN, f"the look-up of the name {self._host!r} {reason}")
 
     def _current_lookup(self) -> Future[None]:

@@ -382,7 +382,7 @@ class TestRequests:
         voter, observer = asking
         replies = []
         voter.transport.requests.set_handler(Channel.NODE, lambda _, __, reply: replies.append(reply))
-        with pytest.raises(OutcomeUnknown, match="did not answer within"):
+        with pytest.raises(OutcomeUnknown, match="did not respond within"):
             await observer.transport.requests.call(1, Channel.NODE, b"", timeout_s=0.05)
         replies[0](ReplyKind.DONE, b"late")
         answer_with(voter, lambda *_: (ReplyKind.DONE, b"in time"))
@@ -394,7 +394,7 @@ class TestRequests:
         call = asyncio.ensure_future(observer.transport.requests.call(1, Channel.NODE, b"", timeout_s=60))
         await until(lambda: asked)
         voter.transport.connection_of(2).close()
-        with pytest.raises(OutcomeUnknown, match="was lost before its answer"):
+        with pytest.raises(OutcomeUnknown, match="was lost before its response"):
             await call
 
     async def test_a_request_too_long_is_refused_with_the_limit(self, asking):

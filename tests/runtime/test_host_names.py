@@ -50,7 +50,7 @@ async def test_callers_share_one_look_up_and_its_deadline_names_the_host(dns):
     dns.is_open.clear()
     patient = asyncio.ensure_future(addresses_of(NAME))
     for _ in range(3):
-        with pytest.raises(socket.gaierror, match=r"'node\.test' has no answer after 0\.01 s"):
+        with pytest.raises(socket.gaierror, match=r"'node\.test' has no response after 0\.01 s"):
             await addresses_of(NAME, timeout_s=0.01)
     dns.is_open.set()
     assert (("127.0.0.1",), 1) == (await patient, dns.asked)

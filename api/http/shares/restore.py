@@ -133,7 +133,7 @@ def _waiting_letters(restored: RestoredPartition) -> list[WaitingLetters]:
     counts = [letters.count for letters in ranges]
     if overlaps or 0 in counts or sum(counts) > restored.dead_count:
         name = f"{restored.topic_name}-{restored.partition_id}"
-        raise bad_request(f"the waiting letters of {name} must be in order, apart, and no more than dead_count")
+        raise bad_request(f"the dead letters of {name} must be in order, not overlap, and not exceed dead_count")
     return ranges
 
 

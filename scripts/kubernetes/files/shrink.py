@@ -32,7 +32,7 @@ def drain(leaving: list[int]) -> str | None:
     """Take replicas and votes from these nodes; returns why that is not possible, or None."""
     partitions = ask("partition", "list")
     if partitions is None:
-        return "the cluster does not answer"
+        return "the cluster does not respond"
     for row in partitions:
         if row["leader_id"] is None and set(leaving).intersection(row["replica_ids"]):
             return f"{row['topic_name']}-{row['partition_id']} has no leader to copy from: see `kraft status`"
@@ -51,7 +51,7 @@ def main(step: str, replicas: int) -> str | None:
         # An upgrade that stops no pod must stay possible, because it may be what mends the cluster.
         if int(os.environ.get("INSTALLED_REPLICAS", "0")) <= replicas:
             return None
-        return "The cluster does not answer, so its nodes can't be drained. No node was stopped."
+        return "The cluster does not respond, so its nodes can't be drained. No node was stopped."
     leaving = [broker["broker_id"] for broker in brokers if broker["broker_id"] >= replicas]
     # The second step drains too: a client may have put a new partition on these nodes since the first.
     if leaving and (reason := drain(leaving)) is not None:

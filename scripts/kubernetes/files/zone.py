@@ -27,7 +27,7 @@ def main() -> None:
         answer = connection.getresponse()
         text = answer.read().decode()
     except (OSError, http.client.HTTPException) as error:
-        sys.exit(f"The API server at {host}:{port} does not answer ({error}): allow the pods to reach it.")
+        sys.exit(f"The API server at {host}:{port} does not respond ({error}): allow the pods to reach it.")
     if answer.status != http.HTTPStatus.OK:
         sys.exit(f"The API server does not show the node {name}, with status {answer.status}: {text}")
     if not (zone := json.loads(text)["metadata"].get("labels", {}).get(LABEL)):

@@ -229,7 +229,7 @@ async def test_an_older_metadata_version_is_named(kraft, source, folder, monkeyp
 
 async def test_wrong_arguments_are_refused_at_once(kraft, source, folder):
     for arguments, code, message in [
-        (("backup", "gs://bucket"), 2, "no store of the kind gs://"),
+        (("backup", "gs://bucket"), 2, "at gs:// is not supported"),
         (("backup", folder, "--topics", "*"), 2, "not a regular expression"),
         (("backup", folder, "--topics", "none"), 3, "whole name of no topic"),
         (("backup", folder / "in" / "nothing"), 5, "cannot create the folder"),
