@@ -52,7 +52,8 @@ Any unknown field counts, because only the decoder for schemas knows all the val
 """
 _raw: Final = msgspec.json.Decoder(msgspec.Raw)
 _TRAILING: Final = re.compile(r"trailing characters \(byte (?P<byte>\d+)\)")
-_AT: Final = re.compile(r" - at (?P<key>`key` in )?`(?P<path>[^`]*)`$")
+_AT: Final = re.compile(r" - at (?P<key>`key` in )?`(?P<path>[^`]{0,300})`$")
+"""The length is limited, because the name of an unknown field can imitate a path. Real paths are much shorter."""
 _EXPECTED: Final = re.compile(r"^Expected `(?P<wanted>[^`]*)`, got `(?P<found>[^`]*)`$")
 _MISSING: Final = re.compile(r"^Object missing required field `(?P<field>[^`]*)`$")
 _CHOICE: Final = re.compile(r"^Invalid (?:enum )?value (?P<found>'.*')$", re.DOTALL)
