@@ -58,6 +58,11 @@ READ_AGAIN_S: Final = 0.005
 
 Such a fetch is not read at each append, because each read goes through all of its records again.
 """
+UNCOUNTED_BYTES_MAX: Final = 64 * 1024
+"""An answer up to this size is not counted toward the limit on memory in the turn before its connection takes it.
+
+That saves the loop a callback. Any fetch may return so much, however little memory is free.
+"""
 
 
 Answers = dict[FetchedPartition, FetchResult]
@@ -277,6 +282,10 @@ class _Reading:
             or self._is_full
             or (self.fetched.follower is None and self._fetches.memory.is_used_up())
         )
+
+    @property
+    def holds_little(self) -> bool:
+        return self._held_bytes <= UNCOUNTED_BYTES_MAX
 
     def hold_memory(self) -> None:
         """Count the records that have been read so far toward the limit on memory."""
@@ -513,13 +522,17 @@ class _WaitingFetch(FetchWait):
         return self._reading.fetched
 
     def finish(self) -> None:
-        """Answer with the available records."""
-        if not self.future.done():
+        """Answer with the available records. An error fails only this fetch, through its future."""
+        if self.future.done():
+            return
+        try:
             self._reading.read()
             if self._reading.rest:
                 # Java's consumer rejects the answer to a full fetch if a partition is missing from it.
                 self._reading.read(takes_records=False)
             self._answer()
+        except Exception as error:  # noqa: BLE001 - the connection reports it
+            self.future.set_exception(error)
 
     def wait_for_refills(self, wait_s: float) -> None:
         """Read nothing until the expected appends have come, or for `wait_s`."""
@@ -613,9 +626,12 @@ class _WaitingFetch(FetchWait):
     def _answer(self) -> None:
         self._reading.refuse_unconfirmed()
         answer = self._respond(self._reading.conclude(self._loop.time()))
-        # Calling it here saves the loop a callback.
-        self.future.remove_done_callback(self._on_done)
-        self._on_done(self.future)
+        if self._reading.holds_little:
+            self.future.remove_done_callback(self._on_done)
+            self._on_done(self.future)
+        elif self.fetched.waiting is self:
+            # The records stay counted until the connection counts them, because other fetches read before it does.
+            self.fetched.waiting = None
         self.future.set_result(answer)
 
     def _on_done(self, _: "asyncio.Future[Any]") -> None:

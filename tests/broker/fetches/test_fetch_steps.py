@@ -102,3 +102,13 @@ async def test_a_fetch_that_is_ended_between_its_steps_names_every_partition():
     answer = world.fetch(world.set(), max_bytes=50 * MIB)
     world.fetches.answer_all_now()
     assert ([0, 1], 8) == (list(counts(answer.result())), len(answer.result()))
+
+
+async def test_fetches_that_are_woken_together_stay_within_the_limit():
+    world = World(1)
+    memory = world.fetches.memory = BytesInFlight(16 * MIB)
+    answers = [world.fetch(world.set(), max_wait_ms=60_000) for _ in range(32)]
+    world.replicas[0].append(BATCHES)
+    sizes = [counts(answer)[0] * BATCH_BYTES for answer in await asyncio.gather(*answers)]
+    assert sum(sizes) <= 9 * MIB, "the share of answers is 8 MiB, and each fetch may take 64 KiB"
+    assert (0, 0) == (memory.held_bytes, world.fetches.waiting_count)

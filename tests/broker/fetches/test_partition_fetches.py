@@ -388,3 +388,29 @@ async def test_a_fetch_that_fails_gets_the_error_and_delays_no_other(max_wait_ms
     await asyncio.wait_for(other, 10)
     assert isinstance(failing.exception(), ZeroDivisionError)
     assert 0 == world.fetches.waiting_count
+
+
+@pytest.mark.parametrize("end", ["the leader's sync is late", "the node stops"])
+async def test_a_fetch_that_fails_in_its_last_read_gets_the_error_and_delays_no_other(monkeypatch, end):
+    monkeypatch.setattr("broker.fetches.partition_fetches.LEADER_SYNC_S_MAX", 0.001)
+    world = World(1)
+    world.replicas[0].end_once_synced = 1
+    failing = world.fetches.fetch(world.set(), FetchBounds(1 << 20, 1, 1), lambda _: 1 / 0)
+    other = world.fetch(world.set(), max_wait_ms=1)
+    if end == "the node stops":
+        world.fetches.answer_all_now()
+    await asyncio.wait([failing, other], timeout=10)
+    assert isinstance(failing.exception(), ZeroDivisionError)
+    assert ({}, 0) == (counts(other.result()), world.fetches.waiting_count)
+
+
+async def test_answered_fetches_do_not_pile_up_behind_an_earlier_deadline(monkeypatch):
+    monkeypatch.setattr("broker.purgatory.SWEEP_WAITERS_MIN", 8)
+    world = World(1)
+    earlier = world.fetch(world.set(), max_wait_ms=30_000)
+    for _ in range(50):
+        fetched = world.set()
+        world.fetch(fetched, max_wait_ms=60_000)
+        fetched.waiting.finish()
+    assert not earlier.done()
+    assert len(world.purgatory._purgatory._by_deadline) <= 8
