@@ -1,6 +1,7 @@
 """A connection keeps the partitions of a fetch without a session, and its client can't tell (S7, S17)."""
 
 import asyncio
+import random
 
 import pytest
 from msgspec import structs
@@ -68,6 +69,35 @@ async def test_each_response_has_the_partitions_of_its_own_request_in_their_orde
         assert list(indexes) == [one.partition_index for topic in answer.responses for one in topic.partitions]
         assert first is kept(cluster)
         assert before + len(indexes) == watchers(cluster)
+
+
+async def test_a_kept_set_gives_the_responses_of_a_new_set(cluster, client, monkeypatch):
+    """The requests differ in order, offsets and limits, repeat partitions, and leave records unread."""
+    topic, chance = await cluster.create("t", partitions=4), random.Random(1)
+    for index in [0, 1, 2] * 3:
+        await client.ask(ApiKey.PRODUCE, produce(topic.topic_id, b"v" * 100, partition=index))
+
+    def any_partition():
+        offset, max_bytes = chance.choice([0, 0, 0, 2, 3]), chance.choice([0, 200, 1 << 20])
+        return FetchPartition(partition=chance.randrange(4), fetch_offset=offset, partition_max_bytes=max_bytes)
+
+    def any_request():
+        topics = [FetchTopic("t", partitions=[any_partition() for _ in range(chance.randrange(4))]) for _ in range(2)]
+        limits = {"min_bytes": chance.choice([1, 1 << 20]), "max_bytes": chance.choice([1, 400, 1 << 20])}
+        return FetchRequest(topics=topics, max_wait_ms=1, **limits)
+
+    requests = [any_request() for _ in range(60)]
+    with_kept_set = [await ask(client, request) for request in requests]
+    monkeypatch.setattr(cluster.context.kept_partitions, "count_max", 0)
+    assert [await ask(client, request) for request in requests] == with_kept_set
+
+
+async def test_a_request_that_is_added_in_steps_gets_its_own_set(cluster, client, monkeypatch):
+    """The ACLs could change between its steps."""
+    monkeypatch.setattr("api.kafka.records.fetch.AT_ONCE", 2)
+    await cluster.create("t", partitions=2)
+    assert 2 == len((await ask(client, of_partitions(0, 1))).responses[0].partitions)
+    assert kept(cluster) is None
 
 
 async def test_pipelined_fetches_each_wait_at_their_own_offset(cluster, client):
