@@ -149,6 +149,7 @@ class BrokerCounts:
         The owner of the listeners sets this function, and also fills `connections`.
         """
         self.waiting_fetches: Callable[[], int] = lambda: 0
+        self.kept_fetch_partitions: Callable[[], int] = lambda: 0
         self.connections: Final[dict[str, Callable[[], int]]] = {}
         """For each Kafka listener by name, a function that returns its number of connections."""
         self.certificate_ends_s: Mapping[str, int] = {}

@@ -143,6 +143,7 @@ class KafkaContext:
         node.reporter.requests_wait_ms = self._requests_wait_ms  # HTTP requests never wait for memory
         node.counts.request_bytes = lambda: self.bytes_in_flight.held_bytes
         node.counts.waiting_fetches = lambda: self.fetches.waiting_count
+        node.counts.kept_fetch_partitions = lambda: self.kept_partitions.count
 
     @property
     def waiting_since_s(self) -> float | None:

@@ -359,6 +359,11 @@ BY_SUBJECT: Final = {
             "Writes that wait for replicas (Produce), and Kafka fetches that wait for records (Fetch).",
             ["delayedOperation"],
         ),
+        Metric(
+            "kraft_fetch_cached_partitions",
+            Kind.GAUGE,
+            "Partitions and topics that are cached for Kafka consumers without a fetch session, at most 50,000.",
+        ),
         Metric("kraft_http_requests_total", Kind.COUNTER, "HTTP requests of clients."),
         Metric(
             "kraft_webhooks_refused_total",

@@ -92,6 +92,7 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
         Family("kraft_log_sync_seconds").add_histogram(node.counts.log_syncs),
         Family("kraft_event_loop_delay_seconds").add_histogram(loop_delay.delays),
         Family("kraft_kafka_held_bytes").add(node.counts.request_bytes()),
+        Family("kraft_fetch_cached_partitions").add(node.counts.kept_fetch_partitions()),
         Family("kraft_http_held_bytes").add(context.in_flight.held_bytes),
         Family("kraft_requests_wait_seconds").add(max(0.0, node.reporter.requests_wait_ms() / 1000)),
         unmet,

@@ -200,6 +200,7 @@ async def test_fetches_and_errors_have_the_names_that_kafka_gives_them(api):
     assert min(parts) >= 1
     assert sum(parts) == found.sum(f"{REQUESTS}_requests_total", request="Fetch")
     assert 1 <= found.sum("kafka_server_delayedoperationpurgatory_purgatorysize", delayedOperation="Fetch")
+    assert 2 == found.sum("kraft_fetch_cached_partitions"), "the consumer's topic and its partition"
     assert 1 <= found.sum("kafka_server_socket_server_metrics_connection_count", listener="PLAINTEXT")
 
 
