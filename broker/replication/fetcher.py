@@ -163,8 +163,8 @@ class LeaderFetcher:
         """A heap of the partitions that pause, as (loop time at which the pause ends, topic id, partition)."""
         self._unsynced: dict[Key, int] = {}
         """For each partition with records in this round, the offset up to which its log must still be synced."""
-        self._sitting_out: set[Key] = set()
-        """The partitions whose new files are being synced. No round waits for them."""
+        self._sitting_out: dict[Key, Append] = {}
+        """The partitions whose new files are being synced, each with the step to `_commit`. No round waits for them."""
         self._loop = asyncio.get_running_loop()
         self._all_synced: asyncio.Future[None] | None = None
         self._soon = asyncio.Event()
@@ -243,7 +243,7 @@ class LeaderFetcher:
             followed.replica.wake_follower_readers()
             self._session.drop(key)
             self._due.pop(key, None)
-            self._sitting_out.discard(key)
+            self._sitting_out.pop(key, None)
             self._mark_synced(key)
             is_polling = self._connection is not None and self._connection.is_waiting
             if is_polling and self._was_answer_empty and self._idle_poll_end is None:
@@ -283,6 +283,8 @@ class LeaderFetcher:
         self._due.update(dict.fromkeys(self._followed))
         try:
             while self._followed and endpoint == self._endpoint:
+                while self._sitting_out and (synced := self._take_back_synced()):
+                    await self._commit_all(synced)
                 self._request_due()
                 if not self._session.wanted:
                     await self._wake(self._next_s())
@@ -341,11 +343,32 @@ class LeaderFetcher:
                 if not self._take_high_watermark(followed, data):
                     step = self._take(followed, data)
                     if isinstance(step, Append):
-                        touched.append((followed, step))
                         step_bytes += len(step.records)
+                        if not self._sits_out(followed, step):
+                            touched.append((followed, step))
         if self._unsynced:
             self._all_synced = loop.create_future()
             await self._all_synced
+        await self._commit_all(touched)
+
+    def _sits_out(self, followed: FollowedPartition, step: Append) -> bool:
+        """Leave a partition out of the rounds if its records wait for the sync of new files, and return whether so."""
+        if not followed.replica.log.has_unsynced_names or self._unsynced.pop(followed.key, None) is None:
+            return False
+        self._sitting_out[followed.key] = Append(b"", step.log_start_offset)
+        self._due[followed.key] = None  # takes it out of the fetch session
+        return True
+
+    def _take_back_synced(self) -> list[tuple[FollowedPartition, Append]]:
+        """Return the partitions that need not sit out any longer, for `_commit`.
+
+        The leader may never repeat the high watermark and the log start that came with their records.
+        """
+        waiting = [self._followed[key] for key in self._sitting_out]
+        synced = [one for one in waiting if one.replica.log.durable_end_offset >= one.replica.log.log_end_offset]
+        return [(one, self._sitting_out.pop(one.key)) for one in synced]
+
+    async def _commit_all(self, touched: list[tuple[FollowedPartition, Append]]) -> None:
         trimmed: list[tuple[FollowedPartition, Append]] = []
         for followed, step in touched:
             self._commit(followed, step, trimmed)
@@ -475,10 +498,7 @@ class LeaderFetcher:
         if followed.is_throttled:
             self._settings.throttle.spend(len(records))
         if log.durable_end_offset < log.log_end_offset:
-            if log.has_unsynced_names:
-                self._sitting_out.add(followed.key)
-            else:
-                self._unsynced[followed.key] = log.log_end_offset
+            self._unsynced[followed.key] = log.log_end_offset
 
     def _has_space(self, followed: FollowedPartition) -> bool:
         try:
@@ -493,10 +513,7 @@ class LeaderFetcher:
             if log.durable_end_offset >= wanted:
                 self._mark_synced(key)
         elif key in self._sitting_out:
-            if log.durable_end_offset >= log.log_end_offset:
-                self._sitting_out.remove(key)
-                self._due[key] = None  # a poll that is in flight is short, and need not be ended
-                self._soon.set()
+            self._soon.set()  # a poll that is in flight is short, and need not be ended
         elif key not in self._session.wanted:
             self.fetch_soon(key)  # it was not fetched before, since its end was not durable
 

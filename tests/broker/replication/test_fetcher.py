@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from msgspec import structs
 
 from broker.errors import OutcomeUnknownError
 from broker.replication.divergence import ReplicaLog
@@ -298,6 +299,23 @@ async def test_a_partition_whose_new_files_are_being_synced_does_not_delay_the_o
         finally:
             may_sync.set()
         await first
+
+
+async def test_a_partition_that_sat_out_adopts_the_offsets_that_came_with_its_records(tmp_path, monkeypatch) -> None:
+    """A leader with a fetch session sends each high watermark and log start only once."""
+    async with brokers(tmp_path, 2, **LONG_POLL) as (one, two):
+        state = state_of((1, 2), in_sync_replicas=(1,))
+        leader = one.lead(state, min_in_sync_replicas=1)
+        await leader.append(batch(b"a", b"b", b"c"), acks=ACKS_ALL, timeout_ms=20_000)
+        take = LeaderFetcher._take
+
+        def take_last_answer(fetcher, followed, data):
+            one.listener.may_answer.clear()
+            return take(fetcher, followed, structs.replace(data, log_start_offset=2))
+
+        monkeypatch.setattr(LeaderFetcher, "_take", take_last_answer)
+        log = two.follow(one, state).log
+        await until(lambda: (log.log_start_offset, log.high_watermark) == (2, 3))
 
 
 async def test_only_the_fetch_after_a_new_partition_is_a_short_poll(tmp_path: Path) -> None:
