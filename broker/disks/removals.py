@@ -12,6 +12,7 @@ Invariants:
 
 import contextlib
 import fcntl
+import math
 import os
 import signal
 import threading
@@ -23,15 +24,17 @@ from typing import Final
 from logstore.storage import Storage, parent_directory
 
 STEP_BYTES: Final = 2 << 20
-PAUSE_FACTOR: Final = 4
-"""The pause after a step, as a multiple of the time that the step took."""
-PAUSE_S_MIN: Final = 0.002
-"""Limits the rate to 1 GiB a second where a step returns at once, because the file system does the work later."""
-PAUSE_S_MAX: Final = 0.1
+PAUSE_S: Final = 0.05
+"""The pause after a step, which makes 40 MiB a second.
+
+It does not depend on how long a step takes, because a virtual disk may discard quickly and stall all writes later.
+"""
+HALVED_AFTER_S: Final = 60
+"""The pauses are halved each time the steps have continued for so long, so that a terabyte does not take hours."""
+RESTED_S: Final = 10
+"""After so long without a step, the pauses have their full length again."""
 FREE_SHARE_MIN: Final = 0.1
 """Space counts as short if less than this share of the disk is free beyond its reserve."""
-READER_WAITS_MAX: Final = 10
-"""How many times a removal waits `PAUSE_S_MAX` for a reader of the file. After that, the last `close` frees it."""
 
 
 class Removals:
@@ -45,6 +48,9 @@ class Removals:
         self._waiting: deque[Callable[[], None]] = deque()
         self._running = threading.Lock()
         self._is_stopping = threading.Event()
+        self._busy_since_s = self._last_step_s = -math.inf
+        self.on_sync_error: Callable[[OSError], object] = lambda _: None
+        """Gets the error of a folder's fsync in the removing thread. The kernel may report it to nobody else (S19)."""
 
     def run(self, removal: Callable[[], None]) -> None:
         """Run `removal` now. If another thread is running one, leave it to that thread and return at once.
@@ -78,7 +84,7 @@ class Removals:
 
     def _open_if_large(self, path: str) -> int | None:
         with contextlib.suppress(OSError):  # a file can be unlinked without a descriptor
-            if self._frees_in_steps and os.lstat(path).st_size > STEP_BYTES:
+            if self._frees_in_steps and not self._is_stopping.is_set() and os.lstat(path).st_size > STEP_BYTES:
                 return self._storage.open(path)
         return None
 
@@ -86,31 +92,35 @@ class Removals:
         storage, status = self._storage, os.fstat(handle)
         free_bytes_min = self._reserved_bytes + FREE_SHARE_MIN * storage.total_bytes(folder)
         free_bytes_before = storage.free_bytes(folder)
-        if status.st_nlink or free_bytes_before < free_bytes_min or not self._wait_until_unused(handle):
+        if status.st_nlink or free_bytes_before < free_bytes_min:
             return
-        storage.fsync_directory(folder)
+        _check_unused(handle)
+        try:
+            storage.fsync_directory(folder)
+        except OSError as error:
+            self.on_sync_error(error)
+            raise
         for size_bytes in range(status.st_size - STEP_BYTES, 0, -STEP_BYTES):
-            began_s = time.monotonic()
             storage.truncate(handle, size_bytes)
-            pause_s = min(max(PAUSE_FACTOR * (time.monotonic() - began_s), PAUSE_S_MIN), PAUSE_S_MAX)
             is_gaining = storage.free_bytes(folder) - free_bytes_before > (status.st_size - size_bytes) // 2
-            if self._is_stopping.wait(pause_s if is_gaining else 0):
+            if self._is_stopping.wait(self._pause_s() if is_gaining else 0):
                 return
 
-    def _wait_until_unused(self, handle: int) -> bool:
-        """Return whether `handle` is, or soon becomes, the only descriptor of its file in all processes.
+    def _pause_s(self) -> float:
+        """Return the pause after a step. It is shorter the longer steps have followed each other."""
+        now_s = time.monotonic()
+        if now_s - self._last_step_s > RESTED_S:
+            self._busy_since_s = now_s
+        self._last_step_s = now_s
+        return PAUSE_S * 0.5 ** ((now_s - self._busy_since_s) // HALVED_AFTER_S)
 
-        Linux grants a write lease only then (fcntl(2)). Raise OSError if the file system has no leases.
-        """
-        # Whoever opens a leased file sends its holder a signal. SIGIO would end the process, and SIGURG is ignored.
-        fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)
-        for _ in range(READER_WAITS_MAX):
-            try:
-                fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-            except BlockingIOError:
-                if self._is_stopping.wait(PAUSE_S_MAX):
-                    break
-            else:
-                fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_UNLCK)
-                return True
-        return False
+
+def _check_unused(handle: int) -> None:
+    """Raise OSError unless `handle` is the only descriptor of its file in all processes.
+
+    Linux grants a write lease only then (fcntl(2)). Some file systems, such as NFS, may never grant one.
+    """
+    # Whoever opens a leased file sends its holder a signal. SIGIO would end the process, and SIGURG is ignored.
+    fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)
+    fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_UNLCK)

@@ -1,20 +1,26 @@
 """A large file is freed in steps, but only when nobody can see it get shorter, and never at the cost of space."""
 
+import errno
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
+from types import SimpleNamespace
 
 import pytest
 
 from broker.disks import removals
 from broker.disks.removals import STEP_BYTES, Removals
+from broker.machine import Machine
+from broker.node import Node
 from logstore.flusher import Flusher
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
 from logstore.storage import PosixStorage
 from runtime.system import IS_LINUX
+from tests import clusters
 from tests.logstore.owner import TOPIC_ID, append
+from tests.waiting import until
 
 pytestmark = pytest.mark.skipif(not IS_LINUX, reason="only Linux has leases")
 
@@ -83,15 +89,22 @@ def test_a_file_with_another_name_stays_whole(segment, link):
     assert SIZE_BYTES == segment.stat().st_size
 
 
-def test_a_reader_keeps_the_whole_file(segment):
+def test_a_reader_keeps_the_whole_file_and_delays_no_removal(segment):
     with segment.open("rb") as reader:
-        assert ["unlink", *removals.READER_WAITS_MAX * ["pause"]] == remove(segment, Disk())
+        assert ["unlink"] == remove(segment, Disk())
         assert SIZE_BYTES == len(reader.read())
 
 
-def test_the_steps_begin_when_the_reader_has_ended(segment):
-    with segment.open("rb") as reader:
-        assert ["unlink", "pause", "sync", 2] == remove(segment, Disk(), on_pause=lambda _: reader.close())[:4]
+def test_the_pauses_get_shorter_while_a_large_deletion_lasts(monkeypatch):
+    now_s, remover, freed_bytes = 0.0, Removals(Disk()), 0
+    monkeypatch.setattr(removals, "time", SimpleNamespace(monotonic=lambda: now_s))
+    while freed_bytes < 1 << 40:
+        now_s += remover._pause_s() + 0.001
+        freed_bytes += STEP_BYTES
+        assert freed_bytes > 2 << 30 or now_s >= freed_bytes / STEP_BYTES * removals.PAUSE_S
+    assert now_s < 15 * 60
+    now_s += removals.RESTED_S + 1
+    assert removals.PAUSE_S == remover._pause_s()
 
 
 def test_a_disk_that_is_nearly_full_gets_all_space_at_once(segment):
@@ -104,6 +117,29 @@ def test_there_are_no_pauses_while_writers_use_the_space_up(segment):
 
 def test_a_stop_ends_the_steps(segment):
     assert ["unlink", "sync", 2, "pause"] == remove(segment, Disk(), on_pause=Removals.hurry)
+
+
+async def test_s19_a_failed_fsync_of_the_folder_takes_the_disk_offline(segment, tmp_path, monkeypatch):
+    """The kernel reports the error once, so the next fsync of that folder, for a new segment, would succeed."""
+
+    class FailingDisk(Disk):
+        def fsync_directory(self, path):
+            if path == str(segment.parent):
+                raise OSError(errno.EIO, "lost")
+
+    disk = FailingDisk()
+    machine = Machine(storage=lambda: disk, has_kernel_syncs=True)
+    monkeypatch.setattr(clusters, "Node", lambda *parts: Node(*parts, machine))
+    cluster = clusters.RealCluster(tmp_path / "cluster", 1)
+    member = await cluster.start_node(1)
+    try:
+        directories = member.node._directories
+        disk.calls.clear()
+        directories._removals[0].unlink(str(segment))
+        assert 2 not in disk.calls, "no step follows"
+        await until(lambda: directories._directories[0].is_offline)
+    finally:
+        await member.stop()
 
 
 def test_old_segments_and_deleted_folders_both_take_this_way(tmp_path):
