@@ -680,6 +680,10 @@ class Replica(ReplicaRole):
             self.counts.failed_fetches += 1
             in_sync_replicas = () if self._leader is None else self._leader.in_sync_replicas
             raise self._context.as_client_damage_error(refused, self.name, in_sync_replicas) from None
+        leader = self._leader
+        # A damaged log counts the transactions that were open at a gap as aborted. Another replica knows better (T1).
+        if aborted and log.damaged_from is not None and (leader is None or len(leader.in_sync_replicas) > 1):
+            raise self._context.handover_error(self.name)
         return Fetched(
             found, log.high_watermark, log.log_start_offset, log.log_end_offset, None, log.last_stable_offset, aborted
         )

@@ -141,6 +141,10 @@ class ReplicaContext:
         """
         if not isinstance(refused, DamagedRangeError) or len(in_sync_replicas) < 2:
             return refused
+        return self.handover_error(name)
+
+    def handover_error(self, name: str) -> RefusedError:
+        """Return the error that sends the reader of a damaged log to another replica (S18)."""
         return RefusedError(
             ErrorCode.NOT_LEADER_OR_FOLLOWER,
             f"broker {self.broker_id} found damage on its disk and hands {name} over: ask its next leader, which has "
