@@ -82,6 +82,8 @@ STALE_POLL_S: Final = 0.05
 """A fetch that has been in flight for longer is taken for a long poll that has found no new records."""
 OVERDUE_S: Final = 0.5
 """A fetch whose answer is this much later than its poll allows casts doubt on the way to the leader."""
+SYNC_OVERDUE_S: Final = 2.0
+"""After a round has waited this long for an fsync, consumers go to the leader, because no high watermark arrives."""
 SESSION_ERRORS: Final = frozenset(
     (
         ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
@@ -167,6 +169,7 @@ class LeaderFetcher:
         """The partitions whose new files are being synced, each with the step to `_commit`. No round waits for them."""
         self._loop = asyncio.get_running_loop()
         self._all_synced: asyncio.Future[None] | None = None
+        self._answered_s = 0.0
         self._soon = asyncio.Event()
         self._connection: LeaderConnection | None = None
         self._failures = 0
@@ -225,6 +228,7 @@ class LeaderFetcher:
             and followed.takes_records
             and (followed.key in self._session.wanted or followed.key in self._sitting_out)
             and not self.is_unanswered
+            and not (self._unsynced and self._loop.time() > self._answered_s + SYNC_OVERDUE_S)
         )
 
     def fetch_soon(self, key: Key) -> None:
@@ -330,7 +334,8 @@ class LeaderFetcher:
     async def _apply(self, answer: FetchResponse) -> None:
         """Carry out the answer for each partition, wait until the new records are synced, and `_commit` them."""
         loop = self._loop
-        until_s, step_bytes = loop.time() + SLICE_S, 0
+        self._answered_s = loop.time()
+        until_s, step_bytes = self._answered_s + SLICE_S, 0
         touched: list[tuple[FollowedPartition, Append]] = []
         for topic in answer.responses:
             for data in topic.partitions:
