@@ -6,8 +6,9 @@ caller checks who may fetch as a follower (S9). This module checks what consumer
 wait can outlive the ACLs that allowed it. Invariants:
 
 - A fetch is answered once, at its deadline at the latest (L1). An error, a diverging epoch or a preferred read
-  replica (`RackReader`) ends the wait at once. So does a new high watermark for a follower with consumers. If a
-  follower's fetch is waiting for refills (`Refills`), it is answered when that short wait ends.
+  replica (`RackReader`) ends the wait at once, unless the consumer was just sent on. So does a new high watermark for a
+  follower with consumers. If a follower's fetch is waiting for refills (`Refills`), it is answered when that short wait
+  ends.
 - A consumer's fetch waits for the leader's sync, if it would be empty only because acknowledged records (acks=1) are
   not synced yet.
 - A consumer learns that its offset is beyond the log only after the leader has confirmed that it still leads (S23). The
@@ -39,6 +40,7 @@ from broker.access.read_rights import ReadRights
 from broker.errors import CutOffError
 from broker.fetches.fetch_set import FetchedPartition, FetchSet, FetchWait
 from broker.fetches.fetch_values import AnswerMemory, FetchBounds, FetchResult
+from broker.fetches.rack_reader import SENT_ON_PAUSE_S
 from broker.replication.fetch_settings import IDLE_WAIT_MS
 from broker.replication.leader_sync_wait import LEADER_SYNC_S_MAX
 from broker.replication.replica import Replica
@@ -243,9 +245,9 @@ class _Reading:
         "bounds",
         "doubts",
         "fetched",
-        "is_cut_off",
         "must_answer",
         "rest",
+        "short_wait_s",
     )
 
     def __init__(self, fetches: PartitionFetches, fetched: FetchSet, bounds: FetchBounds) -> None:
@@ -254,8 +256,8 @@ class _Reading:
         self.bounds = bounds
         self.answers: Answers = {}
         self.must_answer = False
-        self.is_cut_off = False
-        """Whether a partition was refused because its leader is cut off."""
+        self.short_wait_s = 0.0
+        """How long the fetch waits at most if a result would make the client spin by coming at once, or else 0."""
         self.doubts: list[tuple[FetchedPartition, Replica, asyncio.Future[bool]]] | None = None
         """The partitions whose results are valid only if this broker confirms that it still leads them (S23).
 
@@ -376,8 +378,11 @@ class _Reading:
         )
         found = answered.fetched
         if found is None or found.diverging is not None or found.preferred_id >= 0:
+            rack_reader = fetched.rack_reader
             if isinstance(answered.refused, CutOffError):
-                self.is_cut_off = True
+                self.short_wait_s = self.short_wait_s or CUT_OFF_WAIT_S
+            elif found is not None and found.preferred_id >= 0 and rack_reader is not None and rack_reader.must_pause():
+                self.short_wait_s = SENT_ON_PAUSE_S
             else:
                 self.must_answer = True
             if not is_follower and (found is None or found.diverging is not None):
@@ -514,7 +519,7 @@ class _WaitingFetch(FetchWait):
             self._again = loop.call_soon(self._read_again)
         elif is_idle and reading.has_new_offsets:
             self.end_soon()
-        elif reading.is_cut_off:
+        elif reading.short_wait_s:
             self._shorten_wait()
 
     @property
@@ -545,7 +550,7 @@ class _WaitingFetch(FetchWait):
         self.on_change()
 
     def _shorten_wait(self) -> None:
-        if self._deadline_s > (sooner_s := self._loop.time() + CUT_OFF_WAIT_S):
+        if self._deadline_s > (sooner_s := self._loop.time() + self._reading.short_wait_s):
             self._set_deadline(sooner_s, self._on_deadline)
 
     def _set_deadline(self, deadline_s: float, callback: Callable[[object], None]) -> None:
@@ -611,7 +616,7 @@ class _WaitingFetch(FetchWait):
         ):
             self._answer()
         else:
-            if reading.is_cut_off and not self._is_over:
+            if reading.short_wait_s and not self._is_over:
                 self._shorten_wait()
             # The deadline has passed, and only the leader's own sync or load is missing. It gets a limited extra time.
             if self._is_over and not self._is_late:

@@ -10,6 +10,8 @@ leader names a follower in the consumer's rack, and every other broker names the
   holds when follower reads have been turned off, and when the broker no longer has the replica.
 - A leader sends a connection to a follower at most once in `RETURN_MS` for each partition. So a consumer that comes
   back is served, even if the leader does not know why the follower can't serve it.
+- A connection is sent on at most once in `SENT_ON_PAUSE_S`, if its fetch may wait. Clients follow without a pause, so
+  they would spin between an old leader and a new leader that has not heard of its election.
 """
 
 from dataclasses import replace
@@ -27,18 +29,20 @@ from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH, NO_OFFSET
 
 RETURN_MS: Final = 60_000
+SENT_ON_PAUSE_S: Final = 0.05
 
 
 class RackReader:
     """Decides where the consumer of one connection reads, which has named `rack` in its fetches."""
 
-    __slots__ = ("_config", "_is_near", "_node", "_sent_away_ms", "rack")
+    __slots__ = ("_config", "_is_near", "_node", "_pause_until_ms", "_sent_away_ms", "rack")
 
     def __init__(self, node: NodeContext, config: DynamicConfig, rack: str) -> None:
         self.rack = rack
         self._node = node
         self._config = config
         self._is_near = rack == node.config.rack
+        self._pause_until_ms = 0.0
         self._sent_away_ms: dict[str, float] = {}
         """When this leader has sent the consumer to a follower, by the partition's `safe_key`, the oldest first."""
 
@@ -102,6 +106,13 @@ class RackReader:
             return FetchResult(None, refused)
         current = replica if replica is not None and replica.is_readable_follower else None
         return FetchResult(_naming(leader.broker_id, current, position.fetch_offset), None)
+
+    def must_pause(self) -> bool:
+        """Note that a result names another broker, and return whether the previous such result was only just now."""
+        now_ms = self._node.clock.monotonic_ms()
+        is_too_soon = now_ms < self._pause_until_ms
+        self._pause_until_ms = now_ms + SENT_ON_PAUSE_S * 1000
+        return is_too_soon
 
     def on_sent(self, replica: Replica, fetched: Fetched) -> None:
         """Note a result that has become part of a response. A result that a quota has held back does not count."""
