@@ -6,7 +6,8 @@
 --shrink            after a finding: leave out the faults that it does not need, and list the others
 --kind NAME         what fails: replication (the default), clocks, slow-disks, late-joins, flapping, operator,
                     transactions, one-failure, groups, queues, backups, mirrors, tiering, tiered-transactions,
-                    schedules, few-producers, everything, progress, a scenario
+                    schedules, few-producers, everything, progress, racks, rack-transactions, rack-tiering,
+                    rack-everything, a scenario
 --without 3,joins-2 leave these faults out
 --mutants           inject one bug after another, all or those named, and print how soon each is found
 """

@@ -40,6 +40,8 @@ class SimulatedCluster:
     """Nodes 1 to n; the first three or five are voters."""
 
     process_class = SimulatedProcess
+    racks: tuple[str, ...] = ()
+    """The racks of the nodes and of some readers. Most kinds of runs have none."""
 
     def __init__(
         self,

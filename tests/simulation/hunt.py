@@ -11,6 +11,7 @@ from tests.simulation.mirrors import mutants as mirror_mutants
 from tests.simulation.mutant import Mutant
 from tests.simulation.progress import mutants as progress_mutants
 from tests.simulation.queues import mutants as queue_mutants
+from tests.simulation.racks import mutants as rack_mutants
 from tests.simulation.run import Finding, run
 from tests.simulation.schedules import mutants as schedule_mutants
 from tests.simulation.tiering import mutants as tiering_mutants
@@ -27,6 +28,7 @@ MUTANTS = [
     *schedule_mutants.MUTANTS,
     *everything_mutants.MUTANTS,
     *progress_mutants.MUTANTS,
+    *rack_mutants.MUTANTS,
 ]
 
 

@@ -22,6 +22,15 @@ from tests.simulation.outages import OutageCourse
 from tests.simulation.progress.course import LastingCut, ProgressCourse
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
 from tests.simulation.queues.throttling import ThrottledCourse
+from tests.simulation.racks.course import (
+    RackedCluster,
+    RackedTieredCluster,
+    RackedWholeCluster,
+    RackEverythingCourse,
+    RacksCourse,
+    RackTieringCourse,
+    RackTransactionsCourse,
+)
 from tests.simulation.schedules.course import ScheduleCourse, ScheduleNemesis
 from tests.simulation.slow_disks import SlowDiskCourse
 from tests.simulation.tiering.cluster import TieredCluster
@@ -52,6 +61,10 @@ TIERED_TRANSACTIONS: Final = "tiered-transactions"
 GROUPS: Final = "groups"
 EVERYTHING: Final = "everything"
 PROGRESS: Final = "progress"
+RACKS: Final = "racks"
+RACK_TRANSACTIONS: Final = "rack-transactions"
+RACK_TIERING: Final = "rack-tiering"
+RACK_EVERYTHING: Final = "rack-everything"
 
 
 class Kind(NamedTuple):
@@ -83,5 +96,9 @@ KINDS: Final = {
     TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),
     EVERYTHING: Kind(EverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), WholeCluster),
     PROGRESS: Kind(ProgressCourse, LastingCut, ((3, 3),), WholeCluster),
+    RACKS: Kind(RacksCourse, Nemesis, cluster=RackedCluster),
+    RACK_TRANSACTIONS: Kind(RackTransactionsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3)), RackedCluster),
+    RACK_TIERING: Kind(RackTieringCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), RackedTieredCluster),
+    RACK_EVERYTHING: Kind(RackEverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), RackedWholeCluster),
     **{name: Kind(scenario, Nemesis, ((3, 3),)) for name, scenario in SCENARIOS.items()},
 }

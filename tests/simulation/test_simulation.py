@@ -32,6 +32,10 @@ from tests.simulation.kinds import (
     OPERATOR,
     PROGRESS,
     QUEUES,
+    RACK_EVERYTHING,
+    RACK_TIERING,
+    RACK_TRANSACTIONS,
+    RACKS,
     REPLICATION,
     SCHEDULES,
     SLOW_DISKS,
@@ -42,6 +46,7 @@ from tests.simulation.kinds import (
 )
 from tests.simulation.mutant import Mutant
 from tests.simulation.progress.course import CUTS
+from tests.simulation.racks.course import FOLLOWER_READS, SENT_BACK
 from tests.simulation.run import RunResult, run
 from tests.simulation.summary import CPU_S, HUNTED, SIMULATED
 from tests.simulation.transactions.one_failure import FAILURES
@@ -89,6 +94,8 @@ FOUND_IN_SECONDS = (
     "a_cut_off_leader_keeps_its_readers",
     "a_second_quorum_serves_on", "the_session_is_a_lease", "lies_are_forgotten", "no_broker_epoch_check_at_a_join",
     "compacted_logs_survive_a_cut", "crashed_logs_are_not_compared", "recent_producers_forgotten",
+    "followers_serve_beyond_the_watermark", "followers_serve_open_transactions", "followers_list_no_aborts",
+    "followers_do_not_name_the_leader",
 )  # fmt: skip
 FIRST_SEEDS = {
     "revocations_forgotten_after_failover": 88,
@@ -377,6 +384,26 @@ def test_all_features_keep_their_promises_through_the_recipes_of_the_manual(seed
 )
 def test_l6_every_client_goes_on_during_a_lasting_cut(seed: int) -> None:
     assert 1 == checked(seed, PROGRESS).faults[CUTS[seed // 2]]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize(
+    ("kind", "seeds"),
+    [
+        pytest.param(RACK_TRANSACTIONS, range(2), marks=pytest.mark.ci),
+        pytest.param(RACK_TIERING, range(2), marks=pytest.mark.ci),
+        (RACK_TRANSACTIONS, range(2, 20)),
+        (RACK_TIERING, range(2, 15)),
+        (RACKS, range(6)),
+        (RACK_EVERYTHING, range(8)),
+    ],
+    ids=str,
+)
+def test_s31_followers_serve_only_committed_records_and_move_no_reader_whatever_fails(kind: str, seeds: range) -> None:
+    outcomes = sum((checked(seed, kind).outcomes for seed in seeds), Counter[str]())
+    assert outcomes[FOLLOWER_READS] >= 10 * len(seeds), "a run in which hardly any follower serves proves nothing"
+    assert outcomes[SENT_BACK] >= len(seeds)
 
 
 def find(mutant: Mutant, record_property: RecordProperty) -> None:

@@ -83,6 +83,7 @@ class Clients:
         self.prober = Producer(cluster, next(self._numbers), values)
         self.workers = [kind(cluster, next(self._numbers), jobs) for kind in (KafkaWorker, RouteWorker)]
         self.historian = Historian(cluster, next(self._numbers))
+        self.historian.has_rack = False  # it needs the partitions' ends, and those of a follower may be stale
         self._browser = Historian(cluster, next(self._numbers))
         self._pipeline = Pipeline(cluster, ledger.history, cluster.seed // 4, self.outcomes)
 

@@ -4,6 +4,7 @@ import asyncio
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, Final
 
 from broker.groups.assigning.subscriptions import Partition
@@ -18,6 +19,7 @@ from tests.simulation.everything.ledger import TIERED, TOPICS, Ledger, Record
 from tests.simulation.groups.members import ClassicMember, ConsumerMember, Member
 from tests.simulation.queues.ledger import Delivery
 from tests.simulation.queues.workers import GROUP as QUEUE
+from tests.simulation.racks.route import Route
 from tests.simulation.transactions.reader import READ_COMMITTED, batches_with_outcomes
 from tests.simulation.transactions.topics import data_partitions, key_of
 from tests.simulation.watch import Key
@@ -43,6 +45,12 @@ class Fetcher(Client):
     """Reports all that it gets of the run's topics to the ledger."""
 
     cluster: WholeCluster
+    has_rack = True
+    """Whether it reads from followers in runs with racks."""
+
+    @cached_property
+    def _route(self) -> Route:
+        return Route(self, self.cluster.racks if self.has_rack else ())
 
     async def fetch(self, key: Key, offset: int, *, leader_epoch: int = -1, wait_ms: int = 0) -> Any:
         """The answer's part for the partition; None without an answer."""
@@ -51,13 +59,20 @@ class Fetcher(Client):
         wanted = FetchPartition(key[1], leader_epoch, offset, partition_max_bytes=READ_BYTES)
         topics = [FetchTopic(topic_id=key[0], partitions=[wanted])]
         request = FetchRequest(
-            max_wait_ms=wait_ms, min_bytes=1, max_bytes=READ_BYTES, isolation_level=READ_COMMITTED, topics=topics
+            max_wait_ms=wait_ms,
+            min_bytes=1,
+            max_bytes=READ_BYTES,
+            isolation_level=READ_COMMITTED,
+            topics=topics,
+            rack_id=self._route.rack,
         )
         try:
-            answer = await self.ask(self.leader_of(key[1], name), ApiKey.FETCH, FETCH_VERSION, request)
+            answer = await self.ask(self._route.node_for(key, name), ApiKey.FETCH, FETCH_VERSION, request)
         except OSError:
+            self._route.on_failure(key)
             return None
         data = answer.responses[0].partitions[0]
+        self._route.on_response(key, data)
         if name in TOPICS:
             for record, is_visible in self._records_in(key, data):
                 ledger.on_read(record, key, era, is_visible=is_visible)
