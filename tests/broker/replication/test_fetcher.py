@@ -15,8 +15,6 @@ from broker.replication.divergence import ReplicaLog
 from broker.replication.fetch_session import FetchSession
 from broker.replication.fetcher import (
     FETCH_VERSION,
-    GATHER_MS,
-    GATHERED_BYTES_MAX,
     SHORT_POLL_MS,
     STALE_POLL_S,
     LeaderFetcher,
@@ -24,6 +22,7 @@ from broker.replication.fetcher import (
 from broker.replication.follower import FetchPosition, PartitionFollower
 from broker.replication.leader_connection import open_connection
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER
+from broker.replication.round_size import GATHER_MS, GATHERED_BYTES_MAX
 from broker.steps import STEP_BYTES
 from metadata.delta import Delta
 from metadata.image import Endpoint, Image
