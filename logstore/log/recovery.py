@@ -93,7 +93,7 @@ class Recovery:
         self._disk.unlink_later([f"{self._folder}/{name}" for name in names if _is_leftover(name)])
         self.segments = self._open_segments(names)
         self._remove_lone_indexes(names)
-        self._finish_deletion(log_start_offset)
+        self._finish_deletion(log_start_offset, names)
         self.basis = stored_basis(names)
         if DAMAGE_FILE in names:
             add_gaps(self.segments, load_gaps(self._disk.storage, self._folder))
@@ -131,12 +131,21 @@ class Recovery:
         for path in sorted(found.difference(segment.aborts.path for segment in self.segments)):
             self._disk.storage.unlink(path)
 
-    def _finish_deletion(self, log_start_offset: int) -> None:
+    def _finish_deletion(self, log_start_offset: int, names: Iterable[str]) -> None:
         """Delete the segments below the stored start, which a crash during retention or a trim has left (S28).
 
-        The snapshot of their producers is durable, because a checkpoint writes snapshots before starts.
+        The snapshot of their producers is durable, because a checkpoint writes snapshots before starts. The
+        exception is a segment that was cut back to the start and then closed after the last checkpoint. That segment
+        stays until retention has written a snapshot, because only its batches name the producers (S13).
         """
         count = sum(following.base_offset <= log_start_offset for following in self.segments[1:])
+        if (
+            count
+            and self._producers_end_offset
+            and self.segments[count - 1].base_offset == self.recovery_point.segment_base_offset
+            and self.segments[count].base_offset not in snapshot_offsets(names)
+        ):
+            count -= 1
         discard_segments(self._disk, self.segments[:count])
         del self.segments[:count]
 

@@ -272,6 +272,21 @@ TestProducersAgainstModel.settings = settings(
 )
 
 
+def test_s13_a_log_that_was_cut_to_its_start_and_rolled_knows_its_producers_after_a_kill():
+    model = ProducersAgainstModel()
+    try:
+        model.produce(producer_id=0, count=1, new_epoch=False)
+        model.produce(producer_id=0, count=2, new_epoch=False)
+        model.delete_records(part=0.5)
+        model.truncate(part=0.5)
+        model.roll()
+        model.kill()
+        model.the_log_knows_what_the_model_knows()
+        assert [0] == list(known(model.log))
+    finally:
+        model.teardown()
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_longer_histories_of_producers():
