@@ -26,12 +26,16 @@ from api.kafka.rights.rights import Rights
 from broker.now_or_later import then
 from metadata.access.acls import CLUSTER_NAME, Operation, ResourceType
 from metadata.access.client_quotas import QuotaKey
+from wire.codec import decode, decode_from
+from wire.connection import EncodedAnswer
 from wire.errors import ErrorCode, RefusedError
-from wire.messages import ApiKey
+from wire.messages import API, ApiKey
 from wire.messages.fetch import FetchRequest, FetchResponse
-from wire.messages.headers import RequestHeader
+from wire.messages.headers import RequestHeader, ResponseHeader
 from wire.schema import NO_UUID
 
+LENGTH_BYTES: Final = 4
+"""The size of the length with which a frame begins."""
 HTTP_APIS: Final = {QuotaKey.PRODUCER_BYTE_RATE: ApiKey.PRODUCE, QuotaKey.CONSUMER_BYTE_RATE: ApiKey.FETCH}
 """Maps the quota that an HTTP route uses to the Kafka API whose faults also apply to that route."""
 ERROR_OF_WHOLE: Final = frozenset(
@@ -103,7 +107,7 @@ class FailingRequests:
             if key not in self._faults:
                 return handle(caller, header, request)
             if key is ApiKey.FETCH:
-                return self._fetched(handle(caller, header, request), request)
+                return self._fetched(handle(caller, header, request), request, header.api_version)
             if key is ApiKey.METADATA and not request.topics:
                 # The request names no topic, so its answer has no place for an error.
                 return handle(caller, header, request)
@@ -113,14 +117,16 @@ class FailingRequests:
 
         return answer
 
-    def _fetched(self, answer: Answer, request: FetchRequest) -> Answer:
+    def _fetched(self, answer: Answer, request: FetchRequest, version: int) -> Answer:
         """Return the answer to a fetch, with its records replaced by an error if a fetch fault is pending.
 
         The fetch has run as usual, and the records stay in the log for the consumer's next fetch. An answer without
         partitions and an answer to a follower are unchanged, and use up no failure.
         """
 
-        def complete(response: FetchResponse) -> FetchResponse:
+        def complete(response: FetchResponse | EncodedAnswer) -> FetchResponse:
+            if isinstance(response, EncodedAnswer):
+                response = _decoded(response, version)
             if not any(topic.partitions for topic in response.responses):
                 return response
             if (error := self._take(ApiKey.FETCH)) is None:
@@ -164,6 +170,12 @@ class _NoRights(Rights):
 
     def may_on_any(self, _: Operation, __: ResourceType) -> bool:
         return False
+
+
+def _decoded(answer: EncodedAnswer, version: int) -> FetchResponse:
+    frame = b"".join(answer.buffers)
+    _, start = decode_from(ResponseHeader, frame, LENGTH_BYTES, int(version >= API[ApiKey.FETCH].flexible_from))
+    return decode(FetchResponse, frame[start:], version)
 
 
 def _refused(key: ApiKey, handle: Handler, asked: tuple[Caller, RequestHeader, Any], error: RefusedError) -> Answer:
