@@ -20,6 +20,7 @@ from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import styled
 from cli.terminal.rendering import Column, Columns, Document, count, fitting_columns, table_lines, terminal_columns
 from kraft_log.api_types import ConditionData, PartitionData
+from kraft_log.core.session import CALLS
 from runtime.manual import MANUAL
 
 _STATE_COLOURS: Final = {"ready": "green", "down": "red", OFFLINE: "red"}
@@ -130,7 +131,7 @@ def _runbook_of(condition: ConditionData, nodes: Sequence[NodeStatus]) -> str:
     """
     if (known := CONDITIONS.get(condition["name"])) is None:
         node = min(nodes, key=lambda row: row["state"] != "ready")
-        return f"{node['http']}/console/manual/{condition['recipe'].removeprefix('docs/')}"
+        return f"{node['http']}{CALLS.get_console().target}/manual/{condition['recipe'].removeprefix('docs/')}"
     page, _, anchor = known.recipe.removeprefix("docs/").partition("#")
     return display_path(MANUAL / page) + (f" #{anchor}" if anchor else "")
 
