@@ -1,9 +1,8 @@
 """A port on which nothing listens."""
 
-import socket
+from tests.ports import free_ports
 
 
 def closed_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    """Return a port that no other test's server will choose either."""
+    return free_ports(1)[0]

@@ -215,7 +215,8 @@ class FakeCluster:
         """Up to three batches of 100 records, from the one with the offset on."""
         lost_from, lost_to = self.damaged.get(partition, (0, 0))
         if partition in self.leaderless or lost_from <= offset < lost_to:
-            return 503 if partition in self.leaderless else 500, {"message": "it can't be read"}
+            status, code = (503, 50003) if partition in self.leaderless else (500, 500)
+            return status, {"error_code": code, "message": "it can't be read"}  # without a code, it would be a proxy's
         first = offset - offset % 100
         end = min(first + 300, lost_from if offset < lost_from else len(log), len(log))
         fields = [

@@ -48,10 +48,11 @@ async def test_a_page_whose_name_was_rebound_to_this_node_does_not_reach_it(api)
 async def test_load_balancers_may_ask_for_liveness_under_any_name(api):
     """These routes say nothing about the cluster."""
     opened = [route.path for route in routes() if route.is_open]
-    console = ["/console/operations.js", "/console", "/docs", "/console/{path:.+}"]
+    console = ["/console/operations.js", "/console", "/docs", "/console/{path:.+}", "/console/manual/{path:.+}"]
     assert {"/healthz", "/readyz", "/caughtupz", "/openapi.json", *console} == set(opened)
     for path in opened:
-        answer = await api("GET", path.replace("{path:.+}", "main.js"), headers={"Host": "www.example.com"})
+        file = "README.md" if "/manual/" in path else "main.js"
+        answer = await api("GET", path.replace("{path:.+}", file), headers={"Host": "www.example.com"})
         assert (302 if path == "/docs" else 200) == answer.status
 
 

@@ -18,6 +18,7 @@ class RawClient:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader
         self.writer = writer
+        self._loop = asyncio.get_running_loop()
         self._wire = ClientConnection("raw")
         self._answers: list[Message] = []
 
@@ -61,4 +62,5 @@ class RawClient:
             return b""
 
     def close(self) -> None:
-        self.writer.transport.abort()
+        if not self._loop.is_closed():  # a test outside these folders may have left its client in `OPENED`
+            self.writer.transport.abort()

@@ -79,6 +79,6 @@ async def test_a_broker_with_hidden_replicas_does_not_count_as_empty(source, as_
     assert "needs DESCRIBE on all topics" in (await as_team("broker", "drain", 1, code=6)).err
     assert "drained" != source.node.image.brokers[1].mark
     assert "holds 1 replica" in (await as_team("broker", "remove", 1, code=4)).err
-    assert "leaves out 1 replica" in (await as_team("partition", "move", "--all", "--from", 1, "--dry-run")).err
-    assert "leaves out 1 replica" in (await as_team("partition", "transfer-leader", "--unclean")).err
+    assert "omits 1 replica" in (await as_team("partition", "move", "--all", "--from", 1, "--dry-run")).err
+    assert "omits 1 replica" in (await as_team("partition", "transfer-leader", "--unclean")).err
     assert "as far as team may see" in (await as_team("partition", "list", "--broker", 1)).err
