@@ -180,7 +180,7 @@ class PartitionChange(Struct, frozen=True, kw_only=True, array_like=True, gc=Fal
 
     `ends_leader_epoch` is set when a running broker has lost a replica's data. That broker's earlier fetches may arrive
     after this change, and must not advance the high watermark (S3, S8). They carry the old leader epoch, so the leader
-    refuses them (S7). It is also set to bring the consumers of a follower back to the leader (`recalling_consumers`).
+    refuses them (S7). It is also set when a leader recalls the consumers of a follower (S31).
     """
 
     topic_id: UUID

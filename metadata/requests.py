@@ -277,6 +277,14 @@ class AlterPartitionRequest(_Request, frozen=True, kw_only=True):
     broker_id: bounds.BrokerIdField
     broker_epoch: bounds.EpochField
     changes: Annotated[tuple[InSyncReplicasChange, ...], Meta(min_length=1, max_length=bounds.MAX_CHANGES_PER_COMMAND)]
+    recalls: (
+        Annotated[tuple[tuple[UUID, bounds.PartitionIndexField], ...], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)]
+        | UnsetType
+    ) = UNSET
+    """The partitions whose leader wants a new leader epoch, to recall the consumers of a follower (S31).
+
+    Only a change that keeps the in-sync replicas ends the epoch. The field is left out before metadata version 8.
+    """
 
 
 class PartitionReassignment(Struct, frozen=True, kw_only=True):

@@ -14,6 +14,8 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 from uuid import UUID
 
+from msgspec import UNSET
+
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.node_context import NodeContext
@@ -100,6 +102,7 @@ class InSyncReplicasChanges:
             broker_id=self._node.broker_id,
             broker_epoch=broker_epoch,
             changes=tuple(change for _, change in wanted.values()),
+            recalls=tuple(key for key, (replica, _) in wanted.items() if replica.must_recall_consumers) or UNSET,
         )
         if self._before_request is not None:
             await self._before_request(request.changes)

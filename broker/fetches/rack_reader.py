@@ -25,6 +25,7 @@ from broker.node_context import NodeContext
 from broker.replication.replica import Fetched, Replica
 from logstore.log_answers import LogSlice
 from metadata.image import LONGEVITY_METADATA_VERSION
+from metadata.topic_names import is_internal
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH, NO_OFFSET
 
@@ -119,6 +120,9 @@ class RackReader:
         if fetched.preferred_id >= 0:
             if replica.is_leader:
                 self._note_sent_away(replica.safe_key)
+                # No recall for an internal topic, because its coordinator would have to load again in the new epoch.
+                if (topic := self._node.image.topics.get(replica.key[0])) is not None and not is_internal(topic):
+                    replica.on_consumer_sent(fetched.preferred_id)
         elif self._is_near and self._is_on:
             replica.rack_bytes_out += len(fetched.slice.data)
             if not replica.is_leader:

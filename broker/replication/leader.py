@@ -54,6 +54,8 @@ The time is above 5 s, because a fetch session reads all its partitions every 5 
 """
 JOINER_INFORMED_MS: Final = 1_000
 """A follower gets no consumers for this long after it has joined, because its image may not have it in sync yet."""
+CONSUMERS_RETURN_MS: Final = 60_000
+"""About this long after follower reads were turned off, the followers count as having sent all consumers back."""
 
 EpochInService = Callable[[int], int | None]
 """Returns the broker epoch of the given broker if it is registered and in service, and None otherwise."""
@@ -138,10 +140,12 @@ class PartitionLeader:
 
     __slots__ = (
         "_changes",
+        "_consumers_until_ms",
         "_disk_speeds",
         "_epoch_in_service",
         "_epoch_start_offset",
         "_followers",
+        "_followers_with_consumers",
         "_lag_time_max_ms",
         "_may_report_port",
         "_min_in_sync_replicas",
@@ -195,6 +199,9 @@ class PartitionLeader:
         }
         self._waited_for: dict[int, float] = {}
         """The followers that are about to join, each with the time until which the high watermark waits for it."""
+        self._followers_with_consumers: tuple[int, ...] = ()
+        """The followers to which consumers were sent in this epoch. Their fetches would not show a paused consumer."""
+        self._consumers_until_ms = now_ms
         self._take_state(state, min_in_sync_replicas)
         self._take_membership()
         self._advance()
@@ -273,6 +280,29 @@ class PartitionLeader:
             and one.fetches_count > 1
             and (one.joined_ms is None or now_ms - one.joined_ms >= JOINER_INFORMED_MS)
         ]
+
+    def on_consumer_sent(self, broker_id: int, *, now_ms: float) -> None:
+        """Note that a consumer was sent to this follower."""
+        if broker_id not in self._followers_with_consumers:
+            self._followers_with_consumers = (*self._followers_with_consumers, broker_id)
+        self.review_consumers(allows_follower_reads=True, now_ms=now_ms)
+
+    def review_consumers(self, *, allows_follower_reads: bool, now_ms: float) -> None:
+        """Forget the followers' consumers if follower reads have been off for a while. Call it regularly."""
+        if allows_follower_reads:
+            self._consumers_until_ms = now_ms + CONSUMERS_RETURN_MS
+        elif now_ms >= self._consumers_until_ms:
+            self._followers_with_consumers = ()
+
+    @property
+    def must_recall_consumers(self) -> bool:
+        """Whether this leader needs a new epoch, because a follower with consumers is no longer in sync (S31).
+
+        A dead follower can't send its consumers back, and franz-go waits for it for half an hour unless the leader
+        epoch changes. Other partitions must keep their epoch, because a new one ends the locks of queues and aborts
+        uploads. With too few in-sync replicas the recall waits, since the new epoch's high watermark might be unknown.
+        """
+        return self.has_enough_in_sync and not self.maximal_in_sync_replicas.issuperset(self._followers_with_consumers)
 
     def follower_states(self) -> tuple[FollowerState, ...]:
         """Return the state of each follower, in the order of the partition's replicas."""
@@ -479,8 +509,9 @@ class PartitionLeader:
         if len(wanted) == 1 and self._awaits_report(now_ms):
             return None
         # While an unanswered request may still take effect, even the unchanged set is requested, because only a newer
-        # partition epoch ends that doubt.
-        if wanted == self._in_sync_order(self._state.in_sync_replicas) and not self._changes.has_unknown:
+        # partition epoch ends that doubt. A recall of consumers requests the unchanged set too.
+        is_unchanged = wanted == self._in_sync_order(self._state.in_sync_replicas)
+        if is_unchanged and not self._changes.has_unknown and not self.must_recall_consumers:
             return None
         for joiner in set(wanted).difference(self._state.in_sync_replicas):
             follower = self._followers[joiner]

@@ -62,6 +62,9 @@ class LeadingReplica(Protocol):
     @property
     def is_leader(self) -> bool: ...
 
+    @property
+    def must_recall_consumers(self) -> bool: ...
+
     def wanted_in_sync_change(self) -> InSyncReplicasChange | None:
         """Return the change of the in-sync replicas that is due, or None. It counts as requested from this call on."""
 
@@ -102,6 +105,7 @@ class ReplicaContext:
     disk_speeds: Callable[[], DiskSpeeds] = no_slow_disks
     may_report_port: Callable[[int], bool] = no_broker_runs
     """Whether a broker is known to run, and would report this broker's port if it did not reach it (L7)."""
+    allows_follower_reads: Callable[[], bool] = lambda: True
     rejoin_waits: RejoinWaits | None = None
     load_pages: Callable[[Storage, NotCachedError], asyncio.Future[None] | None] = lambda _storage, _missing: None
     """Has a thread load bytes for which a read would have to wait (see `PageLoader.load`)."""

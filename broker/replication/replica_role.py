@@ -268,6 +268,16 @@ class ReplicaRole:
             return []
         return self._leader.readable_followers(offset, now_ms=self._now_ms())
 
+    def on_consumer_sent(self, broker_id: int) -> None:
+        """Note that this leader has sent a consumer to a follower."""
+        if self._leader is not None:
+            self._leader.on_consumer_sent(broker_id, now_ms=self._now_ms())
+
+    @property
+    def must_recall_consumers(self) -> bool:
+        """Whether this leader needs a new epoch, because a follower with consumers is no longer in sync (S31)."""
+        return self._leader is not None and self._leader.must_recall_consumers
+
     @property
     def is_readable_follower(self) -> bool:
         """Whether this replica may serve consumers as a follower: it hears from its leader and the controller (S31)."""
@@ -291,7 +301,8 @@ class ReplicaRole:
         self.resign()
         log = self.log
         self.on_durable = None
-        self._holders = ()
+        if leader is None:  # else only the epoch is new, and a handover may be under way
+            self._holders = ()
         self._suspicion.clear()
         store = self._context.store
         self.awaits_store = store is not None and store.may_have_forgotten(log, state.leader_epoch)
@@ -459,7 +470,7 @@ class ReplicaRole:
     def hold_writes(self, holder: object) -> None:
         """Refuse writes, so that the successor has every acknowledged record.
 
-        The hold lasts until `resume_writes` is called with the same `holder`, or until this leader epoch ends.
+        The hold lasts until `resume_writes` is called with the same `holder`, or until this broker stops leading.
         """
         if holder not in self._holders:
             self._holders = (*self._holders, holder)
@@ -491,7 +502,9 @@ class ReplicaRole:
         leader = self._leader
         if leader is None:
             return None
-        change = leader.wanted_change(log_end_offset=self.log.log_end_offset, now_ms=self._now_ms())
+        now_ms = self._now_ms()
+        leader.review_consumers(allows_follower_reads=self._context.allows_follower_reads(), now_ms=now_ms)
+        change = leader.wanted_change(log_end_offset=self.log.log_end_offset, now_ms=now_ms)
         self._show_high_watermark(leader)
         return None if change is None else change.as_request(*self.key)
 

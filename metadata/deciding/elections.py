@@ -25,9 +25,8 @@ from msgspec import structs
 
 from metadata import topic_configs
 from metadata.commands import PartitionChange, Placement
-from metadata.image import LONGEVITY_METADATA_VERSION, Broker, Image, Partition, Topic
+from metadata.image import Broker, Image, Partition, Topic
 from metadata.reassignments import final_placement, placement_of, with_placement
-from metadata.topic_names import is_internal
 
 LostReplicas = frozenset[int]
 NO_REPLICAS: LostReplicas = frozenset()
@@ -106,32 +105,11 @@ def elect(
         for index, partition in unsettled:
             change = next_state(topic.topic_id, index, partition, brokers, rules, full=full)
             if change is not None:
-                election.changes.append(recalling_consumers(change, image, rules))
+                election.changes.append(change)
                 election.demoted |= _demoted_brokers(partition, change)
             elif candidates_to_compare(partition, brokers):
                 election.undecided.append((topic.topic_id, index))
     return election
-
-
-def recalling_consumers(change: PartitionChange, image: Image, rules: TopicRules) -> PartitionChange:
-    """Return the change, made to end the leader epoch if a follower that may have consumers leaves the in-sync set.
-
-    A dead follower can't send its consumers back to the leader (S31), and franz-go waits for it for half an hour unless
-    the leader epoch changes. Internal topics keep their epoch, because their coordinators would have to load again. So
-    does a partition with too few in-sync replicas, because in a new epoch its leader might not know the high watermark.
-    """
-    topic = image.topics[change.topic_id]
-    before = topic.partitions[change.partition]
-    leaving = set(before.in_sync_replicas).difference(change.in_sync_replicas)
-    if (
-        image.cluster_metadata_version >= LONGEVITY_METADATA_VERSION
-        and change.leader == before.leader
-        and any(r in image.brokers and image.brokers[r].rack for r in leaving)
-        and len(change.in_sync_replicas) >= min(rules.min_in_sync_replicas, before.assigned_count)
-        and not is_internal(topic)
-    ):
-        return structs.replace(change, ends_leader_epoch=True)
-    return change
 
 
 def candidates_to_compare(partition: Partition, brokers: Mapping[int, Broker]) -> list[int]:

@@ -5,12 +5,14 @@ not join (S9). A replica that leaves stays an eligible leader while too few are 
 (S3).
 """
 
+from uuid import UUID
+
 from metadata.answers import PartitionsChanged
 from metadata.applying.broker_entries import registered_broker
 from metadata.applying.partition_entries import check_change, partition_of
 from metadata.commands import ChangePartitions, PartitionChange
 from metadata.deciding.decision_context import DecisionContext
-from metadata.deciding.elections import eligible_after, recalling_consumers
+from metadata.deciding.elections import eligible_after
 from metadata.deciding.named_partitions import collect_changes
 from metadata.image import Partition
 from metadata.requests import AlterPartitionRequest, InSyncReplicasChange
@@ -23,8 +25,9 @@ def alter_partitions(request: AlterPartitionRequest, context: DecisionContext) -
     Raises RefusedError(STALE_BROKER_EPOCH | BROKER_ID_NOT_REGISTERED) unless the sender is registered in its epoch.
     """
     registered_broker(context.image, request.broker_id, request.broker_epoch)
+    recalls = set(request.recalls or ())
     changes, refusals = collect_changes(
-        context.image, request.changes, lambda requested: _change(request, requested, context)
+        context.image, request.changes, lambda requested: _change(request, requested, context, recalls)
     )
     if not changes:
         return PartitionsChanged(index=context.image.applied_index, changed=0, refusals=tuple(refusals))
@@ -36,13 +39,16 @@ def alter_partitions(request: AlterPartitionRequest, context: DecisionContext) -
 
 
 def _change(
-    request: AlterPartitionRequest, requested: InSyncReplicasChange, context: DecisionContext
+    request: AlterPartitionRequest,
+    requested: InSyncReplicasChange,
+    context: DecisionContext,
+    recalls: set[tuple[UUID, int]],
 ) -> PartitionChange:
     image = context.image
     current = partition_of(image, requested.topic_id, requested.partition)
-    rules = context.rules_of(image.topics[requested.topic_id])
     epochs = dict(requested.in_sync_replicas)
     in_sync = _in_replica_order(current, [broker_id for broker_id, _ in requested.in_sync_replicas])
+    is_recall = (requested.topic_id, requested.partition) in recalls
     change = PartitionChange(
         topic_id=requested.topic_id,
         partition=requested.partition,
@@ -51,9 +57,12 @@ def _change(
         leader=request.broker_id,
         leader_broker_epoch=request.broker_epoch,
         in_sync_replicas=in_sync,
-        eligible_leader_replicas=eligible_after(current, in_sync, image.brokers, rules),
+        eligible_leader_replicas=eligible_after(
+            current, in_sync, image.brokers, context.rules_of(image.topics[requested.topic_id])
+        ),
         joining_broker_epochs=tuple((r, epochs[r]) for r in in_sync if r not in current.in_sync_replicas),
         last_known_leader=request.broker_id,
+        ends_leader_epoch=is_recall and set(in_sync) == set(current.in_sync_replicas),
     )
     check_change(image.brokers, current, change)
     # `check_change` also accepts elections, so without this check an in-sync follower could make itself the leader.
@@ -63,7 +72,7 @@ def _change(
             f"broker {request.broker_id} does not lead in leader epoch {current.leader_epoch}: only the leader changes "
             "the in-sync replicas",
         )
-    return recalling_consumers(change, image, rules)
+    return change
 
 
 def _in_replica_order(current: Partition, in_sync: list[int]) -> tuple[int, ...]:

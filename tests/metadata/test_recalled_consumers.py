@@ -1,19 +1,21 @@
-"""A new leader epoch brings consumers back from a follower that has left the in-sync replicas (S31)."""
+"""The controller ends a leader's epoch for the consumers of a follower only when that leader asks for it (S31)."""
 
 import pytest
 
 from metadata.commands import SetMetadataVersion
 from metadata.image import LONGEVITY_METADATA_VERSION
-from metadata.requests import CreateTopicRequest
+from metadata.requests import AlterPartitionRequest
 from tests.metadata.world import World
 
 
-def world_with(rack="zone", version=LONGEVITY_METADATA_VERSION):
+@pytest.fixture
+def world():
     world = World()
     for broker_id in (1, 2, 3):
-        world.start(broker_id, rack=rack and f"{rack}-{broker_id}")
-    world.propose(SetMetadataVersion(expected_version=1, version=version, secret=bytes(16)))
-    world.create("t", (1, 2, 3), min_insync_replicas="2")
+        world.start(broker_id, rack=f"zone-{broker_id}")
+    world.propose(SetMetadataVersion(expected_version=1, version=LONGEVITY_METADATA_VERSION, secret=bytes(16)))
+    for topic in ("t", "other"):
+        world.create(topic, (1, 2, 3), min_insync_replicas="2")
     return world
 
 
@@ -34,31 +36,28 @@ def state(world, topic="t"):
     return partition.leader, partition.leader_epoch, partition.in_sync_replicas
 
 
-@pytest.mark.parametrize("how", LEAVES)
-def test_the_leader_gets_a_new_epoch_when_a_follower_with_a_rack_leaves(how):
-    world = world_with()
-    LEAVES[how](world)
-    assert (1, 1, (1, 2)) == state(world)
+def recall(world, *in_sync):
+    """Return a request that changes both topics, and recalls the consumers of only one."""
+    changes = tuple(world.in_sync_change(topic, in_sync) for topic in ("t", "other"))
+    recalls = ((changes[0].topic_id, 0),)
+    return AlterPartitionRequest(broker_id=1, broker_epoch=world.epoch(1), changes=changes, recalls=recalls)
 
 
 @pytest.mark.parametrize("how", LEAVES)
-@pytest.mark.parametrize("cluster", [{"rack": None}, {"version": LONGEVITY_METADATA_VERSION - 1}])
-def test_the_epoch_stays_if_the_follower_cannot_have_had_consumers(how, cluster):
-    world = world_with(**cluster)
+def test_the_epoch_stays_when_a_follower_with_a_rack_leaves(world, how):
     LEAVES[how](world)
     assert (1, 0, (1, 2)) == state(world)
 
 
-def test_the_epoch_stays_when_a_follower_joins_and_when_too_few_remain_in_sync():
-    world = world_with()
-    world.in_sync("t", 1)
-    assert (1, 0, (1,)) == state(world)
-    world.in_sync("t", 1, 2, 3)
-    assert (1, 0, (1, 2, 3)) == state(world)
-
-
-def test_a_coordinator_keeps_its_epoch():
-    world = world_with()
-    world.ask(CreateTopicRequest(name="__consumer_offsets", replicas_assignments=((1, 2, 3),), internal=True))
+def test_a_recall_ends_the_epoch_of_its_partition_once_even_if_it_arrives_twice(world):
     world.die(3)
-    assert (1, 0, (1, 2)) == state(world, "__consumer_offsets")
+    request = recall(world, 1, 2)
+    for _ in range(2):
+        world.ask(request)
+        assert ((1, 1, (1, 2)), (1, 0, (1, 2))) == (state(world), state(world, "other"))
+
+
+def test_a_recall_that_comes_with_other_in_sync_replicas_keeps_the_epoch(world):
+    world.die(3)
+    world.ask(recall(world, 1))
+    assert (1, 0, (1,)) == state(world)

@@ -25,6 +25,7 @@ class Leader:
     partition: int
     wants: bool = True
     is_leader: bool = True
+    must_recall_consumers: bool = False
     refused: list[ErrorCode] = field(default_factory=list)
     doubts: int = 0
 

@@ -4,7 +4,6 @@ import asyncio
 import errno
 import json
 import re
-from dataclasses import replace
 
 import pytest
 
@@ -17,19 +16,25 @@ from metadata.requests import (
     ReassignPartitionsRequest,
     SetAccessControlRequest,
 )
-from tests.simulation.everything.cluster import STORE, WholeCluster
+from tests.simulation.everything.cluster import STORE
 from tests.simulation.nemesis import TOO_LITTLE_BYTES
 from tests.simulation.process import http_port_of, port_of
-from tests.simulation.racks.zones import FAR, LEADER, NEAR, PROMPT_S, SPARE, WRITTEN, Consumer, election_of, scenario
+from tests.simulation.racks.zones import (
+    FAR,
+    LEADER,
+    NEAR,
+    PROMPT_S,
+    SPARE,
+    WRITTEN,
+    Consumer,
+    WholeInRacks,
+    election_of,
+    scenario,
+)
 from tests.simulation.watch import TOPIC
 from wire.markers import Marker
 
 END = len(WRITTEN)
-
-
-class WholeInRacks(WholeCluster):
-    def config_of(self, node_id):
-        return replace(super().config_of(node_id), rack=f"rack-{node_id}")
 
 
 async def first_records(zones, node_id, offset):

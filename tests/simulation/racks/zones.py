@@ -16,6 +16,7 @@ from logstore.log_answers import LogSlice
 from metadata.requests import AdminRequest, ConfigChange, CreateTopicRequest, ElectLeadersRequest, PartitionName
 from tests.simulation.clients import Client
 from tests.simulation.cluster import SimulatedCluster, simulated_cluster
+from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.run import EventLog
 from tests.simulation.virtual_loop import MACHINE_EPOCH_MS
 from tests.simulation.watch import TOPIC
@@ -38,6 +39,11 @@ WRITTEN = [b"0", b"1", b"2"]
 class InRacks(SimulatedCluster):
     """The nodes have the default times of a real cluster."""
 
+    def config_of(self, node_id):
+        return replace(super().config_of(node_id), rack=f"rack-{node_id}")
+
+
+class WholeInRacks(WholeCluster):
     def config_of(self, node_id):
         return replace(super().config_of(node_id), rack=f"rack-{node_id}")
 
