@@ -1,7 +1,8 @@
 """Makes this broker's replicas match the committed metadata: their folders, settings and roles.
 
 The reconciler works on changed partitions in time slices, so that a topic of a thousand partitions does not block the
-loop. A partition that a request needs is handled at once. Invariants:
+loop. A partition that a request needs is handled at once. The replicas of a large new topic are created with pauses
+(`disks/burst_pace.py`), unless any other change is due. Invariants:
 
 - S10: a broker leads only under the epoch of this process's registration, never under an earlier epoch.
 - S17: folders belong to topic ids. Once the image has caught up, a folder whose topic id it lacks is deleted. So is a
@@ -23,6 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 from uuid import UUID
 
+from broker.disks.burst_pace import CREATION_S, PACED_PARTITIONS_MIN, BurstPace
 from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
 from broker.peer_questions import BatchIdentity
@@ -41,6 +43,7 @@ from metadata.delta import Delta
 from metadata.directory_proofs import is_ended_by_recovery
 from metadata.image import Image, Partition, Topic
 from metadata.remote.topic_rules import CLEANUP_POLICY
+from metadata.topic_names import INTERNAL_TOPICS
 from metadata.verdicts import Verdict
 from wire.errors import ErrorCode, RefusedError
 
@@ -171,6 +174,9 @@ class Reconciler:
         Their partitions are in `_due` too. These replicas are ended before any other work is done.
         """
         self._slice: asyncio.Handle | None = None
+        self._pace = BurstPace(spread_s=CREATION_S, has_writers=directories.has_other_writers)
+        self._paced: Topic | None = None
+        """The new topic to which all due partitions belong, if they are created with pauses."""
         self._refused: set[tuple[UUID, int]] = set()
         self._next_try: asyncio.Handle | None = None
         self._idle = asyncio.Event()
@@ -254,7 +260,12 @@ class Reconciler:
         if delta.broker_configs_changed:
             for topic in image.topics.values():
                 self._configure(topic)
+        was_idle = not self._due
         self.reconcile_soon(delta.partitions())  # includes partitions that moved to other brokers
+        if was_idle and len(delta.created_topics) == 1 and delta.created_topics == delta.changed_partitions.keys():
+            topic = image.topics[next(iter(delta.created_topics))]
+            if len(topic.partitions) >= PACED_PARTITIONS_MIN and topic.name not in INTERNAL_TOPICS:
+                self._paced = topic
         if self._broker_id in delta.changed_brokers:
             self._reconcile_all_soon()
 
@@ -313,7 +324,13 @@ class Reconciler:
 
     def reconcile_soon(self, partitions: Iterable[tuple[UUID, int]]) -> None:
         """Schedule these partitions to be matched with the image in the next turns of the loop."""
-        self._due.update(dict.fromkeys(partitions))
+        added = dict.fromkeys(partitions)
+        self._due.update(added)
+        if added and self._paced is not None:
+            self._paced = None
+            if self._slice is not None:
+                self._slice.cancel()
+                self._slice = None
         if self._due and self._slice is None:
             self._idle.clear()
             self._slice = self._loop.call_soon(self._work)
@@ -331,9 +348,15 @@ class Reconciler:
                 self._reconcile(topic_id, partition)
             except RefusedError as refused:
                 self._retry_later((topic_id, partition), refused)
+            if (paced := self._paced) is not None and self._due and (topic_id, partition) in self.replicas:
+                wait_s = self._pace.wait_s(self._loop.time(), paced.name, steps_count=len(paced.partitions))
+                if wait_s:
+                    self._slice = self._slice or self._loop.call_later(wait_s, self._work)
+                    return
         if self._due:
             self._slice = self._loop.call_soon(self._work)
         else:
+            self._paced = None
             self._idle.set()
 
     def _retry_later(self, key: tuple[UUID, int], reason: RefusedError | OSError) -> None:

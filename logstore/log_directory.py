@@ -158,6 +158,10 @@ class LogDirectory:
         """Return a `Shortage` if the disk is full, and otherwise None. Raises OSError."""
         return self._disk.shortage()
 
+    def has_other_writers(self, topic_name: str, now_ms: int) -> bool:
+        """Return whether another topic was written here within about two seconds, by the wall clock."""
+        return self._disk.has_other_writers(topic_name, now_ms)
+
     def may_retry_after(self, error: OSError) -> bool:
         """Return whether an error of `storage` will pass. A failure of the disk takes the directory offline (S19)."""
         if error.errno not in TRANSIENT_ERRORS and not isinstance(error, FileNotFoundError):

@@ -431,6 +431,10 @@ class LogDirectories:
         """The logs of all partitions, except those of a directory that another thread is still opening."""
         return [log for directory in self._opened for log in directory.logs.values()]
 
+    def has_other_writers(self, topic_name: str) -> bool:
+        """Return whether another topic is being written on this broker, as a leader or a follower."""
+        return any(directory.has_other_writers(topic_name, self._clock.wall_ms()) for directory in self._opened)
+
     def shortened_partitions(self, config_of: Callable[[UUID, str], LogConfig]) -> list[tuple[UUID, int]]:
         """Return the partitions whose logs may have lost committed records while this node was down (G4).
 

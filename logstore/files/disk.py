@@ -136,6 +136,7 @@ class Disk:
         self._budget_bytes = -1
         """The bytes that may be written before the free space is read again. A negative value forces that read."""
         self._checked_ms = 0
+        self._checked_topic_name = ""
         self._latest_clock_ms = 0
         self._coordinator_topics = coordinator_topics
         self._refused_bytes = 0
@@ -159,7 +160,7 @@ class Disk:
     def _check_space(self, size_bytes: int, now_ms: int, topic_name: str) -> None:
         self.write_owed_checkpoint()
         free_bytes = self.storage.free_bytes(self.path)
-        self._checked_ms = now_ms
+        self._checked_ms, self._checked_topic_name = now_ms, topic_name
         self.note_clock(now_ms)
         self._budget_bytes = min(SPACE_CHECK_BYTES, free_bytes - self.reserved_bytes - size_bytes)
         left_bytes = self.reserve_for(topic_name)
@@ -170,6 +171,10 @@ class Disk:
                 f"log directory {self.path} has {free_bytes} bytes free, and a write of {size_bytes} must leave"
                 f" {limit}: free space or lower retention; reads still work"
             )
+
+    def has_other_writers(self, topic_name: str, now_ms: int) -> bool:
+        """Return whether another topic is being written. It goes by one write a second, to cost appends nothing."""
+        return 0 <= now_ms - self._checked_ms < 2 * SPACE_CHECK_MS and self._checked_topic_name != topic_name
 
     def reserve_for(self, topic_name: str) -> int:
         """Return the bytes that a write to this topic must leave free."""

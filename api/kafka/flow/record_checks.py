@@ -1,8 +1,9 @@
 """Keeps the Produce requests of a connection in order while some of them wait for a check of their records.
 
-A request waits while a thread checks its records, or while its transaction is being verified. It then delays the later
-Produce requests of its own connection, but not those of other connections. So appends keep their order (S14), and the
-sequences of an idempotent producer reach the log in order (S13).
+A request waits while a thread checks its records, while its transaction is being verified, or for its turn among the
+first writes of a new topic. It then delays the later Produce requests of its own connection, but not those of other
+connections. So appends keep their order (S14), and the sequences of an idempotent producer reach the log in order
+(S13).
 """
 
 import asyncio
@@ -25,13 +26,15 @@ It yields the future of each check that it must wait for, and is resumed with th
 class RecordChecks(BatchSample):
     """Runs the Produce requests of one connection in turn, and chooses the batches whose records are all checked."""
 
-    __slots__ = ("_check", "_turn")
+    __slots__ = ("_check", "_turn", "only_topic")
 
     def __init__(self) -> None:
         super().__init__()
         self._turn: asyncio.Future[None] | None = None
         self._check: asyncio.Future[Any] | None = None
         """The future of the check that was started last. A connection runs only one check at a time."""
+        self.only_topic: str | int | None = None
+        """The name or id of the one topic that the connection has written. None before that, and "" after several."""
 
     @property
     def turn(self) -> asyncio.Future[None] | None:

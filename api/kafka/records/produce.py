@@ -32,6 +32,7 @@ from api.kafka.settings import KafkaSettings
 from broker.access.allowed_topics import TopicKey
 from broker.async_purgatory import AsyncPurgatory
 from broker.batch_checks import LOOP_WEIGHT_MAX, PLAIN_BYTES, check_in_thread, weight_of_batch
+from broker.disks.burst_pace import PACED_PARTITIONS_MIN
 from broker.errors import OutcomeUnknownError
 from broker.purgatory import Completion, WaitEnd, Waiter
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, ACKS_NONE, Replica
@@ -75,6 +76,8 @@ APPENDED_AT_ONCE: Final = 150
 
 Waiting for the thread lets other requests run, which matters because each append may have to open files.
 """
+PACED_TIMEOUT_MS_MIN: Final = 5_000
+"""A request with a shorter timeout never waits for the pace of first writes."""
 
 
 class NoAnswerError(Exception):
@@ -128,7 +131,11 @@ def handle(
         )
     if header.api_version < SERVED_SINCE:
         return refuse(caller, header, request, RefusedError(ErrorCode.UNSUPPORTED_VERSION, "use version 3 or later"))
-    return caller.record_checks.run(produce.append_all(), produce.conclude)
+    checks = caller.record_checks
+    for topic in request.topic_data:
+        if checks.only_topic != (key := topic.name or topic.topic_id.int):
+            checks.only_topic = key if checks.only_topic is None else ""
+    return checks.run(produce.append_all(), produce.conclude)
 
 
 def refuse(
@@ -177,11 +184,11 @@ class _Produce:
 
     # -- appending
 
-    def append_all(self) -> Steps:
+    def append_all(self) -> Steps:  # noqa: C901 - a helper would cost a call for each batch
         """Append the batch of each partition, and note each outcome.
 
-        This generator is run by `RecordChecks`. It yields a future whenever it must wait, either for the verification
-        of the transaction or for a check in a thread.
+        This generator is run by `RecordChecks`. It yields a future whenever it must wait, for the verification of the
+        transaction, for the pace of first writes, or for a check in a thread.
         """
         led, by_id, acks = self._caller.listener.context.led, self._version >= IDS_SINCE, self._request.acks
         name = self._request.transactional_id
@@ -203,6 +210,8 @@ class _Produce:
                 try:
                     records = _mutable_batch(data.records, self._version)
                     replica = topic.replica(data.index)
+                    if not replica.log.log_end_offset and (pause := self._pause_before_first(topic.topic)) is not None:
+                        yield pause
                     checked = self._begin_check(replica, records, topic.validation)
                     if isinstance(checked, asyncio.Future):
                         checked = yield checked
@@ -222,6 +231,28 @@ class _Produce:
                     )
                     if acks == ACKS_ALL and replica.high_watermark <= appended.last_offset:
                         self._wait(_Wait(topic.topic, data, replica, appended, answers, len(answers) - 1))
+
+    def _pause_before_first(self, topic: Topic) -> asyncio.Future[None] | None:
+        """Return a future that is done when a partition of this topic may get its first batch, or None if it may now.
+
+        A producer that also writes other topics is not paced, because their records would wait too. Nor is one with
+        acks=0, which may close its connection at once.
+        """
+        request, node = self._request, self._caller.listener.context.node
+        if (
+            len(topic.partitions) < PACED_PARTITIONS_MIN
+            or not self._caller.record_checks.only_topic
+            or request.acks == ACKS_NONE
+            or request.timeout_ms < PACED_TIMEOUT_MS_MIN
+        ):
+            return None
+        led_count = len(topic.partitions) // max(len(node.image.brokers), 1)
+        wait_s = node.first_writes.wait_s(node.loop.time(), topic.name, steps_count=led_count)
+        if not wait_s:
+            return None
+        pause: asyncio.Future[None] = node.loop.create_future()
+        node.loop.call_later(wait_s, pause.set_result, None)
+        return pause
 
     def _begin_check(
         self, replica: Replica, records: Buffer, validation: Validation | None

@@ -241,6 +241,9 @@ class RepeatedProduces:
         topics = request.topic_data
         if len(topics) != 1 or len(topics[0].partition_data) != 1:
             return
+        node = self.caller.listener.context.node
+        if self.caller.record_checks.turn is not None and node.first_writes.last_s > node.loop.time():
+            return  # the look-up would create the replicas of all paced requests at once
         if not self._is_current():
             self._forget_all()
         body, version = frame.body, frame.header.api_version
