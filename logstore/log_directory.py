@@ -515,10 +515,14 @@ class LogDirectory:
         try:
             self.storage.fsync_directory(self.path)
         except OSError as error:
-            if error.errno not in TRANSIENT_ERRORS:
-                self._flusher.post(partial(self._disk.fail, error))
+            self.post_sync_error(error)
         else:
             self._remove_folder(folder)
+
+    def post_sync_error(self, error: OSError) -> None:
+        """Go offline after a failed fsync of a removal, unless the error passes. Any thread may call this."""
+        if error.errno not in TRANSIENT_ERRORS:
+            self._flusher.post(partial(self._disk.fail, error))
 
     def _remove_folder(self, folder: str) -> None:
         """Delete a partition folder with its files. Any thread may call this.

@@ -207,7 +207,7 @@ class LogDirectories:
             run_removal=removals.run,
             unlink=removals.unlink,
         )
-        removals.on_sync_error = lambda error: flusher.post(partial(directory.may_retry_after, error))
+        removals.on_sync_error = directory.post_sync_error
         directory.redo.on_replaced = partial(
             self._log.error, "redo log deleted or cut: logs synced, file replaced", path=directory.redo.path
         )

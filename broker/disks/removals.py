@@ -11,6 +11,7 @@ Invariants:
 """
 
 import contextlib
+import errno
 import fcntl
 import math
 import os
@@ -98,7 +99,8 @@ class Removals:
         try:
             storage.fsync_directory(folder)
         except OSError as error:
-            self.on_sync_error(error)
+            if error.errno != errno.ENOENT:  # the folder was renamed, as when its topic is deleted
+                self.on_sync_error(error)
             raise
         for size_bytes in range(status.st_size - STEP_BYTES, 0, -STEP_BYTES):
             storage.truncate(handle, size_bytes)
@@ -112,7 +114,7 @@ class Removals:
         if now_s - self._last_step_s > RESTED_S:
             self._busy_since_s = now_s
         self._last_step_s = now_s
-        return PAUSE_S * 0.5 ** ((now_s - self._busy_since_s) // HALVED_AFTER_S)
+        return PAUSE_S * math.pow(0.5, (now_s - self._busy_since_s) // HALVED_AFTER_S)
 
 
 def _check_unused(handle: int) -> None:
