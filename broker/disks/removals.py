@@ -28,7 +28,7 @@ STEP_BYTES: Final = 2 << 20
 PAUSE_S: Final = 0.05
 """The pause after a step, which makes 40 MiB a second.
 
-It does not depend on how long a step takes, because a virtual disk may discard quickly and stall all writes later.
+It does not depend on how long a step takes, because a file system may return at once and discard the blocks later.
 """
 HALVED_AFTER_S: Final = 60
 """The pauses are halved each time the steps have continued for so long, so that a terabyte does not take hours."""

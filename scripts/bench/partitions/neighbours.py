@@ -23,6 +23,8 @@ PER_S: Final = 200
 """A rate that leaves two cores time to spare, so that the usual p99 is low."""
 NEW_PARTITIONS: Final = 100
 LARGE_BYTES: Final = 2_000_000_000
+REST_S: Final = 30
+"""A virtual disk can stall for many seconds after gigabytes were written and synced, even if nothing is deleted."""
 WARM_UP_S_MAX: Final = 10
 """A node creates its redo log after 1,000 appends, and only on some file systems."""
 TOPIC: Final = "neighbour"
@@ -77,6 +79,7 @@ def deleted_topic(side: Side, measure: Callable[[Callable[[], None]], Figures]) 
     while sum(path.stat().st_size for path in side.nodes[0].directory.glob(f"data/{TOPIC}-*/*.log")) < LARGE_BYTES:
         produce_for(leaders, batch, acks=-1, in_flight=2, seconds=0.5)
     os.sync()
+    time.sleep(REST_S)
     return measure(partial(_delete, side))
 
 
