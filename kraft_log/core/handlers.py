@@ -203,4 +203,4 @@ def job_name(job: Job) -> str:
 
 def fate_after_failure(job: Job) -> str:
     """Return the words with which a log line says what becomes of a job that has failed."""
-    return "given up" if job.is_last_delivery else "it will run again"
+    return "given up" if job.is_last_delivery else "it will run again after its retry delay"

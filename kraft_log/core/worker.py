@@ -15,6 +15,7 @@ from __future__ import annotations
 import json
 import math
 import re
+import shlex
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 from urllib.parse import quote, quote_plus
@@ -29,6 +30,7 @@ from kraft_log.core.handlers import (
     FunctionHandler,
     UnusableHandlerError,
     Verdict,
+    escaped,
     fate_after_failure,
     job_name,
     log,
@@ -41,7 +43,7 @@ from kraft_log.errors import KraftError, Refused, Unavailable
 from kraft_log.records import Job
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from kraft_log.api_types import AcquireRequest
     from kraft_log.core.handlers import Handler
@@ -193,6 +195,9 @@ class Worker:
         """The job for which `_gather_short_jobs` waits. The end of any other job need not wake it."""
         self._failing_since_s = math.inf
         self._has_reported_absence = False
+        self._group_settings: Mapping[str, str] = {}
+        """The group's settings as `_advise` has read them. It is empty in a worker that does not advise."""
+        self._explained_deliveries: set[int] = set()
 
     async def run(self) -> None:
         """Work until the queue is drained, the worker is stopped or a request fails for good."""
@@ -389,6 +394,7 @@ class Worker:
             settings = (await self._session.ask(call, retry=False, patient=False, timeout_s=QUIET_S))["settings"]
         except KraftError:
             return  # the jobs matter more, and the next request for them meets the same failure if it lasts
+        self._group_settings = settings
         if settings.get("share.paused") == "true":  # a node of release 0.5.0 does not have the setting
             log.warning("queue %s is paused: this worker waits until kraft group resume is run", self._order.group)
         letters_topic = settings["errors.deadletterqueue.topic.name"]
@@ -451,9 +457,28 @@ class Worker:
         else:
             reason = stored_reason(verdict.reason or "", self._session.secrets())
             verdict = Verdict(verdict.name, reason, verdict.delay_ms, is_ordinary_failure=verdict.is_ordinary_failure)
+        if verdict.name == "release" and verdict.delay_ms is None and not held.job.is_last_delivery:
+            self._explain_delay(held.job)
         self._locks.settle(held, verdict, now_s)
         if verdict is ACCEPT and self._locks.expects_jobs and self._gathered_job in (None, held):
             self._locks.slot_freed.set()
+
+    def _explain_delay(self, job: Job) -> None:
+        """Log that a failed job waits for the group's retry delay, because the worker would otherwise look hung.
+
+        The line comes once for each delivery count, so that a queue with many failures does not fill the log.
+        """
+        if job.delivery_count in self._explained_deliveries:
+            return
+        self._explained_deliveries.add(job.delivery_count)
+        name, delay = job_name(job), "the group's delay"
+        if settings := self._group_settings:
+            delays_ms = settings.get("share.retry.delays.ms", "").split(",")
+            if not (delay_ms := int(delays_ms[: job.delivery_count][-1] or 0)):  # the last delay repeats
+                return
+            name, delay = f"{name} of {settings['share.delivery.count.limit']}", f"a delay of {delay_ms / 1000:g} s"
+        group = escaped(shlex.quote(self._order.group))
+        log.warning("%s: the retry comes after %s. To see the delayed jobs: kraft group jobs %s", name, delay, group)
 
     @property
     def _overdue_reason(self) -> str:

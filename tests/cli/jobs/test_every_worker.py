@@ -62,7 +62,9 @@ async def test_the_end_of_a_job_decides_and_drain_waits_for_every_retry(nodes, w
         errors = await ended(process)
     runs = ["bad 1", "broken 1", "broken 2", "broken 3", "fine 1", "flaky 1", "flaky 2"]
     assert [*(f"begin {run}" for run in runs), "done fine 1", "done flaky 2"] == sorted(log())
-    assert 3 == errors.count("it will run again")
+    assert 3 == errors.count("it will run again after its retry delay")
+    assert 2 == errors.count("To see the delayed jobs: kraft group jobs "), "once for each delivery count"
+    assert "offset 3, delivery 2 of 3: the retry comes after a delay of 0.05 s." in errors
     stored = await reasons(queue, 2)
     assert (True, True) == (stored[2].endswith("no address"), stored[3].endswith(": no login with ***")), stored
     assert PASSWORD in errors
@@ -204,7 +206,7 @@ async def test_other_partitions_go_on_while_a_job_waits_to_run_alone(nodes, work
 async def test_a_late_return_can_be_accepted(nodes, worker, log, go):
     queue = await HttpQueue(nodes).create("hold")
     async with worker(queue, time_limit_s=0.1, accept_late=True, drain=True) as process:
-        await said(process, "it will run again unless it still succeeds")
+        await said(process, "it will run again after its retry delay unless it still succeeds")
         go()
         await ended(process)
     assert ["begin hold 1", "done hold 1"] == log()
