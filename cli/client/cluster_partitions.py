@@ -218,13 +218,13 @@ def moving_of(row: PartitionData) -> str:
 
 
 def behind_of(row: PartitionData) -> str:
-    """List the replicas that are out of sync with their lag in records, such as `2 by 1,234`. An unknown lag is `?`."""
+    """List the replicas that are out of sync, each with its lag if any is known: `node 1, node 2 by 120 records`."""
     followers = {follower["broker_id"]: follower["lag"] for follower in row["followers"] or ()}
     lacking = [replica for replica in row["replica_ids"] if replica not in row["in_sync_replica_ids"]]
     words = []
     for replica in lacking:
         lag = followers.get(replica)
-        words.append(f"{replica} by {'?' if lag is None else f'{lag:,}'}")
+        words.append(f"node {replica} by {count(lag, 'record')}" if lag else f"node {replica}")
     return ", ".join(words)
 
 

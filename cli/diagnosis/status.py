@@ -7,7 +7,7 @@ cli/diagnosis/status_text.py formats the result.
 
 import contextlib
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, cast
@@ -18,7 +18,6 @@ from click.core import ParameterSource
 from broker.health.conditions import Condition, Finding
 from cli.client.bootstrap import default_cluster_of, local_servers, names_servers, nodes_at, servers
 from cli.client.cluster_partitions import (
-    INTERNAL_TOPICS,
     TROUBLES,
     State,
     endpoint_text,
@@ -395,28 +394,29 @@ def _add_holdings(row: NodeStatus, broker: BrokerData) -> None:
 def _troubled_partitions(document: Status, client: HttpClient) -> list[PartitionData]:
     """Return up to SHOWN_MAX partitions for each problem, sorted with users' topics first and then by severity."""
     found: dict[tuple[str, int], PartitionData] = {}
+    internal = document["internal_topics"]
     for trouble in TROUBLES:
         if document[trouble.counted_in]:
-            found |= {key_of(row): without_links(row) for row in _first_partitions(client, trouble.state)}
-    return sorted(found.values(), key=_severity)
+            found |= {key_of(row): without_links(row) for row in _first_partitions(client, trouble.state, internal)}
+    return sorted(found.values(), key=lambda row: (row["topic_name"] in internal, _severity(row)))
 
 
-def _first_partitions(client: HttpClient, state: State) -> list[PartitionData]:
+def _first_partitions(client: HttpClient, state: State, internal: Collection[str]) -> list[PartitionData]:
     """Return up to SHOWN_MAX partitions in this state, preferring users' topics to internal topics.
 
-    Nodes list partitions by name, so an internal topic can fill a whole page. A further request then skips that topic.
+    Nodes list partitions by name, so internal topics can fill a page. A further request then skips the last of them.
     """
     api = client.api.using(first_page=True)
     rows = api.list_all_partitions(state=state, limit=SHOWN_MAX)["data"]
-    for name in sorted(INTERNAL_TOPICS):
+    for name in sorted(internal):
         if len(rows) >= SHOWN_MAX and rows[-1]["topic_name"] == name:
             rows += api.list_all_partitions(state=state, limit=SHOWN_MAX, after=f"{name}/{LAST_PARTITION}")["data"]
-    return sorted(rows, key=lambda row: row["topic_name"] in INTERNAL_TOPICS)[:SHOWN_MAX]
+    return sorted(rows, key=lambda row: row["topic_name"] in internal)[:SHOWN_MAX]
 
 
-def _severity(row: PartitionData) -> tuple[bool, int, str, int]:
+def _severity(row: PartitionData) -> tuple[int, str, int]:
     worst = 0 if row["leader_id"] is None else 1 if row["is_under_min_isr"] else 2 if row["is_under_replicated"] else 3
-    return row["topic_name"] in INTERNAL_TOPICS, worst, row["topic_name"], row["partition_id"]
+    return worst, row["topic_name"], row["partition_id"]
 
 
 def _mark_draining(nodes: list[NodeStatus], troubled: list[PartitionData]) -> None:

@@ -64,9 +64,9 @@ def test_internal_partitions_are_listed_with_a_filter(kraft, replication):
 
 
 def test_wide_shows_the_lag_of_replicas(kraft, replication):
-    followers = [{"broker_id": 2, "lag": 1234}, {"broker_id": 3, "lag": None}]
-    replication.place("a", (1, 2, 3), in_sync_replica_ids=[1], followers=followers, size_bytes=None)
-    assert "2 by 1,234, 3 by ?" in kraft("partition", "list", "--format", "wide").out
+    followers = [{"broker_id": 2, "lag": 1234}, {"broker_id": 3, "lag": None}, {"broker_id": 4, "lag": 0}]
+    replication.place("a", (1, 2, 3, 4), in_sync_replica_ids=[1], followers=followers, size_bytes=None)
+    assert "node 2 by 1,234 records, node 3, node 4 " in kraft("partition", "list", "--format", "wide").out
 
 
 # -- move -------------------------------------------------------------------------------------------------------------

@@ -2,9 +2,12 @@
 
 import json
 import socket
+from types import SimpleNamespace
 
 import pytest
 
+from cli.client.cluster_partitions import TROUBLES
+from cli.diagnosis.status import _troubled_partitions
 from cli.local.data_directory import write_cluster
 from cli.local.formation import plan
 from cli.main import run
@@ -31,6 +34,23 @@ def test_the_given_node_reports_the_state_of_its_cluster(kraft, cluster, replica
     assert all(len(line) <= 80 for line in lines[:-1])
     cluster.add_topic("__consumer_offsets", 50)
     assert "1 topic with 2 partitions, 50 internal partitions.  " in kraft("status", "-b", cluster.address).out
+
+
+@pytest.mark.parametrize("own_count", [3, 12])
+def test_the_partitions_of_users_come_before_those_of_every_internal_topic(own_count):
+    internal = {"__consumer_offsets": 50, "__schedules": 6, "__schemas": 1, "__transaction_state": 50}
+    keys = [(name, index) for name, size in (internal | {"pay": own_count}).items() for index in range(size)]
+    trouble = {"leader_id": 1, "is_under_min_isr": False, "is_under_replicated": True}
+
+    def list_all_partitions(limit, after="/0", **_):
+        name, _, index = after.partition("/")
+        rest = [key for key in keys if key > (name, int(index))]
+        return {"data": [{"topic_name": name, "partition_id": index} | trouble for name, index in rest[:limit]]}
+
+    api = SimpleNamespace(list_all_partitions=list_all_partitions, using=lambda **_: api)
+    document = {one.counted_in: one.state == "under-replicated" for one in TROUBLES} | {"internal_topics": internal}
+    shown = [row["topic_name"] for row in _troubled_partitions(document, SimpleNamespace(api=api))]
+    assert (["pay"] * own_count + ["__consumer_offsets"] * 10)[:10] == shown
 
 
 def test_replicas_on_one_of_several_machines_are_mentioned_with_the_way_out(kraft, cluster, replication):
