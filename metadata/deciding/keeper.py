@@ -50,6 +50,8 @@ class RedundancyKeeper:
         """By node id: whether the node is down, and since when it has been down or up."""
         self._planned_for: tuple[object, ...] = ()
         self._plan = ReplicaPlan([], [])
+        self._replica_outlook: str | None = None
+        """What would happen to the replicas of the brokers that are down if they were lost, or None if nothing."""
         self._losses_since_ms: dict[int, int] = {}
         """When this controller first saw each `Loss` in the image, by the log index of the loss."""
 
@@ -73,7 +75,8 @@ class RedundancyKeeper:
         nearly_full = {one for one, used in disk_percents.items() if 2 * used > settings.disk_percent_max + 100}
         self._note_oversized_copies(image, nearly_full | set(context.full_brokers))
         plan = self._replica_plan(context, settings.replica_moves, lost, crowded | set(context.full_brokers))
-        notes = [*plan.notes, *_waiting_notes(settings, {one: ms for one, ms in down_ms.items() if one not in lost})]
+        awaited_ms = {one: ms for one, ms in down_ms.items() if one not in lost}
+        notes = [*plan.notes, *_waiting_notes(context, settings, quorum, awaited_ms, self._replica_outlook)]
         if not settings.wanted_voters:
             return Keeping(None, plan.commands, notes)
         nodes = list(self._candidates(context, quorum, lost, now_ms))
@@ -128,6 +131,7 @@ class RedundancyKeeper:
             self._plan = plan_replicas(
                 context, mode=mode, lost=lost, crowded=crowded, oversized_copies=oversized_copies
             )
+            self._replica_outlook = None if mode == "off" else _replica_outlook(context, lost, crowded)
             self._planned_for = facts
         return self._plan
 
@@ -149,13 +153,39 @@ class RedundancyKeeper:
                 yield Candidate(node_id, is_voter, fitness, locations.get(node_id, UNKNOWN_LOCATION))
 
 
-def _waiting_notes(settings: KeepingSettings, down_ms: Mapping[int, int]) -> Iterator[str]:
-    """Yield a note that says how soon the first of the nodes that are down will count as lost."""
+def _replica_outlook(context: DecisionContext, lost: set[int], crowded: set[int]) -> str | None:
+    """Say whether all or only some replicas of the brokers that are down could move, or return None if none could."""
+    brokers = context.image.brokers
+    down = {one for one, broker in brokers.items() if broker.fenced} - lost
+    if not down or len(down) >= len(context.usable_brokers):  # no repair begins while half of the brokers are offline
+        return None
+    receivers = {one for one in context.usable_brokers if brokers[one].mark != "drained"} - crowded
+    places = {(one.replicas, one.leader) for topic in context.image.topics.values() for one in topic.partitions}
+    can_move = [leader != -1 and not receivers.issubset(ids) for ids, leader in places if not down.isdisjoint(ids)]
+    if not any(can_move):
+        return None
+    return f"{'its' if all(can_move) else 'some of its'} replicas move to other nodes"
+
+
+def _waiting_notes(
+    context: DecisionContext,
+    settings: KeepingSettings,
+    quorum: QuorumView,
+    down_ms: Mapping[int, int],
+    replica_outlook: str | None,
+) -> Iterator[str]:
+    """Yield a note that says how soon the first of the nodes that are down will count as lost, and what follows."""
     if down_ms and (settings.wanted_voters or settings.replica_moves != "off"):
         left_s = -((max(down_ms.values()) - settings.lost_after_ms) // 1000)
         left = f"{left_s} s" if left_s < 120 else f"{left_s // 60} min"
         subject = f"node {min(down_ms)}" if len(down_ms) == 1 else f"the first of the nodes {sorted(down_ms)}"
-        yield f"if {subject} is not back in {left} (broker.lost.after.ms), other nodes take its place, if they can"
+        outlook = "it counts as lost, but no other node can replace it"
+        spare_voters = set(context.usable_brokers).difference(quorum.voters, quorum.barred)
+        if settings.wanted_voters and spare_voters and not down_ms.keys().isdisjoint(quorum.voters):
+            outlook = "another node replaces it as a voter"
+        elif settings.replica_moves == "off":
+            outlook = "it counts as lost, but its replicas stay, because automatic repair is off"
+        yield f"if {subject} is not back in {left} (broker.lost.after.ms), {replica_outlook or outlook}"
 
 
 def _voter_notes(nodes: list[Candidate], chosen: set[int], wanted: int, quorum: QuorumView) -> Iterator[str]:

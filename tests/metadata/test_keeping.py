@@ -216,6 +216,28 @@ def test_the_replicas_of_a_lost_broker_are_restored_those_with_the_fewest_in_syn
     assert ([{1, 2, 4}] * 6, None) == (world.replicas("t"), throttle_bytes_per_s(world.image, 4))
 
 
+@pytest.mark.parametrize(
+    ("brokers", "placements", "mode", "outlook", "moves"),
+    [
+        (3, [(1, 2, 3)], "repair", "it counts as lost, but no other node can replace it", False),
+        (3, [(3,)], "repair", "it counts as lost, but no other node can replace it", False),
+        (3, [(1, 2, 3), (1, 3)], "repair", "some of its replicas move to other nodes", True),
+        (4, [(1, 2, 3)], "repair", "its replicas move to other nodes", True),
+        (4, [(1, 2, 3)], "off", "it counts as lost, but its replicas stay, because automatic repair is off", False),
+    ],
+)
+def test_the_note_about_a_node_that_is_down_says_what_will_happen(brokers, placements, mode, outlook, moves):
+    world = Kept(brokers, auto_replica_moves=mode)
+    for index, replicas in enumerate(placements):
+        world.create(f"t{index}", replicas)
+    world.die(3)
+    world.keep()
+    assert f"if node 3 is not back in 10 s (broker.lost.after.ms), {outlook}" in world.notes.splitlines()
+    world.pass_time(LOST_AFTER_MS, alive=world.alive)
+    world.keep()
+    assert moves == any(world.partition(f"t{index}").is_reassigning for index in range(len(placements)))
+
+
 def test_a_broker_that_returns_keeps_its_replicas_but_an_operators_move_goes_on():
     world = Kept(4)
     world.create("own", (1, 2, 3))
