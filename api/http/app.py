@@ -71,6 +71,7 @@ _log: Final = logger(api="http")
 FATAL_PACKAGES: Final = ("broker", "logstore")
 """The packages in which a failed assertion stops the node, because the node's state may then be wrong."""
 _POSITION: Final = re.compile(r"[0-9a-z,]*")
+_TOPIC_RECORDS: Final = re.compile(r"(?P<topic>/v3/clusters/[^/]{1,64}/topics/[^/]{1,249})/records/?")
 
 
 def create_app(node: Node, settings: HttpSettings) -> web.Application:
@@ -203,6 +204,8 @@ def _from_aiohttp(request: web.Request, error: web.HTTPException | web.RequestPa
     if isinstance(error, web.HTTPMethodNotAllowed):
         allowed = ", ".join(sorted(error.allowed_methods - {"HEAD"}))
         message = f"{request.method} is not a method of {request.path[:200]}: use {allowed}"
+        if request.method == "GET" and (found := _TOPIC_RECORDS.fullmatch(request.path)):
+            message += f" to write. To read, use GET {found['topic']}/partitions/0/records?offset=earliest"
         return ApiError(405, METHOD_NOT_ALLOWED, message, headers={"Allow": allowed})
     if isinstance(error, web.HTTPNotFound):
         return ApiError(404, NOT_FOUND, f"there is nothing at {request.path[:200]!r}: /docs lists the routes")
