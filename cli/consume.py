@@ -2,6 +2,7 @@
 
 import signal
 import sys
+import threading
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
@@ -31,6 +32,8 @@ GROUP_WAITING: Final = (
     "Waiting for records (Ctrl-C stops). The group resumes at its committed offsets.\n"
     "A new group skips existing records, unless it starts with --from-beginning."
 )
+GROUP_WAITING_AFTER_S: Final = 2.0
+"""How long after its join a member without records says that it waits. A group with a lag gets records sooner."""
 
 
 @command(only_prints=True, formats=(*FORMATS, "csv"))
@@ -246,10 +249,14 @@ def _print_group(
     printed = 0
     # Treat SIGTERM like Ctrl-C, so that the consumer leaves its group in both cases.
     signal.signal(signal.SIGTERM, _interrupt)
+    hint_timer = threading.Timer(GROUP_WAITING_AFTER_S, _say_waiting, (invocation, hint))
     with member:
-        _say_waiting(invocation, hint)
+        hint_timer.start()
         while limit is None or printed < limit:
-            taken = member.take(None if limit is None else limit - printed, invocation.timeout_s)
+            try:
+                taken = member.take(None if limit is None else limit - printed, invocation.timeout_s)
+            finally:
+                hint_timer.cancel()
             if not taken:
                 raise NoRecordFailure(f"no record arrived for {invocation.timeout_s:g} s", ExitCode.UNAVAILABLE)
             for records in taken:

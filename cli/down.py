@@ -16,6 +16,7 @@ from cli.local.data_directory import (
     read_cluster,
     require_cluster,
 )
+from cli.terminal.advice import STOP
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.rendering import count, nodes_text, print_document
@@ -23,7 +24,7 @@ from cli.terminal.rendering import count, nodes_text, print_document
 TIMEOUT_S = 30.0
 
 
-@command()
+@command(argument_advice=STOP)
 @data_directory_option
 @click.option("--node", "node_ids", type=int, multiple=True, metavar="ID", help="Stop this node only; may be repeated.")
 @click.option(

@@ -66,6 +66,7 @@ ADVICE = {
     "start": "To start a cluster, run: kraft up",
     "stop": "To stop the cluster, run: kraft down",
     "restart": "To restart the cluster, run: kraft down && kraft up",
+    "logs": "A node of kraft up logs to a file such as kraft-data/node-1/kraft.log. Under systemd: journalctl -u kraft",
     "console": "To open the web console, run: kraft open",
     "queue": "A queue is a group: kraft work runs its jobs, and kraft group manages it.",
 }

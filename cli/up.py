@@ -29,6 +29,7 @@ from cli.local.data_directory import (
 )
 from cli.local.startup import OUT_OF_SPACE, PortTakenFailure, check_ports, full_disk_text, start_all
 from cli.local.up_text import report
+from cli.terminal.advice import START
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.installation import installation
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
@@ -70,7 +71,7 @@ class _NodesCount(click.IntRange):
             self.fail(f"{value!r}: expected a number from {self.min} to {self.max}, or {AUTO}.", param, ctx)
 
 
-@command()
+@command(argument_advice=START)
 @click.option(
     *("-n", "--nodes"),
     type=_NodesCount(1, NODES_MAX),

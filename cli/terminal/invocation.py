@@ -191,12 +191,18 @@ class KraftCommand(click.Command):
     context_class = Context
 
     def __init__(
-        self, *arguments: Any, only_prints: bool = False, formats: tuple[str, ...] = FORMATS, **keywords: Any
+        self,
+        *arguments: Any,
+        only_prints: bool = False,
+        formats: tuple[str, ...] = FORMATS,
+        argument_advice: str | None = None,
+        **keywords: Any,
     ) -> None:
         """Create the command and add the shared options to it.
 
         With `only_prints`, the command ends as soon as stdout is closed. Any other command finishes its work first.
-        `formats` are the values that `--format` accepts.
+        `formats` are the values that `--format` accepts. `argument_advice` is added to the error about an
+        unexpected argument.
 
         If the command has its own option with the name of a shared option, the shared option is not added. The operator
         can still give the shared option before the command's name.
@@ -204,9 +210,18 @@ class KraftCommand(click.Command):
         keywords["context_settings"] = CONTEXT_SETTINGS | keywords.get("context_settings", {})
         super().__init__(*arguments, **keywords)
         self.only_prints = only_prints
+        self._argument_advice = argument_advice
+        self.allow_extra_args |= argument_advice is not None  # `parse_args` refuses them instead of click
         own = {name for parameter in self.params for name in parameter.opts}
         self.shared = [option for option in shared_options(formats) if not own & {*option.opts}]
         self.params.extend(self.shared)
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse as click does, but refuse an unexpected argument with the command's advice."""
+        extra = super().parse_args(ctx, args)
+        if extra and self._argument_advice is not None and not ctx.resilient_parsing:
+            ctx.fail(f"Got unexpected extra argument ({extra[0]}). {self._argument_advice}")
+        return extra
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command. A closed stdout stops the command only if `only_prints` is set."""

@@ -9,6 +9,7 @@ import pytest
 
 from cli.main import COMMANDS, SECTIONS, run
 from cli.terminal.installation import Installation
+from kraft_log import Client
 from kraft_log.core.release import VERSION
 from tests.cli.closed_port import closed_port
 
@@ -24,6 +25,20 @@ def installed(state):
 def test_a_word_that_is_no_command_names_the_right_one(kraft, word, meant):
     ended = kraft(word)
     assert (2, True) == (ended.code, ended.err.endswith(f" {meant}\n"))
+
+
+@pytest.mark.parametrize(
+    ("meant", "guesses"),
+    [
+        ("kraft down --node 1", ["cluster stop", "cluster down", "node stop 1", "down 1"]),
+        ("kraft up --node 1", ["cluster start", "cluster up", "node start 1", "up 1"]),
+        ("kraft-data/node-1/kraft.log", ["logs"]),
+    ],
+)
+def test_a_wrong_guess_about_nodes_names_the_right_way(kraft, meant, guesses):
+    for guess in guesses:
+        ended = kraft(*guess.split())
+        assert (2, True) == (ended.code, meant in ended.err), guess
 
 
 @pytest.mark.parametrize("path", [(), ("topic",), ("topic", "create"), ("shims",)])
@@ -108,3 +123,18 @@ def test_a_consumer_with_the_name_of_a_queue_is_told_so(away, kraft_cluster, cap
     assert 0 == run([*server, "group", "seek", "first-workers", "--queue", "-t", "first-contact", "--to", "start"])
     assert 4 == run([*server, "consume", "first-contact", "-g", "first-workers", "-n", "1"])
     assert "group 'first-workers' is a queue (a share group)" in capfd.readouterr().err
+
+
+def test_a_member_of_a_group_says_that_it_waits_only_if_no_record_comes(away, kraft_cluster, capfd, monkeypatch):
+    server = ["-b", kraft_cluster.http_url]
+    consume = [*server, "consume", "first-orders", "-g", "first-kitchen", "-n", "1"]
+    assert 0 == run([*server, "topic", "create", "first-orders"])
+    with Client(kraft_cluster.http_url) as client:
+        for order in ("tea", "cake"):
+            client.send("first-orders", order)
+    assert 0 == run([*consume, "--from-beginning"])
+    monkeypatch.setattr("cli.consume._say_waiting", lambda invocation, hint: invocation.notice(hint))  # as on a tty
+    monkeypatch.setattr("cli.consume.GROUP_WAITING_AFTER_S", 60)
+    assert (0, False) == (run(consume), "Waiting" in capfd.readouterr().err)
+    monkeypatch.setattr("cli.consume.GROUP_WAITING_AFTER_S", 0.01)
+    assert (5, True) == (run([*consume, "--timeout", "1"]), "Waiting for records" in capfd.readouterr().err)
