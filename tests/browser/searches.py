@@ -2,7 +2,14 @@
 
 SEARCHES = {
     "start/tutorial": ["getting started"],
-    "start/concepts": ["replication factor", "high watermark", "message ordering", "at least once", "pub sub"],
+    "start/concepts": [
+        "replication factor",
+        "high watermark",
+        "message ordering",
+        "at least once",
+        "pub sub",
+        "retention",
+    ],
     "start/install": ["pip install", "macOS"],
     "guides/command-line": ["create topic", "list topics", "delete topic", "add partitions"],
     "guides/compaction": ["tombstone", "log compaction"],
@@ -43,5 +50,4 @@ SEARCHES = {
     "operate/upgrade": ["downgrade"],
     "operate/zones": ["availability zone", "client.rack"],
     "reference/durability": ["fsync", "data loss"],
-    "reference/topic-settings": ["retention"],
 }
