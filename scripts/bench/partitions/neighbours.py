@@ -23,7 +23,7 @@ PER_S: Final = 200
 """A rate that leaves two cores time to spare, so that the usual p99 is low."""
 NEW_PARTITIONS: Final = 100
 LARGE_BYTES: Final = 2_000_000_000
-REST_S: Final = 30
+REST_S: Final = 75
 """A virtual disk can stall for many seconds after gigabytes were written and synced, even if nothing is deleted."""
 WARM_UP_S_MAX: Final = 10
 """A node creates its redo log after 1,000 appends, and only on some file systems."""
@@ -50,7 +50,8 @@ def beside_writer(event: Event, side: Side, _: object) -> Iterator[Callable[[flo
                 "usual_p99_ms": usual.p99_ms,
                 "p99_ms": during.p99_ms,
                 "after_p99_ms": after.p99_ms,
-                "times": max(during.p99_ms, after.p99_ms) / usual.p99_ms,
+                # A disk that was still busy before the action must not make the result look good.
+                "times": max(during.p99_ms, after.p99_ms) / min(usual.p99_ms, after.p99_ms),
                 "took_s": took_s,
             }
 
