@@ -45,6 +45,7 @@ from metadata.image import Image, Partition, Topic
 from metadata.remote.topic_rules import CLEANUP_POLICY
 from metadata.topic_names import INTERNAL_TOPICS
 from metadata.verdicts import Verdict
+from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
 
 SLICE_S = 0.005
@@ -175,6 +176,7 @@ class Reconciler:
         """
         self._slice: asyncio.Handle | None = None
         self._pace = BurstPace(spread_s=CREATION_S, has_writers=directories.has_other_writers)
+        self._pause = Timer(self._loop)
         self._paced: Topic | None = None
         """The new topic to which all due partitions belong, if they are created with pauses."""
         self._refused: set[tuple[UUID, int]] = set()
@@ -224,6 +226,7 @@ class Reconciler:
             if handle is not None:
                 handle.cancel()
         self._slice = self._next_try = None
+        self._pause.cancel()
 
     def resign(self, partitions: Iterable[tuple[UUID, int]]) -> None:
         """Stop leading and following these partitions, because their disk has failed (S19) or this process stops."""
@@ -328,10 +331,8 @@ class Reconciler:
         self._due.update(added)
         if added and self._paced is not None:
             self._paced = None
-            if self._slice is not None:
-                self._slice.cancel()
-                self._slice = None
-        if self._due and self._slice is None:
+            self._pause.cancel()
+        if self._due and self._slice is None and not self._pause.is_set:
             self._idle.clear()
             self._slice = self._loop.call_soon(self._work)
 
@@ -351,7 +352,8 @@ class Reconciler:
             if (paced := self._paced) is not None and self._due and (topic_id, partition) in self.replicas:
                 wait_s = self._pace.wait_s(self._loop.time(), paced.name, steps_count=len(paced.partitions))
                 if wait_s:
-                    self._slice = self._slice or self._loop.call_later(wait_s, self._work)
+                    if self._slice is None:
+                        self._pause.set_after(wait_s, self._work)
                     return
         if self._due:
             self._slice = self._loop.call_soon(self._work)
