@@ -12,6 +12,7 @@ from tests.simulation.everything.clients import BURST, GROUPS, Clients
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.faults import MachineFaults
 from tests.simulation.everything.ledger import COMPACTED, TIERED, TOPICS, Record, require_none
+from tests.simulation.everything.readers import POLL_S
 from tests.simulation.everything.recipes import Plan, Recipes
 from tests.simulation.everything.replicas import Replicas
 from tests.simulation.queues.course import DEAD_LETTERS
@@ -131,7 +132,9 @@ class EverythingCourse(Course):
     async def _check_readers(self, owed: set[Record]) -> None:
         """Each group gets all that is owed. So does the queue, unless a job is among its dead letters."""
         cluster, ledger = self._cluster, self._cluster.ledger
-        deadline_s, era, jobs = cluster.loop.time() + READ_WITHIN_S, ledger.era, owed
+        # After a long wait of the operator, clients rest 20 times as long. A reader may need several polls even then.
+        within_s = READ_WITHIN_S + 4 * POLL_S / cluster.haste
+        deadline_s, era, jobs = cluster.loop.time() + within_s, ledger.era, owed
         for worker in self._clients.workers:
             worker.is_calm = True
         while ledger.is_current(era):
