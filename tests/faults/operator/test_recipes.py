@@ -61,9 +61,13 @@ class Shell:
     def read(self, topic: str) -> list[str]:
         return sorted(self(f"kraft consume {topic} --from-beginning").split())
 
-    def await_status(self, words: str = "All well") -> None:
+    def await_status(self, words: str = "All well", *alternatives: str) -> None:
+        def is_said() -> bool:
+            status = self("kraft status", may_fail=True)
+            return any(one in status for one in (words, *alternatives))
+
         try:
-            wait_until(lambda: words in self("kraft status", may_fail=True), f"status says {words}", timeout_s=90)
+            wait_until(is_said, f"status says {words}", timeout_s=90)
         except AssertionError as error:
             error.add_note((self.folder / "stdout").read_text())
             raise
@@ -297,7 +301,18 @@ def test_metadata_of_a_cluster_with_logins_is_recovered_by_its_administrator_onl
     assert "exit code" in attempt("bob", "kraft consume orders --from-beginning"), "his creation is undone"
 
 
-def test_two_of_three_machines_are_restored(shell):
+@pytest.mark.parametrize(("stops_first", "is_survivor_in_sync"), [(1, True), (3, False)])
+def test_two_of_three_machines_are_restored(shell, stops_first, is_survivor_in_sync):
+    heading = "Restore two of three machines"
+    recovery, election = quoted(heading, "kraft quorum recover"), quoted(heading, "kraft partition transfer-leader")
     shell.begin(3)
-    shell(recipe("Restore two of three machines"))
+    shell.await_status()
+    shell(f"kraft down --node {stops_first}")  # it leaves the in-sync replicas, and the other two remain eligible
+    shell(recipe(heading), may_fail=True)
+    advice = "All well" if is_survivor_in_sync else "--unclean"
+    shell.await_status(advice, recovery)
+    if recovery in shell("kraft status", may_fail=True):
+        shell(recovery)
+    elif not is_survivor_in_sync:
+        shell(election)
     shell.expect("monday", "tuesday")
