@@ -29,7 +29,7 @@ SEARCHES = {
     "guides/streams": ["server-sent events"],
     "guides/testing": ["pytest"],
     "guides/transactions": ["exactly once"],
-    "operate/access-control": ["permissions", "ACL"],
+    "operate/access-control": ["permissions", "ACL", "RBAC"],
     "operate/authentication": ["mTLS", "SASL", "OAuth"],
     "operate/backup": ["backup"],
     "operate/containers": ["Docker"],
@@ -50,4 +50,5 @@ SEARCHES = {
     "operate/upgrade": ["downgrade"],
     "operate/zones": ["availability zone", "client.rack"],
     "reference/durability": ["fsync", "data loss"],
+    "reference/limits": ["max message size"],
 }
