@@ -308,7 +308,7 @@ def test_two_of_three_machines_are_restored(shell, stops_first, is_survivor_in_s
     shell.begin(3)
     shell.await_status()
     shell(f"kraft down --node {stops_first}")  # it leaves the in-sync replicas, and the other two remain eligible
-    shell(recipe(heading), may_fail=True)
+    shell(recipe(heading).replace("kraft status", "kraft status || true"))  # only this command may fail
     advice = "All well" if is_survivor_in_sync else "--unclean"
     shell.await_status(advice, recovery)
     if recovery in shell("kraft status", may_fail=True):
