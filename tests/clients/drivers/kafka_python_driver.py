@@ -1,5 +1,6 @@
 """kafka-python as one of the real clients."""
 
+from contextlib import suppress
 from typing import Any
 
 import kafka
@@ -8,10 +9,12 @@ from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType
 from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
 from kafka.coordinator.assignors.range import RangePartitionAssignor
+from kafka.errors import KafkaConnectionError
 from kafka.net.sasl.oauth import AbstractTokenProvider
 from kafka.structs import OffsetAndMetadata
 
 ASSIGNORS = {"range": RangePartitionAssignor, "cooperative": CooperativeStickyAssignor}
+METADATA_RETRIES = 10
 
 
 class OneToken(AbstractTokenProvider):
@@ -123,10 +126,19 @@ class KafkaPythonDriver(Driver):
         # If the metadata comes after the first assignment, kafka-python 3.0.12 joins again. It never completes such a
         # join if that takes longer than one poll, and sends no heartbeats from then on.
         for topic in topics:
-            self.member.partitions_for_topic(topic)
+            self._load_metadata(topic)
         self.records: list[Any] = []
         self.positions: dict[TopicPartition, int] = {}
         self.is_member = True
+
+    def _load_metadata(self, topic: str) -> None:
+        # This call asks a random broker and does not retry, but a broker that has just died is still listed. The client
+        # then avoids that broker for 50 ms, and for twice as long after each further failure.
+        for _ in range(METADATA_RETRIES):
+            with suppress(KafkaConnectionError):
+                self.member.partitions_for_topic(topic)
+                return
+        self.member.partitions_for_topic(topic)
 
     def follow(self, topic: str, rack: str) -> None:
         self.member = KafkaConsumer(
