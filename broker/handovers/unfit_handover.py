@@ -68,6 +68,11 @@ class UnfitHandover:
         """Whether the controller should not give this broker its preferred partitions back yet (`REST_MS`)."""
         return self._answered_ms < self._rests_until_ms
 
+    @property
+    def has_cut_links(self) -> bool:
+        """Whether this broker must give up all its leaderships, because its links to other brokers fail."""
+        return self._has_lasted(Impairment.CUT_LINKS)
+
     def on_troubles(self, troubles: ClusterTroubles) -> None:
         """Learn the brokers' impairments from a heartbeat's answer, and wake `run` if there may be something to do."""
         node, now_ms = self._node, self._node.clock.monotonic_ms()

@@ -128,7 +128,7 @@ class ShareLeader:
                 raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason)
             if group is None:
                 save = partial(context.ask_coordinator, group_id)
-                writer = StateWriter(group_id, save, context.tasks, context.node.leader_changes)
+                writer = StateWriter(group_id, save, context.tasks, context.node)
                 group = self._groups[group_id] = _Group(writer, Permits(context, group_id))
             queue = Queue(
                 context, group_id, replica, group.writer, self._kept, openings=group.openings, permits=group.permits

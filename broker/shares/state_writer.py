@@ -5,14 +5,16 @@ repeated with the latest states until it succeeds or is fenced, so no change is 
 """
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import SavedShare
 from broker.groups.share.updates import size_bytes
+from broker.node_context import NodeContext
 from broker.shares.calls import SAVE_WAIT_S, SaveShares
-from runtime.background.backoff import Alarm, Backoff
+from runtime.background.backoff import Backoff
 from runtime.background.tasks import Tasks
 from wire.errors import RefusedError
 
@@ -44,13 +46,9 @@ class StateWriter:
     """Joins the changes of one share group's queues into writes to the coordinator. Used on the node's loop."""
 
     def __init__(
-        self,
-        group_id: str,
-        save: Callable[[SaveShares], Awaitable[list[bool]]],
-        tasks: Tasks,
-        leader_changes: Alarm,
+        self, group_id: str, save: Callable[[SaveShares], Awaitable[list[bool]]], tasks: Tasks, node: NodeContext
     ) -> None:
-        self._leader_changes = leader_changes
+        self._node = node
         self._group_id = group_id
         self._save = save
         self._tasks = tasks
@@ -67,6 +65,7 @@ class StateWriter:
     def call_when_saved(self, callback: Callable[[], None]) -> None:
         """Call `callback` when all changes so far are stored or fenced, or when writes have failed for `SAVE_WAIT_S`.
 
+        While this broker's links are cut, one failed write is enough, so that the worker can ask another node (L6).
         The callback gets no outcome, so it must ask `Queue.is_saved`.
         """
         self._waiting.append((self._loop.time() + SAVE_WAIT_S, callback))
@@ -87,15 +86,16 @@ class StateWriter:
             self._tasks.start(self._write_all(), "state of a share group")
 
     async def _write_all(self) -> None:
-        backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, alarm=self._leader_changes)
+        backoff = Backoff(FIRST_PAUSE_S, PAUSE_S_MAX, alarm=self._node.leader_changes)
         while self._changed or self._waiting:
             changed, self._changed = list(self._changed), {}
             served, self._waiting = self._waiting, []
             has_failed = bool(changed) and not await self._write(changed)
             if has_failed:
-                now_s, waiting = self._loop.time(), [*served, *self._waiting]
-                self._waiting = [one for one in waiting if one[0] > now_s]
-                served = [one for one in waiting if one[0] <= now_s]
+                waiting = [*served, *self._waiting]
+                due_s = math.inf if self._node.has_cut_links else self._loop.time()
+                self._waiting = [one for one in waiting if one[0] > due_s]
+                served = [one for one in waiting if one[0] <= due_s]
                 # Write the failed states again, but give up a closed queue's state once no request waits.
                 self._changed |= dict.fromkeys(one for one in changed if self._waiting or not one.is_closed)
             for _, callback in served:

@@ -27,6 +27,7 @@ def stand_in_node(**attributes: object) -> SimpleNamespace:
         "tasks": Tasks(raise_bug),
         "leader_changes": Alarm(),
         "is_out_of_touch": False,
+        "has_cut_links": False,
         "counts": BrokerCounts(),
         "unserved": UnservedClients(),
     }
