@@ -88,6 +88,10 @@ class RecordLinks:
             reply = detoured
         return answer_in(reply, call)
 
+    def is_connecting(self, broker_id: int) -> bool:
+        """Whether calls to the broker wait for an attempt to connect."""
+        return (link := self._links.get(broker_id)) is not None and link.is_connecting
+
     async def _ask_through_third(self, broker: Broker, call: BrokerCall[Any], timeout_s: float) -> Reply | None:
         """Have a third broker pass the call on, and return the reply, or None if the call was certainly not sent."""
         if (third := self._detour_to(broker)) is None:
@@ -186,6 +190,11 @@ class _Link:
         self._connection = RecordConnection(
             transport, Reply, self._buffers, on_message=self._on_reply, on_lost=self._on_lost
         )
+
+    @property
+    def is_connecting(self) -> bool:
+        """Whether calls wait for an attempt to connect. They do not wait for the attempts after a failure."""
+        return not self._connecting.done() and not self._failure
 
     @property
     def failing_s(self) -> float:

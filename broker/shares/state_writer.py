@@ -5,7 +5,6 @@ repeated with the latest states until it succeeds or is fenced, so no change is 
 """
 
 import asyncio
-import math
 from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
@@ -20,6 +19,12 @@ from wire.errors import RefusedError
 
 FIRST_PAUSE_S: Final = 0.01
 PAUSE_S_MAX: Final = 0.25
+CUT_WAIT_S: Final = 3.0
+"""Replaces `SAVE_WAIT_S` while this broker's links are cut, so that the worker can ask another node in time (L6).
+
+It must outlast an HTTP request's own retries (`leader_wait_s`). A retry would find the change applied already, and
+report that the lock has ended or that it has cleared no dead letter.
+"""
 SAVED_AT_ONCE: Final = 500
 """The most states in one call, because this broker and the coordinator each handle a call in one turn of the loop."""
 SAVED_BYTES_AT_ONCE: Final = 128 * 1024
@@ -55,6 +60,7 @@ class StateWriter:
         self._loop = asyncio.get_running_loop()
         self._changed: dict[Saved, None] = {}
         self._waiting: list[tuple[float, Callable[[], None]]] = []
+        """The callbacks of the requests that wait, each with the time at which its wait began."""
         self._is_writing = False
 
     def add(self, changed: Saved) -> None:
@@ -63,16 +69,15 @@ class StateWriter:
         self._start()
 
     def call_when_saved(self, callback: Callable[[], None]) -> None:
-        """Call `callback` when all changes so far are stored or fenced, or when writes have failed for `SAVE_WAIT_S`.
+        """Call `callback` when all changes so far are stored or fenced, or when writes have failed for too long.
 
-        While this broker's links are cut, one failed write is enough, so that the worker can ask another node (L6).
-        The callback gets no outcome, so it must ask `Queue.is_saved`.
+        That is `SAVE_WAIT_S` or `CUT_WAIT_S`. The callback gets no outcome, so it must ask `Queue.is_saved`.
         """
-        self._waiting.append((self._loop.time() + SAVE_WAIT_S, callback))
+        self._waiting.append((self._loop.time(), callback))
         self._start()
 
     async def wait_until_saved(self) -> None:
-        """Wait until all changes so far are stored or fenced, or until writes have failed for `SAVE_WAIT_S`.
+        """Wait until all changes so far are stored or fenced, or until writes have failed for too long.
 
         It raises no error in the last two cases, so the caller must ask `Queue.is_saved`.
         """
@@ -93,7 +98,7 @@ class StateWriter:
             has_failed = bool(changed) and not await self._write(changed)
             if has_failed:
                 waiting = [*served, *self._waiting]
-                due_s = math.inf if self._node.has_cut_links else self._loop.time()
+                due_s = self._loop.time() - (CUT_WAIT_S if self._node.has_cut_links else SAVE_WAIT_S)
                 self._waiting = [one for one in waiting if one[0] > due_s]
                 served = [one for one in waiting if one[0] <= due_s]
                 # Write the failed states again, but give up a closed queue's state once no request waits.

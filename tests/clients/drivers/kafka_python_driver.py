@@ -133,7 +133,8 @@ class KafkaPythonDriver(Driver):
 
     def _load_metadata(self, topic: str) -> None:
         # This call asks a random broker and does not retry, but a broker that has just died is still listed. The client
-        # then avoids that broker for 50 ms, and for twice as long after each further failure.
+        # then avoids that broker for 50 ms, and for twice as long after each further failure. After a failure it
+        # asks for the metadata of all topics, which these tests do not mind.
         for _ in range(METADATA_RETRIES):
             with suppress(KafkaConnectionError):
                 self.member.partitions_for_topic(topic)

@@ -1,4 +1,4 @@
-"""L6: a worker leaves a node whose links to the other brokers fail, also if its request waits for a write of the queue.
+"""L6: a worker leaves a node whose links to other brokers fail, but is still served there if the node has a way.
 
 The worker is the only client, so no other request has shown the node that its record links fail.
 """
@@ -8,6 +8,7 @@ import asyncio
 import aiohttp
 import pytest
 
+from broker.shares.leader import ShareLeader
 from kraft_log import AsyncClient
 from metadata.requests import CreateTopicRequest
 from tests.progress.http_clients import CLUSTER, LONG_POLL_MS
@@ -16,61 +17,109 @@ from tests.simulation.clients import Client
 from tests.simulation.cluster import simulated_cluster
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.partial_cuts import BlockedPort
-from tests.simulation.process import http_port_of
+from tests.simulation.process import http_port_of, port_of
 from tests.simulation.progress.course import SETTINGS
 from tests.simulation.run import EventLog
 
-VICTIM_ID, HEALTHY_ID = 2, 1
-GROUP = "a"
+COORDINATOR_ID, OTHER_ID, VICTIM_ID = 1, 2, 3
 BUSY_S = 4
-WANTED = {"topics": ["jobs"], "timeout": LONG_POLL_MS}
+SLOW_S = 1.5
 
 
-async def work_through_the_cut(cluster, *, holds_a_job):
-    """Return how long after the cut the worker finishes a job. It changes the node only after a 503."""
+class Worker:
+    """Sends plain requests to one node, in a group that node `COORDINATOR_ID` coordinates."""
 
-    async def post(node_id, action, body):
-        url = f"http://127.0.0.1:{http_port_of(node_id)}{CLUSTER}/share-groups/{GROUP}/records:{action}"
-        async with session.post(url, json=body) as response:
+    def __init__(self, session):
+        self.node_id, self.group = VICTIM_ID, "first"
+        self._session = session
+
+    async def acquire(self):
+        """Return the receipt of one job, or None after a 503."""
+        status, body = await self._post("acquire", {"topics": ["jobs"], "timeout": LONG_POLL_MS})
+        return None if status == 503 else body["records"][0]["receipt"]
+
+    async def settle(self, verdict, receipt):
+        """Return the error code, which is 200 for a success."""
+        _, body = await self._post("acknowledge", {verdict: [receipt]})
+        return (body["successes"] + body["failures"])[0]["error_code"]
+
+    async def _post(self, action, body):
+        url = f"http://127.0.0.1:{http_port_of(self.node_id)}{CLUSTER}/share-groups/{self.group}/records:{action}"
+        async with self._session.post(url, json=body) as response:
             return response.status, await response.json()
 
-    async def accept(node_id, acquired):
-        _, outcome = await post(node_id, "acknowledge", {"accept": [job["receipt"] for job in acquired["records"]]})
-        return len(outcome["successes"])
 
-    async with AsyncClient(f"http://127.0.0.1:{http_port_of(HEALTHY_ID)}") as kraft:
-        for _ in range(2):
-            await kraft.send("jobs", "job")
-    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:
-        _, first = await post(VICTIM_ID, "acquire", WANTED)
-        if not holds_a_job:
-            assert 1 == await accept(VICTIM_ID, first)
-        assert cluster.nodes()[VICTIM_ID].groups.coordinator_of(GROUP).broker_id != VICTIM_ID
-        BlockedPort(VICTIM_ID, "kafka", is_inbound=False, rejects=False).begin(cluster)
-        now_s = asyncio.get_running_loop().time
-        cut_s = now_s()
-        await asyncio.sleep(BUSY_S)  # sleeps: the worker comes back before the node hands its partitions over
-        if holds_a_job and await accept(VICTIM_ID, first):
-            return now_s() - cut_s
-        for node_id in VICTIM_ID, HEALTHY_ID:
-            status = 200
-            while status != 503:
-                status, acquired = await post(node_id, "acquire", WANTED)
-                if status != 503 and await accept(node_id, acquired):
-                    return now_s() - cut_s
-        raise AssertionError(f"the healthy node has refused too: {acquired}")
+def simulate(scenario, *, replicas):
+    """Run `scenario(cluster, worker)` with two jobs in a partition that has these replicas."""
+
+    async def work():
+        async with AsyncClient(f"http://127.0.0.1:{http_port_of(COORDINATOR_ID)}") as kraft:
+            for _ in range(2):
+                await kraft.send("jobs", "job")
+        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:
+            worker = Worker(session)
+            await worker.acquire()  # creates the topic that decides who coordinates
+            coordinator_of = cluster.nodes()[VICTIM_ID].groups.coordinator_of
+            worker.group = next(name for name in "abcdef" if coordinator_of(name).broker_id == COORDINATOR_ID)
+            await scenario(cluster, worker)
+
+    async def form_and_work():
+        cluster.heal()
+        await cluster.until(cluster.is_ready, "a new cluster ready", 30)
+        cluster.ask(1, CreateTopicRequest(name="jobs", replicas_assignments=(replicas,)))
+        await cluster.until(lambda: cluster.watch.image.topic("jobs"), "the topic", 30)
+        await Client(cluster, 0).run(work(), "worker")
+
+    with simulated_cluster(0, WholeCluster, nodes_count=3, voters_count=3) as cluster, EventLog(cluster).installed():
+        cluster.settings = SETTINGS
+        cluster.loop.run_until_complete(form_and_work())
 
 
-async def standstill_s(cluster, *, holds_a_job):
-    cluster.heal()
-    await cluster.until(cluster.is_ready, "a new cluster ready", 30)
-    cluster.ask(1, CreateTopicRequest(name="jobs", replicas_assignments=((VICTIM_ID, HEALTHY_ID, 3),)))
-    await cluster.until(lambda: cluster.watch.image.topic("jobs"), "the topic", 30)
-    return await Client(cluster, 0).run(work_through_the_cut(cluster, holds_a_job=holds_a_job), "worker")
+async def cut_link_to_coordinator(cluster, *, rejects):
+    cluster.network.block_port(VICTIM_ID, port_of(COORDINATOR_ID), rejects=rejects)
+    cluster.network.block_port(COORDINATOR_ID, port_of(VICTIM_ID), rejects=rejects)
+    await cluster.until(lambda: cluster.nodes()[VICTIM_ID].has_cut_links, "the victim is found at fault", 15)
 
 
 @pytest.mark.parametrize("holds_a_job", [False, True], ids=["it acquires", "it acknowledges"])
 def test_l6_a_worker_leaves_a_node_that_reaches_no_other_broker(holds_a_job):
-    with simulated_cluster(0, WholeCluster, nodes_count=3, voters_count=3) as cluster, EventLog(cluster).installed():
-        cluster.settings = SETTINGS
-        assert cluster.loop.run_until_complete(standstill_s(cluster, holds_a_job=holds_a_job)) < PROGRESS_WITHIN_S
+    async def scenario(cluster, worker):
+        receipt = await worker.acquire()
+        if not holds_a_job:
+            assert 200 == await worker.settle("accept", receipt)
+        BlockedPort(VICTIM_ID, "kafka", is_inbound=False, rejects=False).begin(cluster)
+        cut_s = cluster.loop.time()
+        await asyncio.sleep(BUSY_S)  # sleeps: the worker comes back before the node hands its partitions over
+        if holds_a_job:
+            assert 50003 == await worker.settle("accept", receipt)
+        assert await worker.acquire() is None
+        worker.node_id = OTHER_ID
+        assert 200 == await worker.settle("accept", await worker.acquire())
+        assert cluster.loop.time() - cut_s < PROGRESS_WITHIN_S
+
+    simulate(scenario, replicas=(VICTIM_ID, COORDINATOR_ID, OTHER_ID))
+
+
+def test_a_release_succeeds_if_its_write_gets_through_a_third_broker():
+    async def scenario(cluster, worker):
+        receipt = await worker.acquire()
+        await cut_link_to_coordinator(cluster, rejects=True)
+        assert 200 == await worker.settle("release", receipt)
+
+    simulate(scenario, replicas=(VICTIM_ID,))
+
+
+def test_a_node_with_a_cut_link_waits_for_a_slow_leader_that_it_reaches(monkeypatch):
+    await_jobs = ShareLeader.await_jobs
+
+    async def await_slowly(leader, call):
+        await asyncio.sleep(SLOW_S)  # sleeps: an overloaded leader
+        return await await_jobs(leader, call)
+
+    async def scenario(cluster, worker):
+        assert await worker.acquire() is not None
+        await cut_link_to_coordinator(cluster, rejects=False)
+        assert await worker.acquire() is not None
+
+    monkeypatch.setattr(ShareLeader, "await_jobs", await_slowly)
+    simulate(scenario, replicas=(OTHER_ID, COORDINATOR_ID, VICTIM_ID))
