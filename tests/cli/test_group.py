@@ -364,8 +364,8 @@ def test_a_worker_says_that_its_queue_is_paused_and_drains_it_after_the_pause(cl
 
 
 def test_only_a_queue_can_be_paused_and_a_pause_can_be_ended_without_its_queue(cluster):
-    make(cluster, "news", "-p", "1")
-    here(cluster, "group", "seek", "readers", "--to", "start", "-t", "news")
+    make(cluster, "bulletins", "-p", "1")
+    here(cluster, "group", "seek", "readers", "--to", "start", "-t", "bulletins")
     for verb in ("pause", "resume"):
         assert "is a consumer group" in refusal(cluster, "group", verb, "readers")[1]
         assert "mistyped" in refusal(cluster, "group", verb, "mistyped")[1]
