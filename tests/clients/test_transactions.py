@@ -4,6 +4,7 @@ A scenario is a context manager: it enters with a transaction open, and on exit 
 """
 
 import contextlib
+import re
 import threading
 
 import pytest
@@ -25,6 +26,8 @@ LOSES_REQUESTS = (
 )
 """kafka-python's sender drops the request that it was about to send."""
 HUNG_S = 20
+LOST_END = r"KafkaJSConnection|coordinator is loading"
+"""kafkajs sends the end of a transaction only once, and raises these errors if its coordinator has just changed."""
 
 
 @contextlib.contextmanager
@@ -136,6 +139,13 @@ def test_a_reader_skips_aborted_records_and_waits_at_open_ones(name, client, cli
     assert [*range(10, 40)] == values(from_aborted_one)
 
 
+def wait_for_coordinator(node, unused_id):
+    """Only a coordinator that has read its log can say that an id is unknown."""
+    with node.client(timeout_s=30) as client:
+        path = f"/v3/clusters/-/transactions/{unused_id}"
+        wait_until(lambda: client.request("GET", path).status == 404, "a coordinator is ready", timeout_s=PATIENCE_S)
+
+
 @pytest.mark.feature("killed {role}")
 @pytest.mark.parametrize("role", ["coordinator", "leader"])
 def test_open_transactions_outlive_a_node(name, setup, cluster, role, whole_again, record_property):
@@ -144,7 +154,10 @@ def test_open_transactions_outlive_a_node(name, setup, cluster, role, whole_agai
             with contextlib.suppress(pytest.skip.Exception):  # its own row says that the client lacks it
                 first.enter_context(scenario(setup))
         last.enter_context(timeout(setup))
+        unused_id = setup.observer.new_key(TRANSACTIONS, setup.coordinator)
         cluster[setup.coordinator if role == "coordinator" else setup.leaders[0]].kill()
+        if name == "kafkajs":  # see LOST_END
+            wait_for_coordinator(cluster[setup.leaders[1]], unused_id)
         if name == "kafka-python":
             record_property("note", LOSES_REQUESTS)
             cluster.restart_dead()
@@ -165,8 +178,7 @@ def test_a_series_is_exact_although_a_node_is_killed(name, setup, clients, clust
         series.run(until=killer.finished.is_set)
         series.commit_five()
     except ClientError as error:
-        # kafkajs sends the end of a transaction only once, and raises the error if that connection breaks.
-        has_lost_end = series.producer.last_call == "end" and "KafkaJSConnection" in str(error)
+        has_lost_end = series.producer.last_call == "end" and name == "kafkajs" and re.search(LOST_END, str(error))
         if name != "kafka-python" and not has_lost_end:
             raise
         in_doubt = [*series.numbers] if series.is_commit else []
