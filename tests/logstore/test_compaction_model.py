@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
 from logstore.compaction.cleaned_file import CleanedSegment
-from logstore.compaction.cleaner import complete, note_damage_found, replace_segments
+from logstore.compaction.cleaner import complete, is_current, note_damage_found, replace_segments
 from logstore.compaction.cleaning import DamagedSegmentError
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, as_map, begin, commit, read_keyed
 from tests.logstore.owner import Owner
@@ -126,6 +126,10 @@ class CompactedLogAgainstList(RuleBasedStateMachine):
                 self.is_damaged = note_damage_found(self.log, self.cleaning.plan, damaged)
                 self.cleaning = None
                 return
+            except FileNotFoundError:  # a truncation has deleted a segment, so the node's cleaner ignores this too
+                assert not is_current(self.log, self.cleaning.plan)
+                self.cleaning = None
+                return
             self.cleaned_end = max(self.cleaned_end, self.cleaning.end_offset)
             if done is None:
                 complete(self.log, self.cleaning)
@@ -213,6 +217,21 @@ TestCompactedLogAgainstList = CompactedLogAgainstList.TestCase
 TestCompactedLogAgainstList.settings = settings(
     max_examples=40, stateful_step_count=25, deadline=None, suppress_health_check=list(HealthCheck), print_blob=True
 )
+
+
+def test_a_truncation_may_delete_a_segment_that_a_cleaning_has_yet_to_read():
+    model = CompactedLogAgainstList()
+    for seed in 89, 74, 1:
+        model.append_many(seed, is_idempotent=False)
+    model.begin_cleaning(buffer_bytes=100)
+    model.append_many(0, is_idempotent=False)
+    model.log.truncate_to(model.cleaning.plan.files[-1].base_offset - 1)
+    model.lost_end()
+    # The cleaning would otherwise stop at the end of the segment before, which the truncation has cut.
+    model.append([(0, False)], is_idempotent=False, compression=Compression.NONE)
+    model.clean_all()
+    assert model.cleaning is None
+    model.a_reader_ends_with_the_last_value_of_each_key()
 
 
 @pytest.mark.long
