@@ -22,6 +22,7 @@ from metadata.image import (
     LATEST_METADATA_VERSION,
     Broker,
     Configs,
+    DeletedEpochs,
     Image,
     Loss,
     Timelines,
@@ -82,6 +83,8 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """This field and `losses` are left out before metadata version 5."""
     first_timeline_id: UUID | UnsetType = UNSET
     """The field is left out before metadata version 6."""
+    deleted_epochs: DeletedEpochs | UnsetType = UNSET
+    """The field is left out before metadata version 8."""
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
@@ -172,6 +175,7 @@ def encode_snapshot(image: Image) -> bytes:
             remote=UNSET if image.remote == NO_REMOTE_STATE else image.remote,
             first_voters_count=image.first_voters_count or UNSET,
             losses=image.losses or UNSET,
+            deleted_epochs=image.deleted_epochs or UNSET,
             session_timeout_ms=(
                 UNSET if image.session_timeout_ms == EARLIER_SESSION_TIMEOUT_MS else image.session_timeout_ms
             ),
@@ -213,6 +217,7 @@ def decode_snapshot(data: bytes) -> Image:
         remote=NO_REMOTE_STATE if parts.remote is UNSET else parts.remote,
         first_voters_count=parts.first_voters_count or 0,
         losses=parts.losses or (),
+        deleted_epochs=parts.deleted_epochs or (),
         session_timeout_ms=parts.session_timeout_ms or EARLIER_SESSION_TIMEOUT_MS,
     )
 

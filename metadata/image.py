@@ -42,6 +42,8 @@ EARLIER_SESSION_TIMEOUT_MS = 6_000
 Such a cluster keeps its longer timeout, so that an upgrade does not make it fence nodes that it did not fence before.
 """
 TIMELINES_MAX = 1_000
+DELETED_MAX = 1_000
+"""The most deleted topics whose leader epochs the cluster remembers."""
 EPOCH_STEP = 10**6
 """A recovery from older metadata raises the epochs of every partition by at least this."""
 
@@ -301,6 +303,9 @@ class Loss(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The partitions that are counted, by topic id, so that none counts twice. Left out before metadata version 7."""
 
 
+DeletedEpochs = Annotated[tuple[tuple[bounds.TopicNameField, bounds.EpochField], ...], Meta(max_length=DELETED_MAX)]
+
+
 class Image(Struct, frozen=True, kw_only=True):
     """All metadata of the cluster after the log entry `applied_index`, as an immutable value."""
 
@@ -352,6 +357,11 @@ class Image(Struct, frozen=True, kw_only=True):
 
     The controller removes each entry after a day. From metadata version 5 on.
     """
+    deleted_epochs: DeletedEpochs = ()
+    """The name and the highest leader epoch of each recently deleted topic, oldest first. From metadata version 8 on.
+
+    A new topic of that name starts above that epoch (S17).
+    """
 
     @classmethod
     def empty(cls, cluster_id: str, *, cluster_metadata_version: int = FIRST_METADATA_VERSION) -> "Image":
@@ -381,6 +391,7 @@ class Image(Struct, frozen=True, kw_only=True):
         first_voters_count: int = 0,
         session_timeout_ms: int = EARLIER_SESSION_TIMEOUT_MS,
         losses: tuple[Loss, ...] = (),
+        deleted_epochs: DeletedEpochs = (),
     ) -> "Image":
         """Build an image with its derived indexes."""
         by_id = {topic.topic_id: topic for topic in topics}
@@ -406,6 +417,7 @@ class Image(Struct, frozen=True, kw_only=True):
             first_voters_count=first_voters_count,
             session_timeout_ms=session_timeout_ms,
             losses=losses,
+            deleted_epochs=deleted_epochs,
         )
 
     @property

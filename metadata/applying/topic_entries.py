@@ -1,7 +1,7 @@
 """Entries about topics: create, delete, change configs, add partitions.
 
 Invariants: names are unique, also with `.` replaced by `_` (as in metrics); a topic id is never reused (S17);
-partitions are only added.
+a recreated topic continues the leader epochs of the deleted topic (S17); partitions are only added.
 """
 
 from collections.abc import Mapping
@@ -22,7 +22,15 @@ from metadata.commands import (
     PartitionAssignment,
 )
 from metadata.delta import NOTHING, Delta
-from metadata.image import SAFEGUARDS_METADATA_VERSION, Image, Partition, Topic
+from metadata.image import (
+    DELETED_MAX,
+    LONGEVITY_METADATA_VERSION,
+    SAFEGUARDS_METADATA_VERSION,
+    DeletedEpochs,
+    Image,
+    Partition,
+    Topic,
+)
 from metadata.topic_configs import MIN_IN_SYNC
 from metadata.topic_names import OFFSETS_TOPIC, check_name_is_free
 from wire.errors import ErrorCode, RefusedError
@@ -39,7 +47,7 @@ def create(image: Image, index: int, command: CreateTopic) -> ApplyResult:
     topic = Topic(
         topic_id=command.topic_id,
         name=command.name,
-        partitions=_partitions(image, command, first_partition=0),
+        partitions=_partitions(image, command.name, command, first_partition=0),
         configs=command.configs,
         grows=command.grows,
     )
@@ -103,9 +111,29 @@ def delete(image: Image, index: int, command: DeleteTopic) -> ApplyResult:
         topic_ids=_without(image.topic_ids, topic.name),
         dotted_names=_without(image.dotted_names, dotted) if "." in topic.name else image.dotted_names,
         remote=without_topic(image.remote, topic.topic_id),
+        deleted_epochs=_with_deleted_epoch(image, topic),
     )
     delta = Delta(deleted_topics={topic.topic_id: topic}, remote_changed=after.remote is not image.remote)
     return ApplyResult(after, delta, Done(index=index))
+
+
+def _with_deleted_epoch(image: Image, topic: Topic) -> DeletedEpochs:
+    """Return the image's `deleted_epochs`, with the highest leader epoch that a topic of this name has had."""
+    if image.cluster_metadata_version < LONGEVITY_METADATA_VERSION:
+        return image.deleted_epochs
+    highest = max(_unused_epoch(image, topic.name) - 1, *(partition.leader_epoch for partition in topic.partitions))
+    others = (entry for entry in image.deleted_epochs if entry[0] != topic.name)
+    return (*others, (topic.name, highest))[-DELETED_MAX:]
+
+
+def _unused_epoch(image: Image, name: str) -> int:
+    """Return the first leader epoch above all epochs of the deleted topics of this name.
+
+    librdkafka keeps a partition's leader epoch even when the topic's id changes, and ignores metadata with a lower
+    epoch. So with a lower epoch, running clients would retry at the old leaders forever. With an equal epoch, a
+    consumer would keep its position from the old topic, and skip records. With a higher one, it detects a truncation.
+    """
+    return next((epoch + 1 for deleted_name, epoch in image.deleted_epochs if deleted_name == name), 0)
 
 
 def alter_configs(image: Image, index: int, command: AlterTopicConfigs) -> ApplyResult:
@@ -170,7 +198,7 @@ def create_partitions(image: Image, index: int, command: CreatePartitions) -> Ap
             "another request changed it, retry",
         )
     _check_replicas(image, command.assignments)
-    partitions = topic.partitions + _partitions(image, command, first_partition=count)
+    partitions = topic.partitions + _partitions(image, topic.name, command, first_partition=count)
     appended = frozenset(range(count, len(partitions)))
     return ApplyResult(
         _with_topic(image, _with_wanted_racks(structs.replace(topic, partitions=partitions), command, count)),
@@ -190,14 +218,23 @@ def _initial_in_sync_replicas(image: Image, assignment: PartitionAssignment) -> 
 
 
 def _partitions(
-    image: Image, command: CreateTopic | CreatePartitions, *, first_partition: int
+    image: Image, name: str, command: CreateTopic | CreatePartitions, *, first_partition: int
 ) -> tuple[Partition, ...]:
+    """Return the partitions that the command adds to the topic `name`.
+
+    A partition without a leader does not continue a deleted topic's epochs, because elections recognize by epoch 0
+    that it was never led.
+    """
+    unused_epoch = _unused_epoch(image, name)
     return tuple(
         Partition(
             replicas=assignment.replicas,
             in_sync_replicas=_initial_in_sync_replicas(image, assignment),
             leader=assignment.leader,
-            leader_epoch=image.remote.partition(command.topic_id, index).first_leader_epoch,
+            leader_epoch=max(
+                image.remote.partition(command.topic_id, index).first_leader_epoch,
+                0 if assignment.leader == -1 else unused_epoch,
+            ),
             leader_broker_epoch=assignment.leader_broker_epoch,
             last_known_leader=assignment.leader,
         )

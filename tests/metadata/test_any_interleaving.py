@@ -310,6 +310,7 @@ class MetadataMachine(RuleBasedStateMachine):
             replication_throttle_bytes_per_s=after.replication_throttle_bytes_per_s,
             access=after.access,
             transaction_version=after.transaction_version,
+            deleted_epochs=after.deleted_epochs,
         )
         assert rebuilt == after
         self.judge_access(after)

@@ -5,13 +5,18 @@ from dataclasses import replace
 import pytest
 
 from metadata.answers import Done, Refused, TopicCreated
+from metadata.codec import encode_snapshot
 from metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, PartitionAssignment
+from metadata.image import CONTINUITY_METADATA_VERSION
 from metadata.requests import (
     AlterConfigsRequest,
     ConfigChange,
     CreatePartitionsRequest,
     CreateTopicRequest,
     DeleteTopicRequest,
+    ElectLeadersRequest,
+    PartitionName,
+    SetMetadataVersionRequest,
 )
 from tests.metadata.world import DEFAULT_SETTINGS, SESSION_MS, World, an_id
 from wire.errors import ErrorCode, RefusedError
@@ -254,6 +259,57 @@ def test_a_topic_created_again_is_another_topic(world):
     assert world.image.topic("t").topic_id != old
     contradiction = DeleteTopicRequest(name="u", topic_id=world.image.topic("t").topic_id)
     assert ErrorCode.INCONSISTENT_TOPIC_ID == refusal(world, contradiction).code
+
+
+def delete_after_elections(world: World, name: str, count: int) -> None:
+    """Create a topic, change the leader of its second partition `count` times, and delete the topic."""
+    world.create(name, (1, 2), (1, 2))
+    for _ in range(count):
+        world.ask(ElectLeadersRequest(partitions=(PartitionName(name=name, partition=1),), election="DESIGNATED"))
+    world.ask(DeleteTopicRequest(name=name))
+
+
+def first_epochs(world: World, name: str) -> list[int]:
+    """The leader epochs of a new topic's first partition, and of a partition that is added to it."""
+    world.create(name, (3,))
+    world.ask(CreatePartitionsRequest(name=name, partitions_count=2))
+    return [partition.leader_epoch for partition in world.image.topic(name).partitions]
+
+
+def test_s17_a_recreated_topic_continues_the_leader_epochs(world):
+    world.upgrade()
+    delete_after_elections(world, "t", 2)
+    delete_after_elections(world, "t", 1)
+    delete_after_elections(world, "never-moved", 0)
+    world.restore()
+    assert [[5, 5], [1, 1], [0, 0]] == [first_epochs(world, name) for name in ("t", "never-moved", "other")]
+
+
+def test_the_epochs_of_the_oldest_deleted_topics_are_forgotten(world, monkeypatch):
+    monkeypatch.setattr("metadata.applying.topic_entries.DELETED_MAX", 2)
+    world.upgrade()
+    for name in "abac":
+        delete_after_elections(world, name, 1)
+    assert [[4, 4], [0, 0], [2, 2]] == [first_epochs(world, name) for name in "abc"]
+
+
+def test_a_recreated_partition_that_was_never_led_has_epoch_0(world):
+    world.upgrade()
+    delete_after_elections(world, "t", 1)
+    assignments = (
+        PartitionAssignment(replicas=(1,), leader=1, leader_broker_epoch=world.epoch(1)),
+        PartitionAssignment(replicas=(3,), leader=-1, leader_broker_epoch=-1),
+    )
+    world.propose(CreateTopic(name="t", topic_id=world.new_id(), assignments=assignments, configs={}))
+    assert [(1, 2), (-1, 0)] == [(state.leader, state.leader_epoch) for state in world.image.topic("t").partitions]
+
+
+def test_a_cluster_with_an_older_node_remembers_no_deleted_topic():
+    world = World(brokers=3, releases={1: CONTINUITY_METADATA_VERSION})
+    world.ask(SetMetadataVersionRequest(version=CONTINUITY_METADATA_VERSION))
+    delete_after_elections(world, "t", 1)
+    assert b"deleted_epochs" not in encode_snapshot(world.image)
+    assert [0, 0] == first_epochs(world, "t")
 
 
 def test_configs_change_one_by_one_and_all_or_none(world):

@@ -1,11 +1,12 @@
-"""An idempotent producer lives through a restore or a re-creation of its topic, and no batch overtakes another (S1)."""
+"""A client lives through a restore or a re-creation of its topic (S17), and no batch overtakes another (S1)."""
 
 import confluent_kafka
 import pytest
 
-from metadata.requests import DeleteTopicRequest
+from metadata.requests import CreateTopicRequest, DeleteTopicRequest, ElectLeadersRequest, PartitionName
 from tests.api.kafka.blocking_clients import in_thread
 from tests.api.kafka.messages import batch, fetch, fetched, produce, produced, values
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 
@@ -69,3 +70,62 @@ async def test_librdkafka_lives_through_the_re_creation_of_its_topic(cluster, cl
     await in_thread(write)
     assert [None] * 40 == errors
     assert sent == await written(client)
+
+
+async def test_s17_librdkafka_finds_the_leader_of_a_recreated_topic(three):
+    """librdkafka ignores metadata with a lower leader epoch than it has seen, even if the topic's id has changed."""
+    node = three.nodes[0].node
+    first, second, third = sorted(node.image.brokers)
+    producer = confluent_kafka.Producer({"bootstrap.servers": three.bootstrap, "enable.idempotence": True})
+    errors = []
+
+    def write():
+        producer.produce("t", b"value", on_delivery=lambda error, _: errors.append(error))
+        assert 0 == producer.flush(20)
+
+    async def admin(request):
+        answer = await node.admin(request, timeout_s=30)
+        await until(lambda: all(each.image.applied_index >= answer.index for each in three.running_nodes))
+
+    await admin(CreateTopicRequest(name="t", replicas_assignments=((first, second),)))
+    await admin(ElectLeadersRequest(partitions=(PartitionName(name="t", partition=0),), election="DESIGNATED"))
+    assert node.image.topic("t").partitions[0].leader_epoch > 0
+    await in_thread(write)
+    await admin(DeleteTopicRequest(name="t"))
+    await admin(CreateTopicRequest(name="t", replicas_assignments=((third,),)))
+    await in_thread(write)
+    assert [None, None] == errors
+
+
+async def test_s17_librdkafka_reads_a_recreated_topic_from_its_start(cluster, client):
+    """The new log is longer than the consumer's position, so only the leader epoch shows that it is another log."""
+    consumer = confluent_kafka.Consumer(
+        {"bootstrap.servers": cluster.bootstrap, "group.id": "g", "enable.auto.commit": False, "fetch.wait.max.ms": 10}
+    )
+    partition = [confluent_kafka.TopicPartition("t", 0, 0)]
+
+    def read_up_to(last):
+        found = []
+        while last not in found:
+            record = consumer.poll(20)
+            assert record is not None, found
+            if record.error() is None:
+                found.append(record.value())
+        return found
+
+    async def create_with(*records):
+        await cluster.create("t")
+        answer = await client.ask(ApiKey.PRODUCE, produce("t", records=batch(*records), acks=-1), BY_NAME)
+        assert 0 == produced(answer).error_code
+
+    try:
+        await create_with(b"old")
+        consumer.assign(partition)
+        assert [b"old"] == await in_thread(lambda: read_up_to(b"old"))
+        consumer.pause(partition)
+        await cluster.nodes[0].node.admin(DeleteTopicRequest(name="t"), timeout_s=30)
+        await create_with(b"first", b"second")
+        consumer.resume(partition)
+        assert [b"first", b"second"] == await in_thread(lambda: read_up_to(b"second"))
+    finally:
+        await in_thread(consumer.close)
