@@ -8,7 +8,9 @@ import asyncio
 import aiohttp
 import pytest
 
+from api.http.settings import HttpSettings
 from broker.shares.leader import ShareLeader
+from broker.shares.state_writer import CUT_WAIT_S
 from kraft_log import AsyncClient
 from metadata.requests import CreateTopicRequest
 from tests.progress.http_clients import CLUSTER, LONG_POLL_MS
@@ -123,3 +125,8 @@ def test_a_node_with_a_cut_link_waits_for_a_slow_leader_that_it_reaches(monkeypa
 
     monkeypatch.setattr(ShareLeader, "await_jobs", await_slowly)
     simulate(scenario, replicas=(OTHER_ID, COORDINATOR_ID, VICTIM_ID))
+
+
+def test_the_wait_for_a_write_outlasts_the_retries_of_a_request():
+    """A retry of a release that was applied already would get 40909."""
+    assert HttpSettings().leader_wait_s < CUT_WAIT_S
