@@ -28,6 +28,10 @@ LOSES_REQUESTS = (
 HUNG_S = 20
 LOST_END = r"KafkaJSConnection|coordinator is loading"
 """kafkajs sends the end of a transaction only once, and raises these errors if its coordinator has just changed."""
+ENDS_ONCE = (
+    "does not retry a commit or an abort, so the call can fail just after its coordinator has died. It passes if the"
+    " next coordinator is ready by then, or if the application replaces the producer"
+)
 
 
 @contextlib.contextmanager
@@ -157,6 +161,7 @@ def test_open_transactions_outlive_a_node(name, setup, cluster, role, whole_agai
         unused_id = setup.observer.new_key(TRANSACTIONS, setup.coordinator)
         cluster[setup.coordinator if role == "coordinator" else setup.leaders[0]].kill()
         if name == "kafkajs":  # see LOST_END
+            record_property("note", ENDS_ONCE)
             wait_for_coordinator(cluster[setup.leaders[1]], unused_id)
         if name == "kafka-python":
             record_property("note", LOSES_REQUESTS)
@@ -172,6 +177,8 @@ def test_a_series_is_exact_although_a_node_is_killed(name, setup, clients, clust
     if name == "kafka-python":
         record_property("note", LOSES_REQUESTS)
         setup.call_s = HUNG_S
+    if name == "kafkajs":
+        record_property("note", ENDS_ONCE)
     killer = threading.Timer(0.3, cluster[setup.coordinator].kill)
     killer.start()
     try:
