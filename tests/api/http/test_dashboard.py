@@ -9,6 +9,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from api.http.metrics import group_series
 from tests.api.http.prometheus import Dashboard, Prometheus
 from tests.api.http.real_groups import group_cluster
+from tests.programs import skip_without
 
 DOCS = Path(__file__).resolve().parents[3] / "docs" / "operate" / "monitoring"
 RULES = DOCS / "alerts.yml"
@@ -28,7 +29,7 @@ async def work(bootstrap):
 
 @pytest.mark.long
 async def test_every_panel_shows_data_and_alerts_fire_when_a_node_is_gone(tmp_path, monkeypatch):
-    """Needs `prometheus` on the PATH."""
+    skip_without("prometheus")
     monkeypatch.setattr(group_series, "PAUSE_S", 0.05)
     async with group_cluster(tmp_path) as api:
         await api.ready("orders", 3, replicas=3)
