@@ -16,6 +16,8 @@ from hypothesis import HealthCheck, settings
 from tests import shared_routers
 from tests.simulation import summary
 
+pytest_plugins = ["tests.results"]
+
 # How long an example takes says something of the machine. Under CI=true hypothesis would ignore the seed of
 # scripts/test, unless derandomize is said to be off.
 settings.register_profile("kraft", deadline=None, derandomize=False, suppress_health_check=[HealthCheck.too_slow])
