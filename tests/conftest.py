@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from tests import shared_routers
 from tests.simulation import summary
 
-pytest_plugins = ["tests.results"]
+pytest_plugins = ["tests.leftovers", "tests.results"]
 
 # How long an example takes says something of the machine. Under CI=true hypothesis would ignore the seed of
 # scripts/test, unless derandomize is said to be off.

@@ -167,8 +167,15 @@ class Cluster:
         command = [str(KRAFT), "up", "-n", str(nodes), "--any-port", "--data-dir", str(directory), "--format", "json"]
         command += ["--secure", "--host", "localhost"] if secure else []
         command += [option for setting in self.settings for option in ("--set", setting)]
-        answer = subprocess.run(command, capture_output=True, text=True, check=False, timeout=OPERATION_S + 15)
-        assert answer.returncode == 0, answer.stderr
+        try:
+            answer = subprocess.run(command, capture_output=True, text=True, check=False, timeout=OPERATION_S + 15)
+            assert answer.returncode == 0, answer.stderr
+        except BaseException:
+            # The caller gets no object that it could close.
+            for pid_file in directory.glob("node-*/pid"):
+                with contextlib.suppress(ValueError, IndexError):  # an empty file
+                    Node(0, pid_file.parent, 0, int(pid_file.read_text(encoding="ascii").split()[0])).kill()
+            raise
         for node in json.loads(answer.stdout)["nodes"]:
             node_id, port = node["node_id"], int(node["http"].rsplit(":", 1)[1])
             kafka_port = int(node["kafka"].rsplit(":", 1)[1]) if node["kafka"] else None
