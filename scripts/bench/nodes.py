@@ -58,18 +58,21 @@ class Node:
 class Cluster:
     """Nodes on free ports in one directory, which keeps their data between `stop` or `kill` and `start`."""
 
-    def __init__(self, directory: Path, nodes: int, settings: Sequence[str] = (), kraft: str = KRAFT) -> None:
+    def __init__(
+        self, directory: Path, nodes: int, settings: Sequence[str] = (), kraft: str = KRAFT, options: Sequence[str] = ()
+    ) -> None:
         self.directory = directory
         self.nodes: list[Node] = []
         self._count = nodes
         self._settings = settings
         self._kraft = kraft
+        self._options = options
 
     def start(self) -> float:
         """Start the stopped nodes and wait until all are ready; returns the seconds that the command took."""
         arguments = [self._kraft, "up", "--data-dir", str(self.directory), "--format", "json"]
         if not (self.directory / "cluster.json").exists():
-            arguments += ["-n", str(self._count), "--any-port"]
+            arguments += ["-n", str(self._count), "--any-port", *self._options]
             arguments += [word for setting in self._settings for word in ("--set", setting)]
         began_s = time.perf_counter()
         answer = subprocess.run(arguments, capture_output=True, text=True, timeout=START_S_MAX, check=False)
@@ -83,6 +86,11 @@ class Cluster:
         """Run a command against the first node, whether it succeeds or not."""
         arguments = [self._kraft, "-b", f"127.0.0.1:{self.nodes[0].port}", "--yes", *words]
         subprocess.run(arguments, capture_output=True, timeout=START_S_MAX, check=False)
+
+    def count_log_lines(self, *words: str) -> int:
+        """Count the lines in the nodes' logs that have all these words."""
+        texts = (log.read_text(errors="replace") for node in self.nodes for log in node.directory.glob("kraft.log*"))
+        return sum(all(word in line for word in words) for text in texts for line in text.splitlines())
 
     def _node(self, entry: dict[str, object]) -> Node:
         node_id, port = int(str(entry["node_id"])), int(str(entry["http"]).rpartition(":")[2])
@@ -167,13 +175,14 @@ def cluster(
     settings: Sequence[str] = (),
     keep: bool = False,
     kraft: str = KRAFT,
+    options: Sequence[str] = (),
 ) -> Iterator[Cluster]:
     """Start a cluster in a temporary directory (within `directory`); stops and deletes it at the end.
 
-    `kraft`: the command that starts it, that of another checkout too.
+    `kraft`: the command that starts it, that of another checkout too. `options`: further options of `kraft up`.
     """
     path = Path(tempfile.mkdtemp(prefix="kraft-bench-", dir=directory))
-    made = Cluster(path, nodes, settings, kraft)
+    made = Cluster(path, nodes, settings, kraft, options)
     try:
         made.start()
         yield made

@@ -39,7 +39,7 @@ def count_fences(*, minutes: float, busy: int, directory: str | None, settings: 
             spinner = subprocess.Popen([sys.executable, "-c", SPIN, str(os.getpid())], start_new_session=True)
             stack.enter_context(spinner)
             stack.callback(spinner.kill)
-        elections_before, began_s, loads = _count(made, "became active controller"), time.perf_counter(), []
+        elections_before, began_s, loads = made.count_log_lines("became active controller"), time.perf_counter(), []
         epochs_before = _sum_leader_epochs(made)
         while (left_s := began_s + 60 * minutes - time.perf_counter()) > 0:
             time.sleep(min(left_s, REPORT_S))
@@ -52,7 +52,7 @@ def count_fences(*, minutes: float, busy: int, directory: str | None, settings: 
             "median load": statistics.median(loads),
             "highest load": max(loads),
             "longest pause s": max(workload.pauses_s(since_s=began_s).values()),
-            "new controllers": _count(made, "became active controller") - elections_before,
+            "new controllers": made.count_log_lines("became active controller") - elections_before,
             "fences": fences,
             "moved leaders": moved,
             "bound": bound(fences + moved, at_most=0),
@@ -66,10 +66,4 @@ def _sum_leader_epochs(made: Cluster) -> int:
 
 
 def _count_fences(made: Cluster) -> int:
-    return _count(made, "command committed", "FenceBroker")
-
-
-def _count(made: Cluster, *words: str) -> int:
-    """Count the lines in the nodes' logs that have all these words."""
-    texts = (log.read_text(errors="replace") for node in made.nodes for log in node.directory.glob("kraft.log*"))
-    return sum(all(word in line for word in words) for text in texts for line in text.splitlines())
+    return made.count_log_lines("command committed", "FenceBroker")

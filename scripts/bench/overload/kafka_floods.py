@@ -1,0 +1,254 @@
+"""The floods of Kafka clients. They follow a partition to its new leader, as real clients do."""
+
+import asyncio
+import struct
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from typing import ClassVar, Final
+from uuid import UUID
+
+from crc32c import crc32c
+
+from scripts.bench.overload.flood import AGENT, BACKOFF_S, PARTITIONS, PATIENT_S, TOPIC, VALUE, Flood, Pace, running
+from scripts.bench.overload.links import KafkaLink, Link, Network
+from wire.connection import ClientConnection
+from wire.errors import ErrorCode
+from wire.messages import ApiKey
+from wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
+from wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
+from wire.record_batch import ATTRIBUTES_AT, build_batch
+
+PRODUCE_VERSION: Final = 7
+PRODUCE_RESPONSE: Final = struct.Struct(f">4xi{14 + len(TOPIC)}xh28x")
+"""The correlation id and the error code. In version 7, every response for one partition has the same length."""
+IN_FLIGHT: Final = 64
+"""The requests in flight of a producer that measures the capacity."""
+TICK_S: Final = 0.05
+"""How often a producer of a flood sends the requests that have become due."""
+GROUP_SIZE: Final = 6
+SESSION_MS: Final = 10_000
+HEARTBEAT_S: Final = 3.0
+SUBSCRIPTION: Final = struct.pack(f">hih{len(TOPIC)}si", 0, 1, len(TOPIC), TOPIC.encode(), -1)
+
+
+class Leaders:
+    """Where the partitions of a topic are led, as one application knows it."""
+
+    def __init__(self, network: Network, topic: str, client_id: str) -> None:
+        self.topic_id = UUID(int=0)
+        self.ports: dict[int, int] = {}
+        self._request = MetadataRequest(topics=[MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
+        self._links = [KafkaLink(network, port, client_id) for port in network.target.kafka_ports]
+        self._is_asking = False
+
+    async def refresh(self) -> None:
+        """Ask the next node, unless another client is doing that. After a failure, the old leaders remain."""
+        if self._is_asking:
+            return
+        self._is_asking = True
+        self._links.append(self._links.pop(0))
+        try:
+            with suppress(OSError), self._links[0] as link:
+                response = await link.ask(ApiKey.METADATA, self._request, MetadataResponse, timeout_s=5)
+                ports, (topic,) = {broker.node_id: broker.port for broker in response.brokers}, response.topics
+                self.topic_id = topic.topic_id
+                self.ports |= {p.partition_index: ports[p.leader_id] for p in topic.partitions if p.leader_id in ports}
+        finally:
+            self._is_asking = False
+
+    async def wait_for(self, partitions: int) -> None:
+        """Return when the leaders of so many partitions are known."""
+        async with asyncio.timeout(PATIENT_S):
+            while len(self.ports) < partitions:
+                await self.refresh()
+                await asyncio.sleep(BACKOFF_S)
+
+
+class KafkaFlood(Flood):
+    """A flood whose clients share their knowledge of the leaders."""
+
+    def __init__(self, network: Network) -> None:
+        super().__init__(network)
+        self._leaders = Leaders(network, TOPIC, AGENT)
+
+    @asynccontextmanager
+    async def connected(self) -> AsyncIterator[None]:
+        await self._leaders.wait_for(PARTITIONS)
+        yield
+
+
+class NumberedProduce:
+    """Encodes requests with one record, whose number is also the correlation id. It takes about a microsecond."""
+
+    def __init__(self, partition: int, acks: int) -> None:
+        batch = bytes(build_batch([(None, VALUE % 0, (), time.time_ns() // 1_000_000)]))
+        data = TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(partition, batch)])
+        request = ProduceRequest(acks=acks, timeout_ms=round(1000 * PATIENT_S), topic_data=[data])
+        frame = b"".join(ClientConnection(AGENT).send(ApiKey.PRODUCE, PRODUCE_VERSION, request)[1])
+        checked_at = len(frame) - len(batch) + ATTRIBUTES_AT
+        self._start, self._middle = frame[:8], frame[12 : checked_at - 4]
+        self._before, _, self._after = frame[checked_at:].partition(VALUE % 0)
+
+    def encode(self, number: int) -> bytes:
+        checked = self._before + VALUE % number + self._after
+        return b"".join((self._start, number.to_bytes(4), self._middle, crc32c(checked).to_bytes(4), checked))
+
+
+class Producers(KafkaFlood):
+    """150 producers with `acks=1` and one record in each request.
+
+    Like librdkafka without idempotence, a producer does not limit its requests in flight. Its backlog fills the socket.
+    """
+
+    unit = "writes"
+    few_clients = (6, 24)
+    many_clients = 150
+    acks: ClassVar[int] = 1
+
+    async def run_client(self, number: int, pace: Pace) -> None:
+        partition = number % PARTITIONS
+        requests = NumberedProduce(partition, self.acks)
+        await pace.wait()
+        while True:
+            link = Link(self.network, self._leaders.ports[partition])
+            try:
+                await self._send(link, requests, 1 if pace.interval_s else IN_FLIGHT)
+                async with running([self._keep_sending(link, requests, pace.interval_s)] if pace.interval_s else []):
+                    reason = await self._receive(link, None if pace.interval_s else requests)
+            except* OSError as errors:
+                reason = repr(errors.exceptions[0])
+            finally:
+                link.close(resets=True)
+            await self._fail(reason)
+            await self._leaders.refresh()
+
+    async def _send(self, link: Link, requests: NumberedProduce, count: int) -> None:
+        self.tally.sent += count
+        await link.send(b"".join([requests.encode(next(self._numbers)) for _ in range(count)]))
+
+    async def _keep_sending(self, link: Link, requests: NumberedProduce, interval_s: float) -> None:
+        began_s, sent = time.monotonic(), 0
+        while True:
+            await asyncio.sleep(TICK_S)
+            count = min(int((time.monotonic() - began_s) / interval_s) - sent, 1000)
+            await self._send(link, requests, count)
+            sent += count
+
+    async def _receive(self, link: Link, replacements: NumberedProduce | None) -> str:
+        """Count the responses, and return the first error. With `replacements`, send a request for each response."""
+        data = b""
+        while True:
+            data += await link.receive()
+            count = len(data) // PRODUCE_RESPONSE.size
+            whole, data = data[: count * PRODUCE_RESPONSE.size], data[count * PRODUCE_RESPONSE.size :]
+            for number, error in PRODUCE_RESPONSE.iter_unpack(whole):
+                if error:
+                    return ErrorCode(error).name
+                self.tally.useful += 1
+                self.acknowledged.append(number)
+            if replacements is not None:
+                await self._send(link, replacements, count)
+
+
+class DurableProducers(Producers):
+    """The same producers with `acks=all`."""
+
+    acks = -1
+
+
+class Consumers(KafkaFlood):
+    """600 consumers in 100 classic groups with sessions of 10 s. Each fetches a backlog, 16 KiB at a time.
+
+    A rebalance is counted for each generation of a group in which a member's heartbeat fails or comes too late.
+    """
+
+    unit = "fetches"
+    many_clients = 600
+    backlog = 10_000
+
+    @asynccontextmanager
+    async def connected(self) -> AsyncIterator[None]:
+        self._generations: dict[int, int] = {}
+        """By member, the generation in which its last heartbeat has succeeded."""
+        self._ended_generations: set[tuple[str, int]] = set()
+        async with super().connected(), running(map(self._run_member, range(self.many_clients))):
+            async with asyncio.timeout(2 * PATIENT_S):
+                while not self._are_groups_stable():  # noqa: ASYNC110 - nothing is measured yet
+                    await asyncio.sleep(BACKOFF_S)
+            ended_before = len(self._ended_generations)
+            yield
+            self.rebalances = len(self._ended_generations) - ended_before
+
+    def _are_groups_stable(self) -> bool:
+        generations = {(member // GROUP_SIZE, generation) for member, generation in self._generations.items()}
+        return len(self._generations) == self.many_clients == GROUP_SIZE * len(generations)
+
+    async def run_client(self, number: int, pace: Pace) -> None:
+        partition = number % PARTITIONS
+        wanted = FetchPartition(partition, fetch_offset=100 * (number % 90), partition_max_bytes=16 << 10)
+        request = FetchRequest(max_wait_ms=500, min_bytes=1, topics=[FetchTopic("", self._leaders.topic_id, [wanted])])
+        while True:
+            with KafkaLink(self.network, self._leaders.ports[partition], AGENT) as link:
+                reason = await self._fetch(link, request, pace)
+            await self._fail(reason)
+            await self._leaders.refresh()
+
+    async def _fetch(self, link: KafkaLink, request: FetchRequest, pace: Pace) -> object:
+        """Fetch until that fails, and return the reason."""
+        while True:
+            await pace.wait()
+            self.tally.sent += 1
+            try:
+                response = await link.ask(ApiKey.FETCH, request, FetchResponse, timeout_s=PATIENT_S)
+            except OSError as error:
+                return error
+            if response.error_code or not response.responses[0].partitions[0].records:
+                return response
+            self.tally.useful += 1
+
+    async def _run_member(self, number: int) -> None:
+        group, member_id = f"group-{number // GROUP_SIZE}", ""
+        while True:
+            with suppress(OSError), await self._find_coordinator(group, number) as link:
+                member_id, generation = await self._join(link, group, member_id)
+                if generation is not None:
+                    with suppress(OSError):
+                        await self._send_heartbeats(link, HeartbeatRequest(group, generation, member_id), number)
+                    self._generations.pop(number, None)
+                    self._ended_generations.add((group, generation))
+            await asyncio.sleep(BACKOFF_S)
+
+    async def _find_coordinator(self, group: str, number: int) -> KafkaLink:
+        request, ports = FindCoordinatorRequest(coordinator_keys=[group]), self.target.kafka_ports
+        with KafkaLink(self.network, ports[number % len(ports)], AGENT) as link:
+            while True:
+                found = await link.ask(ApiKey.FIND_COORDINATOR, request, FindCoordinatorResponse, timeout_s=PATIENT_S)
+                if not found.coordinators[0].error_code:
+                    return KafkaLink(self.network, found.coordinators[0].port, AGENT)
+                await asyncio.sleep(5 * BACKOFF_S)
+
+    async def _join(self, link: KafkaLink, group: str, member_id: str) -> tuple[str, int | None]:
+        """Return the member's id, and its generation unless it must join again. The bench assigns the partitions."""
+        protocols = [JoinGroupRequestProtocol("range", SUBSCRIPTION)]
+        join = JoinGroupRequest(group, SESSION_MS, 2 * SESSION_MS, member_id, None, "consumer", protocols)
+        joined = await link.ask(ApiKey.JOIN_GROUP, join, JoinGroupResponse, timeout_s=PATIENT_S)
+        if joined.error_code:
+            return joined.member_id if joined.error_code == ErrorCode.MEMBER_ID_REQUIRED else "", None
+        sync = SyncGroupRequest(group, joined.generation_id, joined.member_id, None, "consumer", "range", [])
+        synced = await link.ask(ApiKey.SYNC_GROUP, sync, SyncGroupResponse, timeout_s=PATIENT_S)
+        return joined.member_id, None if synced.error_code else joined.generation_id
+
+    async def _send_heartbeats(self, link: KafkaLink, request: HeartbeatRequest, number: int) -> None:
+        """Return when a heartbeat gets an error."""
+        pace = Pace(HEARTBEAT_S, time.monotonic() + self._chance.uniform(0, HEARTBEAT_S))
+        while True:
+            await pace.wait()
+            if (await link.ask(ApiKey.HEARTBEAT, request, HeartbeatResponse, timeout_s=SESSION_MS / 1000)).error_code:
+                return
+            self._generations[number] = request.generation_id
