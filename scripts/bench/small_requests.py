@@ -186,6 +186,7 @@ def _line(row: Row, rounds: int, bare: Costs, ours: Costs, *others: Costs) -> di
             "their_cpu_us": cpu_us(theirs),
             "their_to_bare": _ratio(theirs, bare),
             "to_theirs": to_theirs,
+            "rate_to_theirs": _median([ours[at].per_s / theirs[at].per_s for at in ours.keys() & theirs.keys()], 2),
             "bound_to_0.4.0": None if to_theirs is None or limit is None else bound(to_theirs, at_most=limit),
         }
     if len(ours) < rounds:
