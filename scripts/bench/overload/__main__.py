@@ -4,7 +4,7 @@ Each flood gets three new nodes, which cgroups limit to a quarter of a core each
 and many clients then ask for five times as much. Small clients, probes and a monitor run beside them. The bench needs
 root or a delegated CPU controller. It marks each figure that misses its bound with `!`, and then ends with 1.
 
-http-writes: thousands of clients that time out after 1 s and retry.
+http-writes: clients that write 50 records a second, time out after 1 s and retry.
 acks-1, acks-all: 150 Kafka producers with a backlog, which do not limit their requests in flight.
 readers: 600 HTTP clients that read a backlog in pages of 10,000 records.
 workers: 900 workers, whose long jobs outlast a lock.
@@ -28,6 +28,7 @@ from scripts.bench.overload.kafka_floods import Consumers, DurableProducers, Pro
 from scripts.bench.overload.trial import Result, Setup, run_trial
 from scripts.bench.report import cell_text, parser, show
 
+CLIENT_LAG_S_MAX: Final = 0.1
 FLOODS: Final[dict[str, type[Flood]]] = {
     "http-writes": Writes,
     "acks-1": Producers,
@@ -67,6 +68,7 @@ def figures_of(result: Result, seconds: float) -> list[Figure]:
         Figure("  with this share of the CPU limit", result.capacity_cpu_share),
         Figure("clients", result.clients),
         Figure("  their cores", result.client_cores),
+        Figure("  their own median lag, s", result.client_lag_s),
         Figure("sent / capacity", tally.sent / capacity),
         Figure("refused / capacity", tally.refused / capacity),
         Figure("failed / capacity", tally.failed / capacity),
@@ -90,6 +92,8 @@ def _report_progress(name: str, result: Result, figures: list[Figure]) -> None:
     lines = [f"{name} (counts {FLOODS[name].unit}): {'MISSES ' + '; '.join(misses) if misses else 'ok'}"]
     lines += [f"  health: {condition}: {message}" for condition, message in result.seen.conditions.items()]
     lines += [f"  last error of a client: {result.last_error}"] if result.last_error else []
+    if result.client_lag_s > CLIENT_LAG_S_MAX:
+        lines.append("  the clients themselves lacked CPU time, so the useful work may be too low; try a lower --cores")
     print("\n".join(lines), file=sys.stderr, flush=True)
 
 

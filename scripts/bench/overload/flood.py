@@ -5,7 +5,7 @@ import itertools
 import random
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Coroutine, Iterable
+from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
@@ -68,6 +68,8 @@ class Flood(ABC):
     is_secure: ClassVar[bool] = False
     backlog: ClassVar[int] = 0
     """The records that each partition has at the start."""
+    _numbers: ClassVar[Iterator[int]] = itertools.count()
+    """The numbers of records. All floods share them, because several may write to the topic at once."""
 
     def __init__(self, network: Network) -> None:
         self.network = network
@@ -78,7 +80,6 @@ class Flood(ABC):
         """The numbers of the written records that the cluster has acknowledged."""
         self.rebalances = 0
         self.repeated_jobs = 0
-        self._numbers = itertools.count()
         self._chance = random.Random(0)  # noqa: S311 - the same in every run
 
     def prepare(self, client: Client) -> None:
@@ -120,12 +121,6 @@ class Flood(ABC):
             await asyncio.sleep(until_s - now_s)
             return replace(self.tally)
 
-    def count_lost_records(self, client: Client) -> int:
-        """Return how many acknowledged records the topic does not have."""
-        if not self.acknowledged:
-            return 0
-        return len(set(self.acknowledged).difference(int((record.value or b"")[:10]) for record in client.read(TOPIC)))
-
     def _http_link(self, number: int) -> HttpLink:
         return HttpLink(self.network, self.target.http_ports[number % len(self.target.http_ports)])
 
@@ -156,13 +151,28 @@ class Flood(ABC):
 
 
 @asynccontextmanager
-async def running(coroutines: Iterable[Coroutine[None, None, None]]) -> AsyncIterator[None]:
+async def running(coroutines: Iterable[Coroutine[None, None, object]]) -> AsyncIterator[None]:
     """Run the coroutines during the block, and then cancel them. An exception in one of them ends the block."""
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(coroutine) for coroutine in coroutines]
         yield
         for task in tasks:
             task.cancel()
+
+
+def count_lost_records(client: Client, acknowledged: Sequence[int]) -> int:
+    """Return how many of the records with these numbers the topic does not have.
+
+    A record with `acks=1` is readable only when the followers have it, so this first waits for them.
+    """
+    if not acknowledged:
+        return 0
+    deadline_s = time.monotonic() + 2 * PATIENT_S
+    while any(one["high_watermark"] != one["log_end_offset"] for one in client.api.list_partitions(TOPIC)["data"]):
+        if time.monotonic() > deadline_s:
+            raise TimeoutError(f"the followers of {TOPIC} do not catch up, although the flood is over")
+        time.sleep(BACKOFF_S)
+    return len({VALUE % number for number in acknowledged}.difference(record.value for record in client.read(TOPIC)))
 
 
 def _fill(http_port: int, records: int) -> None:

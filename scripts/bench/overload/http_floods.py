@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import math
 import time
 from typing import Final
 
@@ -16,27 +17,38 @@ LOCK_HAS_ENDED: Final = 40909
 
 
 class Writes(Flood):
-    """Clients that each write one record a second with `acks=all`, and retry on a new connection after one second."""
+    """Clients that each write 50 records a second in one request, and retry on a new connection after one second.
+
+    With one record in a request, the bench could not open connections as fast as the flood needs them.
+    """
 
     unit = "writes"
-    few_clients = (96, 384)
-    many_clients = 9000
+    few_clients = (24, 96)
+    many_clients = 6000
     timeout_s = 1.0
+    records = 50
 
     def count_clients(self, per_s: float) -> int:
-        return min(round(per_s * self.timeout_s), self.many_clients)
+        return min(math.ceil(per_s * self.timeout_s), self.many_clients)
 
     async def run_client(self, number: int, pace: Pace) -> None:
-        body = b'{"value":{"type":"STRING","data":"%b"}}' % (VALUE % 0)
-        path = partition_records(TOPIC, number // 3 % PARTITIONS)
+        values = [(VALUE % 0).decode(), *["x" * 100] * (self.records - 1)]  # one number stands for the whole batch
+        entries = [
+            {"id": str(at), "partition_id": number // 3 % PARTITIONS, "value": {"type": "STRING", "data": value}}
+            for at, value in enumerate(values)
+        ]
+        path, body = f"{CLUSTER}/topics/{TOPIC}/records:batch", json.dumps({"entries": entries}).encode()
         before, _, after = self.target.request(AGENT, "POST", path, body).partition(VALUE % 0)
         with self._http_link(number) as link:
             while True:
                 await pace.wait()
                 record_number = next(self._numbers)
-                if await self._attempt(link, before + VALUE % record_number + after, self.timeout_s):
-                    self.tally.useful += 1
-                    self.acknowledged.append(record_number)
+                if response := await self._attempt(link, before + VALUE % record_number + after, self.timeout_s):
+                    if b'"failures":[]' in response.body:
+                        self.tally.useful += 1
+                        self.acknowledged.append(record_number)
+                    else:
+                        await self._fail(response.body[-250:])
 
 
 class Readers(Flood):

@@ -20,7 +20,7 @@ from wire.schema import Message
 
 HOST: Final = "127.0.0.1"
 READ_BYTES: Final = 1 << 16
-KEPT_BYTES: Final = 4096
+KEPT_BYTES: Final = 16384
 """How much of a body's end a response keeps, unless the caller wants all of it."""
 LAST_CHUNK: Final = b"\r\n0\r\n\r\n"
 """The end of a chunked body. JSON can't contain it, because a string has its line breaks escaped."""

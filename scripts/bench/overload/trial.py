@@ -1,10 +1,12 @@
 """One flood against a new cluster of three limited nodes, from its start to its figures."""
 
 import asyncio
+import gc
 import multiprocessing
 import os
 import re
 import shutil
+import statistics
 import sys
 import time
 from concurrent.futures import ProcessPoolExecutor
@@ -17,7 +19,7 @@ from kraft_log import Client
 from scripts.bench.nodes import KRAFT, Cluster, Node, cluster
 from scripts.bench.overload.bystanders import SMALL_TOPIC, Observations, observe
 from scripts.bench.overload.cpu_limits import cpu_limit
-from scripts.bench.overload.flood import Flood, Tally
+from scripts.bench.overload.flood import Flood, Tally, count_lost_records, running
 from scripts.bench.overload.links import HOST, HttpLink, Network, Target
 from scripts.bench.replication import kafka_port
 
@@ -60,7 +62,9 @@ class Result:
     last_error: str
     clients: int
     client_cores: float
-    """The CPU time of the flood's clients. Near one core, they could not offer all that was due."""
+    """The CPU time of the flood's clients."""
+    client_lag_s: float
+    """The median delay of the clients' own loop. A long one causes timeouts for which the nodes are not to blame."""
     events: Events
     rebalances: int
     repeated_jobs: int
@@ -90,6 +94,8 @@ async def _flood(kind: type[Flood], made: Cluster, setup: Setup) -> Result:
     password = (security / "admin-password").read_text().strip() if kind.is_secure else None
     target = Target([node.port for node in nodes], [kafka_port(node.directory) for node in nodes], password)
     with ExitStack() as stack:
+        gc.disable()  # with thousands of clients, collections would take a fifth of their time
+        stack.callback(gc.enable)
         limits = [stack.enter_context(cpu_limit(node.pid)) for node in nodes]
         bystanders = stack.enter_context(ProcessPoolExecutor(1, multiprocessing.get_context("spawn")))
         for pid in (bystanders.submit(os.getpid).result(), os.getpid()):
@@ -113,13 +119,14 @@ async def _flood(kind: type[Flood], made: Cluster, setup: Setup) -> Result:
             end_s = time.monotonic() + 1 + setup.seconds
             watching = asyncio.wrap_future(bystanders.submit(observe, target, nodes, end_s))
             await asyncio.sleep(1)  # the bystanders connect
-            cpu_s = time.process_time()
-            tally = await flood.offer(setup.times * capacity_per_s, until_s=end_s)
+            cpu_s, lags_s = time.process_time(), [0.0]
+            async with running([_measure_lag(lags_s)]):
+                tally = await flood.offer(setup.times * capacity_per_s, until_s=end_s)
             client_cores = (time.process_time() - cpu_s) / setup.seconds
             seen = await watching
         for limit in limits:
             limit.set(None)
-        await _wait_until_well(client)  # only then are all acknowledged records readable
+        await _wait_until_well(client)
         after = await _count_events(made, client, network)
         return Result(
             capacity_per_s=capacity_per_s,
@@ -128,10 +135,11 @@ async def _flood(kind: type[Flood], made: Cluster, setup: Setup) -> Result:
             last_error=flood.last_error,
             clients=flood.count_clients(setup.times * capacity_per_s),
             client_cores=client_cores,
+            client_lag_s=statistics.median(lags_s),
             events=Events(*(now - then for now, then in zip(after, before, strict=True))),
             rebalances=flood.rebalances,
             repeated_jobs=flood.repeated_jobs,
-            lost_records=flood.count_lost_records(client),
+            lost_records=count_lost_records(client, flood.acknowledged),
             memory_ratio=max(seen.peak_bytes[node_id] / idle for node_id, idle in idle_bytes.items()),
             seen=seen,
         )
@@ -144,16 +152,22 @@ def _client(target: Target, ca_file: Path) -> Client:
     return Client(servers, user="admin", password=target.password, ca_file=ca_file)
 
 
+async def _measure_lag(lags_s: list[float]) -> None:
+    while True:
+        due_s = time.monotonic() + 0.5
+        await asyncio.sleep(0.5)
+        lags_s.append(time.monotonic() - due_s)
+
+
 def _cpu_s(nodes: list[Node]) -> float:
     return sum(node.cpu_seconds() for node in nodes)
 
 
 async def _wait_until_well(client: Client) -> None:
-    """Wait until health has no complaint and all records are committed, or warn if that takes too long."""
+    """Wait until health has no complaint, or warn if that takes too long."""
     deadline_s = time.monotonic() + WELL_S_MAX
     while True:
-        health, partitions = client.api.get_health(), client.api.list_all_partitions()["data"]
-        if health["healthy"] and all(one["high_watermark"] == one["log_end_offset"] for one in partitions):
+        if (health := client.api.get_health())["healthy"]:
             return
         if time.monotonic() > deadline_s:
             print(f"bench: without load, the cluster is still not well: {health['reasons']}", file=sys.stderr)
