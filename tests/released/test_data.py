@@ -3,7 +3,7 @@
 The second format also has transactions, a user, ACLs and a quota. The third adds a queue, a group of KIP-848, schemas,
 a topic whose older records are only in the store, and a backup. The fourth has the same as the third. The fifth
 adds schedules, and records that a power cut has left only in the redo logs. The sixth adds a group of
-the Python client, which numbered its requests.
+the Python client, which numbered its requests. The seventh adds a paused queue with a rate limit.
 """
 
 import contextlib
@@ -34,11 +34,12 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.sampled(1)  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4, 5, 6)
+FORMATS = (1, 2, 3, 4, 5, 6, 7)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
     5: record_batches.Producer(800251003, 0, 117),
     6: record_batches.Producer(498737001, 0, 117),
+    7: record_batches.Producer(809919003, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 
@@ -289,6 +290,19 @@ def test_a_group_that_numbered_its_requests_continues_at_its_offset(started, num
     released = started(number)
     group = released.manifest["own_group"]
     assert group["next"] == released.kraft("consume", group["topic"], "-g", group["group"], "-n", "1").strip()
+
+
+@pytest.mark.parametrize("number", FORMATS[6:])
+def test_a_paused_queue_keeps_its_pause_its_rate_limit_and_its_jobs(started, number):
+    released = started(number)
+    queue = released.manifest["paused_queue"]
+    listed = json.loads(released.kraft("group", "config", queue["group"], "--format", "json"))
+    configs = {row["name"]: row["value"] for row in listed}
+    assert "true" == configs["share.paused"]
+    assert queue["rate_limit"] == configs["share.rate.limit"]
+    with Client("127.0.0.1", released.http_port, timeout_s=30) as client:
+        path = f"/v3/clusters/-/share-groups/{queue['group']}"
+        wait_until(lambda: len(queue["unfinished"]) == client.get(path).json().get("lag"), "the unfinished jobs wait")
 
 
 @pytest.mark.long
