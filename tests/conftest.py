@@ -14,9 +14,8 @@ import structlog
 from hypothesis import HealthCheck, settings
 
 from tests import shared_routers
-from tests.simulation import summary
 
-pytest_plugins = ["tests.leftovers", "tests.results"]
+pytest_plugins = ["tests.leftovers", "tests.results", "tests.strict", "tests.suites", "tests.simulation.series"]
 
 # How long an example takes says something of the machine. Under CI=true hypothesis would ignore the seed of
 # scripts/test, unless derandomize is said to be off.
@@ -38,14 +37,19 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 
 LONG_TIMEOUT_S = 900
-SLOW_FOLDERS = ("simulation", "packaging", "machines", "faults")
+SLOW_FOLDERS = ("simulation", "packaging", "machines", "faults", "clients", "manual")
 SHARING_FOLDERS = ("browser", "released", "testing")
 """Their tests share real processes, which only one worker should start."""
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--minutes", type=float, default=30, help="the time budget of the suite `seeds` (default: 30)")
+
+
 def pytest_configure(config: pytest.Config) -> None:
-    """A test that names no number of examples gets hypothesis' 100, but fewer in the two runs that CI makes."""
-    settings.load_profile("fast" if config.option.markexpr in {"not long", "ci"} else "kraft")
+    """A test that names no number of examples gets hypothesis' 100, but fewer in the suites that run often."""
+    is_frequent = config.getoption("suite") in {"fast", "ci", "regression", "long"}
+    settings.load_profile("fast" if is_frequent or config.option.markexpr == "not long" else "kraft")
 
 
 @pytest.fixture(autouse=True, scope="session")
@@ -100,31 +104,11 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_collection_modifyitems(items: list[Any]) -> Generator[None, object, object]:
-    leave_unsampled_cases_to_ci(items)
-    result = yield  # here -m and -k choose
+    result = yield  # here -m, -k and --suite choose
     put_slow_files_first(items)
     return result
-
-
-def leave_unsampled_cases_to_ci(items: list[Any]) -> None:
-    """Mark the cases of each `sampled` test as `long` and `ci`, except for a few that are evenly spread.
-
-    The last case always stays, because it has the newest version or format. The choice does not depend on the seed, so
-    that the two runs of CI together have every case.
-    """
-    cases_by_test = defaultdict(list)
-    for item in items:
-        if item.get_closest_marker("sampled") and not item.get_closest_marker("long"):
-            cases_by_test[item.nodeid.partition("[")[0]].append(item)
-    for cases in cases_by_test.values():
-        (count,) = cases[0].get_closest_marker("sampled").args
-        kept = {number * len(cases) // count for number in range(count)}
-        for place, case in enumerate(reversed(cases)):
-            if place not in kept:
-                case.add_marker(pytest.mark.long)
-                case.add_marker(pytest.mark.ci)
 
 
 def put_slow_files_first(items: list[Any]) -> None:
@@ -163,9 +147,3 @@ def pytest_runtest_makereport(call: pytest.CallInfo[None]) -> None:
             entry.tb_next = entry.tb_next.tb_next
         else:
             entry = entry.tb_next
-
-
-def pytest_terminal_summary(terminalreporter: Any) -> None:
-    reports = [one for some in terminalreporter.stats.values() for one in some if getattr(one, "when", "") == "call"]
-    for line in summary.lines(reports):
-        terminalreporter.write_line(line)

@@ -19,18 +19,19 @@ expect.set_options(timeout=WAIT_MS)
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """A page costs seconds of CPU, so no test here is a fast one. CI runs all that are not marked as long."""
+    """A page costs seconds of CPU, so no test here is a fast one. CI runs the unmarked tests of test_every_page.py."""
     for item in items:
         is_here = item.path.is_relative_to(Path(__file__).parent)
         if is_here and not item.get_closest_marker("long"):
             item.add_marker(pytest.mark.long)
-            item.add_marker(pytest.mark.ci)
+            if item.path.name == "test_every_page.py":
+                item.add_marker(pytest.mark.ci)
 
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def browser():
     if CHROMIUM is None:
-        assert "CI" not in os.environ, "continuous integration has a browser: .ci/run installs it"
+        assert "CI" not in os.environ, "continuous integration has a browser: .ci/install installs it"
         pytest.skip("no chromium on PATH: apt-get install chromium")
     async with async_playwright() as playwright:
         opened = await playwright.chromium.launch(executable_path=CHROMIUM, args=QUIET)

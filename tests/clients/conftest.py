@@ -23,12 +23,21 @@ PAGE = "KRAFT_COMPATIBILITY_PAGE"
 """The environment variable with the file for this run's table."""
 SETTINGS = ("offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4", "log.cleaner.backoff.ms=1000")
 CLUSTER = pytest.StashKey[Cluster]()
+REGRESSION_CLIENTS = ("confluent-kafka", "java", "franz-go")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers", "feature(key): a row of docs/reference/kafka-compatibility.md; {names} are parameters"
     )
+
+
+def pytest_collection_modifyitems(items: list[Any]) -> None:
+    """`scripts/test --long` tries the features of the table with three clients, unless a test names its suite."""
+    for item in items:
+        is_of_table = item.get_closest_marker("feature") and not item.get_closest_marker("suite")
+        if is_of_table and item.callspec.params["name"] in REGRESSION_CLIENTS:
+            item.add_marker(pytest.mark.regression)
 
 
 @pytest.fixture(scope="package")

@@ -17,7 +17,7 @@ from tests.faults.links import Links
 from tests.progress.standstills import PROGRESS_WITHIN_S
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.suite("clients"), pytest.mark.timeout(300)]
 BACKLOG = 3_000
 REQUESTS_A_SECOND_MAX = 25
 REQUESTS = "kafka_network_requestmetrics_requests_total"

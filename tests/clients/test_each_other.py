@@ -8,7 +8,7 @@ from tests.clients.calls import READS_NO_EMPTY, produce, read
 from tests.clients.features import CLIENTS, CODECS
 from tests.clients.records import contents, odd
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.suite("clients")]
 
 
 @pytest.fixture(scope="module")

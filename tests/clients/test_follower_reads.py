@@ -12,7 +12,7 @@ from tests.faults.harness import Cluster
 from tests.faults.racks import SERVED, SERVED_AS_FOLLOWER, assign_racks, rack_of, served_bytes
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.suite("clients"), pytest.mark.timeout(300)]
 SETTINGS = ("offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1")
 BATCH = 20
 STAYS_AT_THE_LEADER = {"kafka-python": "leaves the follower after one response, so it reads mostly from the leader"}

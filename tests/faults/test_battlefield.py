@@ -77,6 +77,7 @@ def test_a_cut_also_parts_the_voters(field: Battlefield, chance: random.Random):
 
 
 @pytest.mark.long
+@pytest.mark.regression
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", KINDS)
 def test_a_fault_of_each_kind_loses_nothing_and_heals(field: Battlefield, chance: random.Random, name: str):

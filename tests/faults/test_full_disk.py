@@ -104,7 +104,7 @@ def test_retention_frees_space_on_a_full_disk(cluster: Cluster):
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_kill_9_on_a_full_disk_loses_nothing_acknowledged(cluster: Cluster):
     history: list[Operation] = []
     node = cluster[1]
@@ -122,7 +122,7 @@ def test_kill_9_on_a_full_disk_loses_nothing_acknowledged(cluster: Cluster):
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_a_disk_filled_by_other_processes_is_used_again_when_it_has_space(cluster: Cluster, small_disk: Path):
     """The reserve does not stop other processes: all writes fail, and still no partition goes offline for good."""
     history: list[Operation] = []

@@ -58,7 +58,7 @@ def bootstrap(cluster: Cluster) -> str:
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_a_group_goes_on_when_its_coordinator_is_killed(form: Form):
     cluster = form(3, "broker.session.timeout.ms=2000", f"offsets.topic.num.partitions={OFFSETS_PARTITIONS}")
     with cluster[1].client() as client:

@@ -43,7 +43,7 @@ def move_to_free_ports(node: Node) -> None:
     put_settings(node, addresses | {"listeners": f"PLAINTEXT://127.0.0.1:{node.kafka_port}"})
 
 
-@pytest.mark.ci
+@pytest.mark.regression
 def test_one_node_grows_to_three_without_a_failed_write_and_outlasts_the_loss_of_the_first(
     form: Form, chance: random.Random
 ):
@@ -113,7 +113,7 @@ def test_all_voters_move_and_find_each_other_through_one_of_them(form: Form):
     )
 
 
-@pytest.mark.ci
+@pytest.mark.regression
 def test_v9_a_copy_that_is_recovered_beside_the_living_cluster_does_it_no_harm(
     form: Form, chance: random.Random, tmp_path: Path
 ):

@@ -39,6 +39,7 @@ def use_every_node(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.suite("upgrades")
 def test_nodes_of_both_releases_forward_requests(form: Form, older: Release, monkeypatch: pytest.MonkeyPatch):
     with monkeypatch.context() as of_older:
         of_older.setenv("PYTHONPATH", older.path)

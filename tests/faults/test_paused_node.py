@@ -101,7 +101,7 @@ def paused(form: Form) -> Iterator[Paused]:
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_a_produce_to_a_paused_leader_is_answered_unknown_by_its_timeout(paused: Paused):
     """L1 and S15: the leader may have received the bytes, so the answer must not say that they were not written."""
     node, history = paused.node, paused.history
@@ -151,7 +151,7 @@ def test_a_fetch_from_a_paused_leader_is_answered(paused: Paused):
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_many_requests_to_a_paused_leader_do_not_starve_others(paused: Paused):
     node = paused.node
     answers: list[object] = []

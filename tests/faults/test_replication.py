@@ -46,7 +46,7 @@ def test_the_death_of_a_leader_loses_nothing_and_duplicates_nothing(form: Form, 
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_all_killed_at_once_recover_without_an_operator(form: Form, chance: random.Random):
     """S10: with default flush settings a replica stays eligible after an unclean stop."""
     cluster, workload = begin(form, chance)

@@ -28,6 +28,7 @@ def assert_upgrade_is_refused(node: Node, version: int) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.suite("upgrades")
 def test_both_releases_share_a_cluster_until_it_is_upgraded(
     form: Form, chance: random.Random, older: Release, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ):
@@ -85,6 +86,7 @@ def test_both_releases_share_a_cluster_until_it_is_upgraded(
 
 
 @pytest.mark.long
+@pytest.mark.suite("upgrades")
 @pytest.mark.parametrize("older", [RELEASE_OF_VERSION_7], indirect=True)
 def test_q1_q2_q5_a_queue_keeps_its_jobs_through_the_upgrade(
     form: Form, chance: random.Random, older: Release, monkeypatch: pytest.MonkeyPatch

@@ -27,6 +27,7 @@ def statuses(cluster: Cluster, audience: str | None) -> list[int]:
 
 
 @pytest.mark.long
+@pytest.mark.suite("upgrades")
 @pytest.mark.timeout(400)
 def test_tokens_for_other_applications_log_in_until_the_upgrade(
     form: Form, monkeypatch: pytest.MonkeyPatch, tmp_path: Path

@@ -36,7 +36,7 @@ def wait_for_topics(cluster: Cluster, wanted: dict[str, str]) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_a_wiped_voter_needs_permission_to_return_and_then_catches_up(form: Form):
     cluster = form(3)
     wanted = {name: create(cluster[1], name) for name in ("before-1", "before-2")}
@@ -65,7 +65,7 @@ def test_a_wiped_voter_needs_permission_to_return_and_then_catches_up(form: Form
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_an_empty_log_wins_no_election_over_what_only_a_stopped_voter_knows(form: Form):
     """Of the majority that committed topics one voter is wiped, the other stopped: the rest must not elect a leader."""
     cluster = form(3)
@@ -111,7 +111,7 @@ def test_a_voter_that_lost_everything_twice_returns_twice(form: Form):
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_the_way_back_that_the_refusal_names_can_be_typed(form: Form):
     """`kraft node -c FILE --format`: click must not take it for the --format that all commands have."""
     cluster = form(1)

@@ -19,8 +19,7 @@ INSTANCE = "app.kubernetes.io/instance"
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.ci,
-    pytest.mark.skipif(shutil.which("helm") is None, reason="there is no helm here: .ci/run shows how to install it"),
+    pytest.mark.skipif(shutil.which("helm") is None, reason="there is no helm here: see .ci/install"),
 ]
 
 

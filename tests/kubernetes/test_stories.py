@@ -19,8 +19,8 @@ FROM_LAST_RELEASE = ("upgrade_from_the_last_release", "subcharts")
 @pytest.mark.parametrize(
     "story",
     [
-        pytest.param("dry_run", marks=pytest.mark.ci),
-        pytest.param("zones", marks=pytest.mark.ci),
+        "dry_run",
+        "zones",
         "restarts_after_zones_have_changed",
         "upgrade_and_losses",
         "three_five_three_five",
@@ -35,7 +35,7 @@ FROM_LAST_RELEASE = ("upgrade_from_the_last_release", "subcharts")
 )
 def test_story(story, tmp_path):
     if missing := [program for program in PROGRAMS if shutil.which(program) is None]:
-        pytest.skip(f"there is no {missing[0]} here: .ci/run shows how to install it")
+        pytest.skip(f"there is no {missing[0]} here: see .ci/install")
     if reason := why_not():
         pytest.skip(reason)
     if story in FROM_LAST_RELEASE:

@@ -31,7 +31,7 @@ def follow():
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 @each_page
 def test_a_newcomer_can_follow_the_page(page, follow):
     result = follow(page)
@@ -39,7 +39,7 @@ def test_a_newcomer_can_follow_the_page(page, follow):
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 @pytest.mark.skipif(not shutil.which("ps"), reason="without /proc, Kraft needs the program ps")
 def test_the_tutorial_works_with_the_calls_of_macos(follow, monkeypatch, tmp_path):
     monkeypatch.setenv(IMITATION_VARIABLE, str(PROJECT / "tests/runtime/imitated_macos"))

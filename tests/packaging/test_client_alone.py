@@ -70,7 +70,7 @@ def test_both_distributions_have_the_version_of_the_release_a_readme_the_licence
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_the_wheel_fits_everywhere_and_has_the_package_alone_also_from_the_source_archive(checkout, wheel, tmp_path):
     def files(wheel):
         with zipfile.ZipFile(wheel) as archive:
@@ -84,7 +84,6 @@ def test_the_wheel_fits_everywhere_and_has_the_package_alone_also_from_the_sourc
 
 
 @pytest.mark.long
-@pytest.mark.ci
 def test_without_the_extra_it_is_small_and_says_what_asyncio_and_test_clusters_need(wheel, tmp_path, kraft_cluster):
     python = empty_environment_with(wheel, tmp_path / "environment") / "bin/python"
     site_packages = next(tmp_path.glob("environment/lib/python3*/site-packages"))
@@ -99,7 +98,6 @@ def test_without_the_extra_it_is_small_and_says_what_asyncio_and_test_clusters_n
 
 
 @pytest.mark.long
-@pytest.mark.ci
 def test_the_examples_of_the_guide_run_with_the_client_alone(wheel, tmp_path):
     if (
         not shutil.which("unshare")
@@ -112,7 +110,6 @@ def test_the_examples_of_the_guide_run_with_the_client_alone(wheel, tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.ci
 def test_the_command_says_so_if_the_other_distribution_has_replaced_or_removed_its_client(checkout, wheel, tmp_path):
     environment = environment_with_dependencies(tmp_path / "environment")
     install(environment, "--no-compile", build_wheel(checkout, tmp_path / "dist"), wheel)

@@ -74,7 +74,7 @@ print(flaky.enqueue().id)
 }
 
 
-pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 
 @pytest.fixture(scope="module")

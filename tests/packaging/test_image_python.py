@@ -59,7 +59,6 @@ def test_the_steps_of_the_build_install_just_the_locked_versions(python, tmp_pat
 
 
 @pytest.mark.long
-@pytest.mark.ci
 @pytest.mark.timeout(1200)
 def test_tls_works_on_the_python_of_the_image(python, tmp_path):
     libraries = tomllib.loads((PROJECT / "pyproject.toml").read_text())["dependency-groups"]["test"]

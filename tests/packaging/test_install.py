@@ -58,7 +58,7 @@ def project_with_the_same_package_names(folder: Path) -> Path:
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_the_wheel_brings_two_top_level_names_and_all_files_also_from_the_source_archive(built, tmp_path):
     checkout, wheel = built
     with zipfile.ZipFile(wheel) as archive:
@@ -74,7 +74,7 @@ def test_the_wheel_brings_two_top_level_names_and_all_files_also_from_the_source
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_an_application_with_its_own_api_and_metadata_runs_beside_ours(built, tmp_path):
     environment = environment_with_dependencies(tmp_path / "environment")
     install(environment, "--no-compile", built[1])
@@ -135,7 +135,6 @@ def test_without_a_compiler_the_sources_run_and_the_version_says_why(checkout, t
 
 
 @pytest.mark.long
-@pytest.mark.ci
 @pytest.mark.timeout(900)
 def test_the_modules_translate_to_c_outside_the_checkout(tmp_path):
     """If they do not, an installation falls back to the sources. This is the quick part of the next test."""
@@ -163,7 +162,6 @@ def test_with_a_compiler_the_wheel_belongs_to_this_machine_and_nodes_run_it(chec
 
 
 @pytest.mark.long
-@pytest.mark.ci
 def test_an_edited_line_of_the_checkout_is_what_runs(checkout, tmp_path):
     environment = environment_with_dependencies(tmp_path / "environment")
     install(environment, "--editable", checkout)

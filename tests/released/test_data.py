@@ -31,10 +31,11 @@ from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, Step
 from tests.ports import free_ports
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.sampled(1)  # the latest format, so that the fast tests share one cluster
+pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
 FORMATS = (1, 2, 3, 4, 5, 6, 7)
+LAST_FORMAT_IN_CI = pytest.param(FORMATS[-1], marks=pytest.mark.ci)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
     5: record_batches.Producer(800251003, 0, 117),
@@ -306,9 +307,8 @@ def test_a_paused_queue_keeps_its_pause_its_rate_limit_and_its_jobs(started, num
 
 
 @pytest.mark.long
-@pytest.mark.ci
 @pytest.mark.parametrize(("folder", "options"), [("backup", ()), ("kraft-data/remote", ("--take-over",))])
-@pytest.mark.parametrize("number", FORMATS[2:])
+@pytest.mark.parametrize("number", [*FORMATS[2:-1], LAST_FORMAT_IN_CI])
 def test_the_backup_and_the_store_of_a_release_restore_whole(tmp_path, number, folder, options):
     released = Released(tmp_path, number, new_cluster=True, store=folder if options else None)
     try:
@@ -323,7 +323,7 @@ def test_the_backup_and_the_store_of_a_release_restore_whole(tmp_path, number, f
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", [*FORMATS[:-1], pytest.param(FORMATS[-1], marks=pytest.mark.ci)])
+@pytest.mark.parametrize("number", [*FORMATS[:-1], LAST_FORMAT_IN_CI])
 def test_r8_the_backups_of_a_released_cluster_go_on_before_and_after_its_upgrade(tmp_path: Path, number: int):
     """The first two formats had no backups, so theirs begin after the upgrade."""
     released, url = Released(tmp_path, number), str(tmp_path / "backup")
@@ -358,8 +358,7 @@ def test_r8_the_backups_of_a_released_cluster_go_on_before_and_after_its_upgrade
 
 
 @pytest.mark.long
-@pytest.mark.ci
-@pytest.mark.parametrize("number", FORMATS)
+@pytest.mark.parametrize("number", [*FORMATS[:-1], LAST_FORMAT_IN_CI])
 def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tmp_path: Path, number: int):
     released = Released(tmp_path, number)
     try:

@@ -13,7 +13,7 @@ class SmallProject:
     def __init__(self, folder: Path, *plugins: str) -> None:
         self.folder = folder
         self._plugins = [f"-p{plugin}" for plugin in plugins]
-        self.write("pytest.ini", "[pytest]\nmarkers =\n  long\n  ci\n  regression\n  suite")
+        self.write("pytest.ini", "[pytest]\nmarkers =\n  long\n  ci\n  regression\n  suite\n  series")
 
     def write(self, name: str, text: str) -> None:
         (self.folder / name).parent.mkdir(parents=True, exist_ok=True)

@@ -10,6 +10,7 @@
                     rack-everything, a scenario
 --without 3,joins-2 leave these faults out
 --mutants           inject one bug after another, all or those named, and print how soon each is found
+--record            with --mutants: store the seeds that found them, so that later searches begin there
 """
 
 import argparse
@@ -17,7 +18,7 @@ import os
 import sys
 
 from tests.simulation.campaign import campaign, command, say, say_transactions, shrink
-from tests.simulation.hunt import MUTANTS, hunt
+from tests.simulation.hunt import MUTANTS, hunt, record_first_seed
 from tests.simulation.kinds import KINDS, REPLICATION
 from tests.simulation.run import RunResult, run
 
@@ -34,10 +35,15 @@ def main() -> int:
     parser.add_argument("--without", default="", metavar="N,N")
     parser.add_argument("--shrink", action="store_true")
     parser.add_argument("--mutants", nargs="*", metavar="NAME")
+    parser.add_argument("--record", action="store_true")
     parser.add_argument("-v", "--verbose", action="store_true")
     options = parser.parse_args()
     if options.mutants is not None:
-        return hunt_all(options.mutants)
+        if unknown := set(options.mutants) - {mutant.name for mutant in MUTANTS}:
+            parser.error(f"no planted bug is named {', '.join(sorted(unknown))}")
+        return hunt_all(options.mutants, records=options.record)
+    if options.record:
+        parser.error("--record needs --mutants")
     if options.seeds is not None:
         first, last = map(int, options.seeds.split(":"))
         seeds = range(first, last)
@@ -50,13 +56,15 @@ def main() -> int:
     return int(ran.found is not None)
 
 
-def hunt_all(names: list[str]) -> int:
+def hunt_all(names: list[str], *, records: bool) -> int:
     failed = 0
     for mutant in MUTANTS:
-        if not names or mutant.name in names:
+        if mutant.name in names or not (names or (records and mutant.is_masked)):
             hunted = hunt(mutant)
             failed += hunted.has_failed
             say(str(hunted))
+            if records:
+                record_first_seed(hunted)
     return int(failed > 0)
 
 

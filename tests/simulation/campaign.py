@@ -34,6 +34,16 @@ def campaign(seeds: range, *, jobs: int, shrinks: bool, kind: str) -> int:
     return int(violations > 0)
 
 
+def checked(seed: int, kind: str) -> RunResult:
+    """Run one seed for a test, which fails with the last events and the command if the run finds something."""
+    ran = run(seed, kind=kind)
+    if ran.found is not None:
+        again = f"again: {command(ran, frozenset())}"
+        say("\n".join([*ran.log[-300:], ran.found.trace, again]))
+        raise AssertionError(f"seed {seed}: {ran.found} ({again})")
+    return ran
+
+
 def say_transactions(runs: Sequence[RunResult]) -> None:
     """Print what the transactional producers did, and how long each kind of single failure held up readers."""
     if counts := sum((ran.transactions for ran in runs), Counter[str]()):

@@ -1,7 +1,13 @@
-"""The search for a seed that finds a mutant."""
+"""The search for a seed that finds a mutant.
 
+A search begins at the seed that found the bug last time, if first_seeds.json has one. That only saves time: after a
+change of the nodes' timing the search continues with the next seeds, and its budget suffices for the rarest bug.
+"""
+
+import json
 import time
 from dataclasses import dataclass
+from pathlib import Path
 
 from tests.simulation import mutants
 from tests.simulation.backups import mutants as backup_mutants
@@ -17,6 +23,7 @@ from tests.simulation.schedules import mutants as schedule_mutants
 from tests.simulation.tiering import mutants as tiering_mutants
 from tests.simulation.transactions import mutants as transaction_mutants
 
+FIRST_SEEDS_FILE = Path(__file__).with_name("first_seeds.json")
 MUTANTS = [
     *mutants.MUTANTS,
     *backup_mutants.MUTANTS,
@@ -67,9 +74,21 @@ class Hunt:
         return f"{name} UNEXPECTED FINDING: seed {self.seed}, {self.found} (after {seeds})"
 
 
-def hunt(mutant: Mutant, first_seed: int = 0) -> Hunt:
+def first_seeds() -> dict[str, int]:
+    return json.loads(FIRST_SEEDS_FILE.read_text(encoding="utf-8"))
+
+
+def record_first_seed(hunted: Hunt) -> None:
+    """Let later searches begin at the seed that has found the bug."""
+    names = {mutant.name for mutant in MUTANTS}
+    seeds = first_seeds() | ({hunted.mutant.name: hunted.seed} if hunted.is_killed else {})
+    kept = {name: seed for name, seed in seeds.items() if seed and name in names}
+    FIRST_SEEDS_FILE.write_text(json.dumps(kept, indent=2, sort_keys=True) + "\n", encoding="utf-8")
+
+
+def hunt(mutant: Mutant) -> Hunt:
     """Run seeds until one finds something, or the budget is spent."""
-    started_s = time.perf_counter()
+    started_s, first_seed = time.perf_counter(), first_seeds().get(mutant.name, 0)
     for seed in range(first_seed, first_seed + mutant.seeds):
         with mutant.breaks():
             ran = run(seed, kind=mutant.kind)

@@ -6,8 +6,10 @@ from dataclasses import dataclass
 
 from tests.simulation.kinds import REPLICATION
 
-PAGE_BUDGET = 60
-"""Seeds within which a bug must be found."""
+SEEDS_MAX = 500
+"""Seeds within which a bug must be found. Most bugs need fewer than five, but the rarest has needed about ninety."""
+MASKED_SEEDS_MAX = 60
+"""A masked bug uses up all its seeds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +24,7 @@ class Mutant:
     what: str
     breaks: Callable[[], AbstractContextManager[None]]
     killed_by: frozenset[str]
-    seeds: int = PAGE_BUDGET
+    seeds: int = SEEDS_MAX
     kind: str = REPLICATION
     is_masked: bool = False
 
@@ -34,9 +36,8 @@ class Mutants(list[Mutant]):
         """Add a generator that yields once as a mutant with the generator's name."""
 
         def add(breaks: Callable[[], Iterator[None]]) -> None:
+            seeds = MASKED_SEEDS_MAX if is_masked else SEEDS_MAX
             name = breaks.__name__
-            self.append(
-                Mutant(name, what, contextmanager(breaks), frozenset(killed_by), kind=kind, is_masked=is_masked)
-            )
+            self.append(Mutant(name, what, contextmanager(breaks), frozenset(killed_by), seeds, kind, is_masked))
 
         return add

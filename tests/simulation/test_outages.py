@@ -8,10 +8,11 @@ import pytest
 
 from broker.replication.replica import ACKS_LEADER
 from metadata.requests import ElectLeadersRequest
+from tests.simulation.campaign import checked
 from tests.simulation.kinds import OUTAGES
 from tests.simulation.one_partition import Partition, scenario
 from tests.simulation.outages import cut_power_and_damage, fail_all_disks, has_no_complete_replica, uses_redo_logs
-from tests.simulation.run import run
+from tests.simulation.series import few, many
 
 WRITTEN = 33
 
@@ -188,9 +189,6 @@ async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_cut(par
     assert (30, None) == (partition.replica(last).log.log_end_offset, partition.replica(last).log.damaged_from)
 
 
-@pytest.mark.long
-@pytest.mark.timeout(1_800)
-@pytest.mark.parametrize("seeds", [pytest.param(range(1), marks=pytest.mark.ci), range(1, 40)])
-def test_no_record_is_lost_when_all_nodes_fail_at_once(seeds):
-    for seed in seeds:
-        assert (seed, None) == (seed, run(seed, kind=OUTAGES).found)
+@pytest.mark.parametrize("seed", [*few(range(2), ci=1), *many(range(2, 30))])
+def test_no_record_is_lost_when_all_nodes_fail_at_once(seed):
+    checked(seed, OUTAGES)

@@ -235,7 +235,7 @@ STORIES = {
 
 def run_promtool(folder, story, checks):
     if (promtool := shutil.which("promtool")) is None:
-        pytest.skip("needs Prometheus' `promtool` on the PATH, which .ci/run installs")
+        pytest.skip("needs Prometheus' `promtool` on the PATH, which .ci/install installs")
     test = {"interval": "30s", "input_series": story.input_series(), "promql_expr_test": list(checks)}
     file = folder / "story.yml"
     file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "30s", "tests": [test]}))

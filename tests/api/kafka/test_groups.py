@@ -154,7 +154,7 @@ async def test_fetch(cluster, client, version, asks_for_all):
     await commit(client, 5)
     if version < 8:
         if asks_for_all and version < 2:
-            pytest.skip("null topics since version 2")
+            pytest.skip("not applicable: null topics since version 2")
         topics = None if asks_for_all else [OffsetFetchRequestTopic("t", [0, 9])]
         found = await client.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest("g", topics), version)
     else:

@@ -20,7 +20,7 @@ from tests.faults.operator.manual import quoted, recipe
 from tests.faults.preload import DATA, METADATA, FailingCalls
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.long, pytest.mark.regression, pytest.mark.timeout(400)]
 
 
 def day(name: str) -> list[str]:

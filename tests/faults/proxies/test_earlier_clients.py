@@ -48,6 +48,7 @@ def use(node, name, environment):
 
 
 @pytest.mark.long
+@pytest.mark.suite("upgrades")
 @pytest.mark.timeout(900)
 def test_each_client_works_at_each_step_of_an_upgrade(form, tmp_path, monkeypatch):
     old = {"PYTHONPATH": unpack(RELEASE_OF_VERSION_6, tmp_path / "older")}

@@ -69,8 +69,8 @@ def load_balancer(program, cluster):
 @pytest.mark.parametrize(
     ("program", "blow"),
     [
-        pytest.param("nginx", signal.SIGKILL, marks=pytest.mark.ci, id="nginx-dead"),
-        pytest.param("haproxy", signal.SIGKILL, marks=pytest.mark.ci, id="haproxy-dead"),
+        pytest.param("nginx", signal.SIGKILL, marks=pytest.mark.regression, id="nginx-dead"),
+        pytest.param("haproxy", signal.SIGKILL, marks=pytest.mark.regression, id="haproxy-dead"),
         pytest.param("nginx", signal.SIGSTOP, id="nginx-frozen"),
         pytest.param("haproxy", signal.SIGSTOP, id="haproxy-frozen"),
     ],

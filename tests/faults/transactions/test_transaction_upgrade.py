@@ -35,6 +35,7 @@ def assert_refused(cluster: Cluster, node: Node, transactions: TransactionWorklo
 
 
 @pytest.mark.long
+@pytest.mark.suite("upgrades")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(("commit", "metadata_version"), [(RELEASE_OF_VERSION_1, 1), ("363cbc6a", 2)])
 def test_transactions_begin_with_the_upgrade_and_outlast_restarts(

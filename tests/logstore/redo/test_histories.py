@@ -11,13 +11,6 @@ from tests.logstore.redo.histories import History
 from tests.logstore.redo.planted_bugs import BUGS
 from tests.logstore.redo.rough_histories import RoughHistory
 
-FIRST_SEEDS = {
-    "a_start_beyond_the_end_is_ignored": 56,
-    "the_ring_is_emptied_before_the_verdict_is_stored": 70,
-    "a_damaged_frame_passes_for_a_torn_one": 34,
-}
-"""Where the search begins for the bugs that only few histories show."""
-
 
 def run_histories(seeds):
     seen = Counter()
@@ -59,6 +52,5 @@ def test_no_rough_history_loses_a_record_or_leaves_one_unacknowledged(seeds):
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", BUGS)
 def test_the_histories_find_a_planted_bug(name):
-    first = FIRST_SEEDS.get(name, 0)
     with BUGS[name](), pytest.raises(AssertionError, match=r"^History.*\(S(18|21|22|26|27|28)\)"):
-        run_histories(range(first, first + 1000))
+        run_histories(range(1000))

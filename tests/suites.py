@@ -1,0 +1,88 @@
+"""Puts each test into exactly one suite, by its marks and its folder, and selects the tests of `--suite`.
+
+A test without the mark `long` is a fast test. A long test belongs to `ci` or `regression` if it has that mark, else to
+the suite that its mark `suite` names, else to the suite of its folder. So a new test needs no entry anywhere.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Generator
+from typing import Any, Final
+
+import pytest
+
+REGRESSION_SUITES: Final = ("fast", "ci", "regression")
+"""Together they are `--suite long`."""
+NAMED_SUITES: Final = ("clients", "faults", "features", "mutants", "platforms", "seeds", "simulations", "upgrades")
+FOLDERS_BY_SUITE: Final = {
+    "clients": ("clients",),
+    "faults": ("faults",),
+    "platforms": ("browser", "kubernetes", "machines", "packaging"),
+    "simulations": ("simulation",),
+    "upgrades": ("released",),
+}
+DEFAULT_SUITE: Final = "features"
+SELECTIONS: Final = {
+    **{suite: (suite,) for suite in REGRESSION_SUITES + NAMED_SUITES},
+    "long": REGRESSION_SUITES,
+    "all": REGRESSION_SUITES + NAMED_SUITES,
+}
+SIZES = pytest.StashKey[Counter[str]]()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--suite", choices=SELECTIONS, default="all", help="run only the tests of this suite")
+
+
+def suite_of(item: pytest.Item) -> str:
+    marks = {mark.name for mark in item.iter_markers()}
+    if "long" not in marks:
+        if stray := marks & {"ci", "regression"}:
+            raise pytest.UsageError(f"{item.nodeid} has the mark {stray.pop()}, so it needs the mark long too")
+        return "fast"
+    for suite in ("ci", "regression"):
+        if suite in marks:
+            return suite
+    if named := item.get_closest_marker("suite"):
+        if named.args[0] not in NAMED_SUITES:
+            raise pytest.UsageError(f"{item.nodeid} names the suite {named.args[0]}: choose one of {NAMED_SUITES}")
+        return named.args[0]
+    folder = item.nodeid.removeprefix("tests/").partition("/")[0]
+    return next((suite for suite, folders in FOLDERS_BY_SUITE.items() if folder in folders), DEFAULT_SUITE)
+
+
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None, object, object]:
+    mark_unsampled_cases(items)
+    result = yield  # here the folders add their marks, and -m and -k choose
+    suites = {item: suite_of(item) for item in items}
+    wanted = SELECTIONS[config.getoption("suite")]
+    config.hook.pytest_deselected(items=[item for item in items if suites[item] not in wanted])
+    items[:] = [item for item in items if suites[item] in wanted]
+    config.stash[SIZES] = Counter(suites[item] for item in items)
+    return result
+
+
+def mark_unsampled_cases(items: list[Any]) -> None:
+    """Mark the cases of each `sampled` test as `long` and `ci`, except for a few that are evenly spread.
+
+    The last case always stays, because it has the newest version or format. The choice does not depend on the seed, so
+    that the two runs of CI together have every case. With `rest="regression"` the other cases get that mark instead.
+    """
+    cases_by_test = defaultdict(list)
+    for item in items:
+        if item.get_closest_marker("sampled") and not item.get_closest_marker("long"):
+            cases_by_test[item.nodeid.partition("[")[0]].append(item)
+    for cases in cases_by_test.values():
+        sampled = cases[0].get_closest_marker("sampled")
+        (count,) = sampled.args
+        kept = {number * len(cases) // count for number in range(count)}
+        for place, case in enumerate(reversed(cases)):
+            if place not in kept:
+                case.add_marker("long")
+                case.add_marker(sampled.kwargs.get("rest", "ci"))
+
+
+def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
+    if config.option.collectonly and SIZES in config.stash:
+        for suite, size in sorted(config.stash[SIZES].items()):
+            terminalreporter.write_line(f"suite {suite}: {size} tests")
