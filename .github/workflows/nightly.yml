@@ -1,0 +1,36 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  suite:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [long, clients, faults, features, mutants, platforms, seeds, simulations, upgrades]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the tests of upgrades run earlier releases
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          # The test of the systemd service needs the version of the system's Python.
+          python-version: ${{ matrix.suite == 'platforms' && '3.12' || '3.11' }}
+      - uses: mamba-org/setup-micromamba@v2
+      # Tests need root for network namespaces and small file systems.
+      - run: sudo env "PATH=$PATH" .ci/install all
+      - run: sudo env "PATH=$PATH" CI=true scripts/test --strict --suite ${{ matrix.suite }}
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: results-${{ matrix.suite }}
+          path: build/tests/
