@@ -25,6 +25,7 @@ from kraft.quorum_config import PeerTls
 from metadata.image import OPERATIONS_METADATA_VERSION, Image
 from runtime.tls.contexts import client_context, server_context
 from runtime.tls.expiry import chain_end_s
+from runtime.tls.read_buffer import share_read_buffers
 from runtime.tls.renewed_context import RenewedContext
 
 FLIGHTS_MAX: Final = 4
@@ -62,6 +63,7 @@ def read_node_tls(config: NodeConfig, warnings: list[str]) -> NodeTls:
 
     If other nodes may reject a certificate, append a warning to `warnings`.
     """
+    share_read_buffers()
     listener = peer = None
     unmet: list[str] = []
     ends_s: dict[str, int] = {}
