@@ -4,15 +4,19 @@ A full collection visits every object, stops all threads meanwhile, and may begi
 collection the surviving objects are frozen (`gc.freeze`), and later collections skip them. A small node never
 freezes anything.
 
-A frozen object is still freed with its last reference, but a cycle of frozen objects is not. To collect such cycles,
-this module follows Python's own rule, and collects everything when the heap has grown by a quarter. The heap must be
-that large at two checks in a row, so that the passing peak of one request does not count.
+A frozen object is still freed with its last reference, but a cycle of frozen objects is not. Only a collection of all
+objects frees such cycles, and Python can't divide that into steps. But a heap nearly always grows because the node has
+more to keep. So when the heap has grown by a quarter, this module first counts the objects that are still in use, in
+short steps. It collects everything only if over a fifth of the frozen objects are garbage. The heap must be that large
+at two checks in a row, so that the passing peak of one request does not count.
 """
 
 import asyncio
 import gc
 import sys
+from collections import defaultdict
 from time import thread_time
+from types import ModuleType
 from typing import Final
 
 SLOW_S: Final = 0.01
@@ -32,6 +36,10 @@ It is low so that a full collection meets few objects that are not frozen yet.
 """
 CHECK_S: Final = 60.0
 GROWTH: Final = 1.25
+GARBAGE_MIN: Final = 50_000
+"""So many frozen objects are not worth a pause, even in a small heap. The imports at a node's start leave fewer."""
+STEP_S: Final = 0.002
+"""The CPU time of one step of `count_reachable`. A pause of the same length follows each step."""
 
 
 class GarbageCollection:
@@ -50,7 +58,7 @@ class GarbageCollection:
         try:
             while True:
                 await asyncio.sleep(CHECK_S)
-                self.check_heap()
+                await self.check_heap()
         finally:
             gc.callbacks.remove(self._on_collection)
             gc.set_threshold(*thresholds)
@@ -62,13 +70,41 @@ class GarbageCollection:
             gc.freeze()
             self._has_frozen = True
 
-    def check_heap(self) -> None:
-        """Run `collect_all` if the heap is too large now, and was too large at the previous check too."""
+    async def check_heap(self) -> None:
+        """Look for frozen garbage if the heap is too large now, and was too large at the previous check too."""
         is_above = self._has_frozen and sys.getallocatedblocks() > self._blocks_max
         if is_above and self._was_above:
-            collect_all()
+            if GROWTH * await count_reachable() + GARBAGE_MIN < gc.get_freeze_count():
+                collect_all()
             self._blocks_max, is_above = GROWTH * sys.getallocatedblocks(), False
         self._was_above = is_above
+
+
+async def count_reachable() -> int:
+    """Return about how many objects of the collector the modules and the loop's tasks can reach.
+
+    The node works between the steps, so the count is not exact. It only decides whether to collect: an object that it
+    misses can cause a needless collection, but is never freed because of that.
+    """
+    waiting: list[object] = [sys.modules, asyncio.get_running_loop(), *asyncio.all_tasks()]
+    # One byte for every 16 bytes of memory says whether the object there was counted. A set of ids would take six times
+    # as much memory, and would stop the loop whenever it grows.
+    marks = defaultdict[int, bytearray](lambda: bytearray(1 << 12))
+    count, step_ends_s = 0, thread_time() + STEP_S
+    while waiting:
+        for _ in range(min(len(waiting), 500)):
+            address = id(found := waiting.pop())
+            page, index = marks[address >> 16], address >> 4 & 0xFFF
+            if not page[index]:
+                page[index], count = 1, count + 1
+                # In early releases of Python 3.12, the module `_asyncio` lists freed objects among its referents, and a
+                # reference to one of them corrupts the heap. So only the globals of a module are followed.
+                referents = [vars(found)] if type(found) is ModuleType else gc.get_referents(found)
+                waiting += filter(gc.is_tracked, referents)
+        if thread_time() > step_ends_s:
+            await asyncio.sleep(STEP_S)
+            step_ends_s = thread_time() + STEP_S
+    return count
 
 
 def collect_all() -> None:
