@@ -221,7 +221,11 @@ class HttpClient:
 
         Raises RequestFailure for a refusal, OutcomeUnknown or NoAnswer for a lost answer, and Failure if no server is
         reachable. The cause of each is the `KraftError`.
+
+        A command passes `retry=False` to learn of a 503 at once. A 429 says nothing about the cluster's state, so it is
+        retried even then.
         """
+        options.setdefault("_retry_after_429", True)
         if isinstance(login := self.server.access.login, Login):
             # Read the password before the timeout starts, because it may be typed at a prompt.
             login.read_password()

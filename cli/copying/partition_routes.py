@@ -15,6 +15,7 @@ from cli.client.smaller_requests import is_too_large_for_proxy
 from cli.copying.workers import ATTEMPT_S
 from cli.terminal.failure import Failure
 from kraft_log.core.calls import Answer, Call
+from kraft_log.core.jitter import jitter_s
 from kraft_log.core.session import CALLS
 from wire.record_batch import RecordBatch, iterate_batches
 
@@ -142,7 +143,7 @@ class PartitionRoutes:
         raise ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log_end_offset)
 
     async def _request(self, call: Call[object]) -> Answer:
-        """Send a request, and wait and repeat it whenever a quota refuses it.
+        """Send a request, and wait and repeat it whenever a quota or an overloaded node refuses it.
 
         These waits do not count against the timeout. A quota should only slow a copy down, and the wait that a few
         objects cause may be longer than the timeout.
@@ -153,7 +154,7 @@ class PartitionRoutes:
             except RequestFailure as failure:
                 if failure.status != 429:
                     raise
-                await asyncio.sleep(failure.retry_after_s or 1)
+                await asyncio.sleep((failure.retry_after_s or 1) + jitter_s())
         return await self._attempt(call)
 
     async def _attempt(self, call: Call[object]) -> Answer:
@@ -162,6 +163,7 @@ class PartitionRoutes:
             call,
             repeatable=True,
             retry=self._waits_for_leader,
+            _retry_after_429=self._waits_for_leader,
             attempt_s=ATTEMPT_S,
             patient=self._is_patient,
         )

@@ -10,7 +10,7 @@ from broker.configuration.descriptors import OTHERS
 from cli.access.acl_words import UNMATCHED_ADVICE, unmatched_problem
 from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import list_brokers
-from cli.client.http_client import HttpClient, NotANode, trusting_context
+from cli.client.http_client import HttpClient, NotANode, RequestFailure, trusting_context
 from cli.client.node_servers import learn
 from cli.cluster import read_version, state_text
 from cli.diagnosis.disks import space_finding
@@ -116,6 +116,9 @@ def _node_findings(node_id: int, server: Server) -> Iterator[Finding]:
         if isinstance(failure, NotANode):
             advice = "run this where that address leads to the node, or change its advertised.http.listeners"
             yield Finding("listeners", f"node {node_id} was not checked: {failure.problem}", advice, node_id)
+        elif isinstance(failure, RequestFailure) and failure.retry_after_s is not None:
+            advice = "run this again when the node has less load"
+            yield Finding("cluster", f"node {node_id} was not checked: {failure.problem}", advice, node_id)
         return
     finally:
         client.close()

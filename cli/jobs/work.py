@@ -15,7 +15,7 @@ from cli.client.node_servers import add_nodes
 from cli.jobs.command_handler import CommandHandler
 from cli.jobs.function_process import Call, keep_process
 from cli.jobs.worker_pool import WorkerPool
-from cli.jobs.worker_sessions import WAIT_MS, access_of
+from cli.jobs.worker_sessions import access_of
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, KraftCommand, command, current, seconds
 from kraft_log.core.access.addresses import exact_address_text
@@ -157,9 +157,7 @@ def work(
     client = HttpClient.of(invocation)
     add_nodes(invocation, client, brokers := list_brokers(client))
     client.close()  # it has reported a wrong address or login with advice, and the workers have their own connections
-    order = WorkOrder(
-        topics, group_id, slots, drain, time_limit_s=time_limit_s, accept_late=accept_late, wait_ms=WAIT_MS
-    )
+    order = WorkOrder(topics, group_id, slots, drain, time_limit_s=time_limit_s, accept_late=accept_late)
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
     pool = WorkerPool(invocation, access, order)
     if function is None:

@@ -67,7 +67,7 @@ class WorkerPool:
         self._access = access
         self._order = order
         self._lock = threading.Lock()
-        self._workers: dict[Worker, WorkerSession] = {}
+        self._workers: set[Worker] = set()
         self._has_advised = False
         self._failure: BaseException | None = None
         self._signals: list[int] = []
@@ -80,12 +80,13 @@ class WorkerPool:
         session, stop = WorkerSession(self._access), _Either(self.stop, *stops)
         with self._lock:
             worker = Worker(session, self._order, handler, stop, advises=not self._has_advised, slots_count=slots_count)
-            self._workers[worker], self._has_advised = session, True
+            self._workers.add(worker)
+            self._has_advised = True
         try:
             run(worker.run())
         finally:
             with self._lock:
-                del self._workers[worker]
+                self._workers.remove(worker)
             run(session.runtime.close())
 
     def fail(self, error: BaseException) -> bool:
@@ -164,15 +165,14 @@ class WorkerPool:
         with contextlib.suppress(queue.Empty):
             self._news.get(timeout=WATCH_S)
         with self._lock:
-            workers = dict(self._workers)
+            workers = list(self._workers)
         if self._signals and not self.has_signal.is_set():
             self.stop.set()
             self.has_signal.set()
             if running_count := sum(worker.running_count for worker in workers):
                 log.warning("waiting for %s; another signal kills them", count(running_count, "running job"))
-        for worker, session in workers.items():
-            if worker.must_stop():
-                session.stop_waiting()
+        for worker in workers:
+            worker.stop_waiting()
 
     def _abort(self) -> None:
         self.stop.set()

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Collection
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from cli.client.address_probes import Probes
 from cli.client.bootstrap import Server
@@ -16,9 +16,6 @@ from kraft_log.core.calls import Answer
 from kraft_log.core.runtime import Address, Attempt
 from kraft_log.core.session import Session
 from kraft_log.core.settings import Settings
-
-WAIT_MS: Final = 10_000
-"""How long an idle worker waits for jobs in one request. `WorkerSession.stop_waiting` ends the wait early."""
 
 
 class ClusterAccess(NamedTuple):
@@ -66,33 +63,26 @@ def _login_of(server: Server) -> object:
 
 
 class _Runtime(BlockingRuntime):
-    """Keeps the connections of long polls apart, so that ending them can't break a request that has verdicts.
+    """No request waits for an advertised address that has never answered, or the jobs' locks would expire meanwhile."""
 
-    No request waits for an advertised address that has never answered, because the jobs' locks would expire meanwhile.
-    """
-
-    def __init__(self, advertised: Collection[Address]) -> None:
+    def __init__(self, advertised: Collection[Address], probes: Probes) -> None:
         super().__init__()
-        self.long_polls = BlockingRuntime()
         self._advertised = advertised
-        self._probes = Probes(wait_s=0)
+        self._probes = probes
 
     async def exchange(self, attempt: Attempt) -> Answer:
         if attempt.server in self._advertised:
             self._probes.check(attempt)
-        return await (self.long_polls.exchange(attempt) if attempt.call.wait_s else super().exchange(attempt))
+        return await super().exchange(attempt)
 
-    async def close(self) -> None:
-        await self.long_polls.close()
-        await super().close()
+    def for_long_polls(self) -> BlockingRuntime:
+        return _Runtime(self._advertised, self._probes)
 
 
 class WorkerSession(Session):
-    """The session of one worker, whose wait for jobs another thread can end."""
+    """The session of one worker."""
 
     def __init__(self, access: ClusterAccess) -> None:
-        runtime = _Runtime(access.advertised)
-        super().__init__(access.settings, runtime, program="kraft work")
-        self.stop_waiting = runtime.long_polls.stop_waiting
+        super().__init__(access.settings, _Runtime(access.advertised, Probes(wait_s=0)), program="kraft work")
         # The worker may begin while the given servers are down, so it starts with the nodes that the command has found.
         self.adopt_nodes(access.advertised, cluster_id=access.cluster_id, identity=access.identity)

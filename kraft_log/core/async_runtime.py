@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log.core.calls import Answer
 from kraft_log.core.retries import ANSWER_S_MAX, NoAnswerError
-from kraft_log.core.runtime import Attempt, T, no_answer
+from kraft_log.core.runtime import Attempt, T, WaitEndedError, no_answer
 
 try:
     import aiohttp
@@ -198,12 +199,15 @@ class AsyncRuntime:
     def _open_session(self) -> aiohttp.ClientSession:
         if self._session is None:
             self._session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(limit=0),
+                connector=self._connector(),
                 cookie_jar=aiohttp.DummyCookieJar(),
                 skip_auto_headers=("Accept-Encoding",),
                 middlewares=(_send_once,),
             )
         return self._session
+
+    def _connector(self) -> aiohttp.TCPConnector:
+        return aiohttp.TCPConnector(limit=0)
 
     async def sleep(self, seconds: float) -> None:
         """Pause the current task."""
@@ -248,6 +252,10 @@ class AsyncRuntime:
         """Return a new runtime with its own tasks and connections. The caller must close it."""
         return AsyncRuntime()
 
+    def for_long_polls(self) -> _LongPolls:
+        """Return a new runtime with its own connections. The caller must close it."""
+        return _LongPolls()
+
     async def close(self) -> None:
         """Cancel the background tasks and close the connections."""
         # Let new tasks take their first step, so that their `finally` runs when they are cancelled.
@@ -264,3 +272,41 @@ class AsyncRuntime:
         await session.close()
         if not self._requests_counts[session]:
             del self._requests_counts[session]
+
+
+class _NotingConnector(aiohttp.TCPConnector):
+    """Notes the connection of the latest request, which aiohttp otherwise shows only with the answer."""
+
+    latest: aiohttp.connector.Connection | None = None
+
+    async def connect(self, *arguments: Any, **keywords: Any) -> aiohttp.connector.Connection:
+        self.latest = await super().connect(*arguments, **keywords)
+        return self.latest
+
+
+class _LongPolls(AsyncRuntime):
+    """The `LongPolls` for asyncio. It makes one request at a time."""
+
+    _noting: _NotingConnector | None = None
+    _has_stopped_waiting = False
+
+    def _connector(self) -> aiohttp.TCPConnector:
+        self._noting = _NotingConnector(limit=0)
+        return self._noting
+
+    async def exchange(self, attempt: Attempt) -> Answer:
+        try:
+            return await super().exchange(attempt)
+        except NoAnswerError:
+            if self._has_stopped_waiting:
+                raise WaitEndedError from None
+            raise
+
+    def stop_waiting(self, *, drops_answers: bool) -> None:
+        self._has_stopped_waiting = True
+        connection = None if self._noting is None else self._noting.latest
+        transport = None if connection is None else connection.transport  # None once the request has ended
+        # A transport with TLS has no `write_eof`.
+        if transport is not None and (connected := transport.get_extra_info("socket")) is not None:
+            with contextlib.suppress(OSError):
+                connected.shutdown(socket.SHUT_RDWR if drops_answers else socket.SHUT_WR)

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from kraft_log._clock import monotonic
 from kraft_log.core.calls import Answer
 from kraft_log.core.retries import NoAnswerError
-from kraft_log.core.runtime import Attempt, no_answer
+from kraft_log.core.runtime import Attempt, WaitEndedError, no_answer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -144,6 +144,7 @@ class BlockingRuntime:
         The process id is in the key so that a reader that was created before a fork does not use its parent's sockets.
         """
         self._busy: list[http.client.HTTPConnection] = []
+        self._has_stopped_waiting = False
         self._unclaimed: set[http.client.HTTPConnection] = set()
         """The connections of requests that were sent early, and whose answers no thread has begun to read."""
         self._idle_threads: list[queue.SimpleQueue[Coroutine[Any, Any, None] | None]] = []
@@ -192,6 +193,8 @@ class BlockingRuntime:
             connection.close()  # the answer may still come, and the next request must not get it
             if isinstance(error, TimeoutError):
                 _close_all(idle)  # a load balancer may have tied them to the same frozen node
+            if isinstance(error, _FAILURES) and self._has_stopped_waiting:
+                raise WaitEndedError from None
             if isinstance(error, _FAILURES):
                 raise no_answer(attempt.server, error, is_sent=True) from error
             raise
@@ -217,16 +220,18 @@ class BlockingRuntime:
             body = _read_stream(response, deadline_s) if call.accept == _STREAM else response.read()
         return Answer(response.status, {name.lower(): text for name, text in response.getheaders()}, body)
 
-    def stop_waiting(self) -> None:
-        """Make the nodes end all running long polls, by closing the sending side of each busy connection.
+    def for_long_polls(self) -> BlockingRuntime:
+        """Return a new runtime with its own connections. The caller must close it."""
+        return BlockingRuntime()
 
-        An answer that is on its way still arrives. A signal handler may call this method.
-        """
+    def stop_waiting(self, *, drops_answers: bool) -> None:
+        """End the running requests, as `LongPolls` describes. Any thread may call this method."""
+        self._has_stopped_waiting = True
         for connection in self._busy[:]:
             if (connected := connection.sock) is not None:
                 with contextlib.suppress(OSError):
                     # A TLS socket's own `shutdown` would also stop decrypting the answer.
-                    socket.socket.shutdown(connected, socket.SHUT_WR)
+                    socket.socket.shutdown(connected, socket.SHUT_RDWR if drops_answers else socket.SHUT_WR)
 
     # ---- threads
 

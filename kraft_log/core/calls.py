@@ -89,8 +89,12 @@ class Options(TypedDict, total=False):
     """More HTTP headers for the request."""
     _first_attempt_s: float
     """A shorter wait for the first attempt, which doubles with each timeout until it reaches `attempt_s`."""
+    _retry_after_429: bool
+    """Whether to wait and retry after a 429, in place of `retry`."""
     _token_keeper: TokenKeeper | None
     """Set only by `LastingSession`."""
+    _long_polls: Any
+    """The `LongPolls` that sends the request if it is a long poll, so that the caller can end the wait."""
 
 
 class Answer(NamedTuple):

@@ -35,6 +35,8 @@ UNKNOWN: Final = "-"
 NO_CLUSTER: Final = "?"
 """A value that every node refuses before it looks at the login. A `?` in a real cluster id is encoded."""
 MISDIRECTED: Final = 421
+OVERLOADED: Final = b"this node is overloaded"
+"""The start of the message with which a node refuses a request for lack of CPU time, since release 0.7.0."""
 CONFIRMED_S: Final = 60.0
 """For how long the client relies on an address's answer about its cluster."""
 LOOK_S: Final = 1.0
@@ -46,9 +48,19 @@ S = TypeVar("S", bound=Address)
 S_contra = TypeVar("S_contra", bound=Address, contravariant=True)
 
 
+class QuestionThrottledError(Exception):
+    """A node has refused the `Question` with 429. That counts as a refusal of the request that needs the answer."""
+
+    def __init__(self, answer: Answer) -> None:
+        self.answer = answer
+
+
 class Question(Protocol[S_contra]):
     async def __call__(self, server: S_contra, timeout_s: float) -> Answer:
-        """Ask the server for its list of clusters, with `UNKNOWN` in the header. Raises NoAnswerError."""
+        """Ask the server for its list of clusters, with `UNKNOWN` in the header.
+
+        Raises NoAnswerError or QuestionThrottledError.
+        """
 
 
 class ClusterCheck(Generic[S]):
@@ -112,7 +124,7 @@ class ClusterCheck(Generic[S]):
         self._working.add((server.scheme, _place(server)))
 
     async def admit(self, server: S, ask: Question[S], *, timeout_s: float, last_silence_s: float) -> None:
-        """Raise NoAnswerError unless a request may be sent to this server."""
+        """Raise NoAnswerError or QuestionThrottledError unless a request may be sent to this server."""
         now_s, place = monotonic(), _place(server)
         if now_s >= self._next_look_s:
             await self._look_at_given(ask)
@@ -120,7 +132,14 @@ class ClusterCheck(Generic[S]):
             return
         confirmed_s = self._confirmed_s.get(place)
         identity = self.identity
-        found = None if confirmed_s is None else _identity_in(await ask(server, timeout_s))
+        try:
+            found = None if confirmed_s is None else _identity_in(await ask(server, timeout_s))
+        except QuestionThrottledError as throttled:
+            if OVERLOADED not in throttled.answer.body:
+                raise
+            # A node that says so is new enough to check the header of the request itself. That request may renew the
+            # locks of jobs, which an overloaded node still does.
+            found = identity
         with self._changing:
             if found is None or _differ(found, identity) or identity != self.identity:
                 raise self.not_a_node(server, found)
@@ -165,7 +184,7 @@ class ClusterCheck(Generic[S]):
         servers, former = [*self._given.values()], self.identity
         server = servers[self._looks_count % len(servers)]
         self._looks_count += 1
-        with contextlib.suppress(NoAnswerError):
+        with contextlib.suppress(NoAnswerError, QuestionThrottledError):
             answer = await ask(server, LOOK_S)
             self.note_answer(server, answer)
             if former != UNKNOWN and (found := _identity_in(answer)) is not None and _differ(found, former):
@@ -175,7 +194,8 @@ class ClusterCheck(Generic[S]):
         """Make `found` the client's cluster, and return True, unless another given address still leads to `former`.
 
         Without that condition, the client would go back and forth between two clusters. And a node that has lost its
-        disk and formed a cluster of its own would draw the client away from the other nodes.
+        disk and formed a cluster of its own would draw the client away from the other nodes. While another
+        given address is overloaded, nothing can be decided, so its QuestionThrottledError is raised.
         """
         for other in self._given.values():
             if _place(other) != _place(server):

@@ -10,6 +10,7 @@ from http.client import responses
 from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log.core.calls import JSON
+from kraft_log.core.error_codes import THROTTLED
 from kraft_log.errors import OutcomeUnknown
 
 if TYPE_CHECKING:
@@ -30,6 +31,11 @@ def node_error(answer: Answer) -> Any:
     """
     fields = _fields(answer)
     return fields if isinstance(fields.get("error_code"), int) and "message" in fields else None
+
+
+def is_throttled(answer: Answer) -> bool:
+    """Whether a node has refused the request with 429. A proxy's own 429 does not count."""
+    return answer.status == 429 and (node_error(answer) or {}).get("error_code") == THROTTLED
 
 
 def not_ready(answer: Answer) -> dict[str, Any] | None:

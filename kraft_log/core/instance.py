@@ -24,8 +24,10 @@ from kraft_log.core.error_codes import (
     INSTANCE_EXISTS,
     INSTANCE_NOT_FOUND,
     OLD_REQUEST,
+    THROTTLED,
     TOPIC_NOT_FOUND,
 )
+from kraft_log.core.jitter import jitter_s
 from kraft_log.core.reader import partitions_in
 from kraft_log.core.retries import PAUSE_S
 from kraft_log.core.session import CALLS
@@ -287,7 +289,11 @@ class Instance:
 
     async def probe(self) -> None:
         """Ask whether any node answers, to distinguish a request that waits for a coordinator from a silent cluster."""
-        await self._cluster.request(CALLS.list_clusters(), patient=False, retry=False, timeout_s=PROBE_S)
+        try:
+            await self._cluster.request(CALLS.list_clusters(), patient=False, retry=False, timeout_s=PROBE_S)
+        except KraftError as error:
+            if error.code != THROTTLED:  # an overloaded node is not silent, and may still take the last commit
+                raise
         self.silent_since_s = monotonic()
 
     @property
@@ -360,7 +366,7 @@ class Instance:
                 # If lost answers follow a temporary refusal, the requester gives up early and raises that refusal.
                 is_passing = error.status is None or (retry and error.status in (429, 503))
                 may_repeat = is_passing and (call.is_repeatable or doubt is None)
-                pause_s = error.retry_after_s or PAUSE_S
+                pause_s = error.retry_after_s + jitter_s() if error.retry_after_s else PAUSE_S
                 # A deletion never gives up early, because the group would wait for the instance's timeout.
                 is_patient = self.is_patient or call.method == "DELETE"
                 until_s = deadline_s if is_patient else min(deadline_s, self.silent_since_s + HURRIED_RETRIES_S)

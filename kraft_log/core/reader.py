@@ -321,7 +321,7 @@ class Reader:
                     self._topic, part.partition_id, offset=offset, timestamp=timestamp, max_bytes=0
                 )
                 with contextlib.suppress(Unavailable):
-                    headers = (await self._session.request(call, retry=False)).headers
+                    headers = (await self._session.request(call, retry=False, _retry_after_429=True)).headers
                     part.next_offset, part.error_code = int(headers["stream-next-offset"]), None
                     part.last_stable_offset = int(headers.get("last-stable-offset", headers["high-watermark"]))
         return parts

@@ -16,8 +16,16 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, Typ
 from kraft_log._clock import monotonic
 from kraft_log.core.access.addresses import PUBLIC_PORT
 from kraft_log.core.calls import JSON
-from kraft_log.core.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, is_misdirected
-from kraft_log.core.foreign_answers import is_own_answer, is_proxy_failure, is_success, node_error, summary
+from kraft_log.core.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, QuestionThrottledError, is_misdirected
+from kraft_log.core.foreign_answers import (
+    is_own_answer,
+    is_proxy_failure,
+    is_success,
+    is_throttled,
+    node_error,
+    summary,
+)
+from kraft_log.core.jitter import jitter_s
 from kraft_log.core.retries import (
     ABOVE_QUOTA,
     WAIT_S_MIN,
@@ -103,9 +111,7 @@ class Requester(Generic[S]):
 
         `early` is the result of `send_early`. It takes the place of the first attempt if it has sent the same call.
         """
-        if self._changes_count != self.cluster.changes_count:  # drop the addresses of the former cluster
-            self._changes_count = self.cluster.changes_count
-            self.servers = [*filter(self.cluster.knows, self.servers)] or self.servers
+        self._drop_former_cluster()
         count = len(self.servers)
         attempts = Attempts(call, options, servers_count=count, timeout_s=self.timeout_s, now_s=monotonic())
         server = preferred or self.servers[0]
@@ -121,16 +127,24 @@ class Requester(Generic[S]):
                 answer = answer or await self._exchange(server, numbered, options, attempts)
             except NoAnswerError as silence:
                 following = self._on_silence(server, silence, attempts)
+            except QuestionThrottledError as throttled:
+                following = attempts.on_refusal(throttled.answer, monotonic(), jitter_s())
             else:
                 if is_success(call, answer):
                     self.has_connected = True
                     return answer
-                following = attempts.on_refusal(answer, monotonic())
+                following = attempts.on_refusal(answer, monotonic(), jitter_s())
             if following.changes_node:
                 self.put_last(server)
                 server = self.servers[0]
             if following.pause_s:
                 await self.runtime.sleep(following.pause_s)
+
+    def _drop_former_cluster(self) -> None:
+        """If the client has followed to another cluster, drop the addresses that it has learned from the former one."""
+        if self._changes_count != self.cluster.changes_count:
+            self._changes_count = self.cluster.changes_count
+            self.servers = [*filter(self.cluster.knows, self.servers)] or self.servers
 
     def _on_silence(self, server: S, silence: NoAnswerError, attempts: Attempts) -> Next:
         """Note that a server has given no answer, and return how to go on. Raises KraftError."""
@@ -176,6 +190,8 @@ class Requester(Generic[S]):
             # The caller's request has not left, and a node may still start at the usual port.
             silence.server, silence.is_sent, silence.is_final = server, False, False
             raise
+        if is_throttled(answer):
+            raise QuestionThrottledError(answer)
         if not is_misdirected(answer):
             reason = f"{usual_reason}; port {PUBLIC_PORT} responded with {summary(answer)}, and not as a Kraft node"
             raise NoAnswerError(server, f"{reason}: write :{PUBLIC_PORT} if it leads to one", is_sent=False)
@@ -201,9 +217,9 @@ class Requester(Generic[S]):
         return None if sent is None else EarlyAttempt(call, server, identity, sent)
 
     async def _receive_early(self, early: EarlyAttempt[S], attempts: Attempts) -> Answer | None:
-        """Return the answer if it is a success, or else None. Raises NoAnswerError if the node is silent now.
+        """Return the answer if it is a success or a 429, or else None. Raises NoAnswerError if the node is silent now.
 
-        A failure does not count as an attempt, because it may be long over when the application asks for the answer.
+        Another failure does not count as an attempt, because it may be long over when the application asks for it.
         """
         began_s = monotonic()
         try:
@@ -212,6 +228,8 @@ class Requester(Generic[S]):
             _log_attempt(early.server, early.call, silence, began_s)
             raise
         _log_attempt(early.server, early.call, answer, began_s)
+        if answer is not None and answer.status == ABOVE_QUOTA:
+            return answer
         if answer is None or not is_success(early.call, answer) or early.cluster_identity != self.cluster.identity:
             return None
         self.cluster.note_answer(early.server, answer)
@@ -241,10 +259,13 @@ class Requester(Generic[S]):
         async def ask(server: S, timeout_s: float) -> Answer:
             question = await self._attempt(server, Routes().list_clusters(), {}, attempts, UNKNOWN)
             try:
-                return await self._send(question._replace(connect_s=timeout_s, answer_s=timeout_s))
+                answer = await self._send(question._replace(connect_s=timeout_s, answer_s=timeout_s))
             except NoAnswerError as silence:
                 silence.is_sent = False  # the caller's request has not left
                 raise
+            if is_throttled(answer):
+                raise QuestionThrottledError(answer)
+            return answer
 
         cluster, timeout_s = self.cluster, attempts.connect_s(monotonic())
         await cluster.admit(server, ask, timeout_s=timeout_s, last_silence_s=self.last_silence_s(server))
@@ -269,7 +290,7 @@ class Requester(Generic[S]):
             attempt = await self._check_plain_http(attempt)
         began_s = monotonic()
         try:
-            answer = await self.runtime.exchange(attempt)
+            answer = await (attempt.runtime or self.runtime).exchange(attempt)
         except NoAnswerError as silence:
             _log_attempt(server, attempt.call, silence, began_s)
             if not silence.is_final:
@@ -347,7 +368,8 @@ class Requester(Generic[S]):
         headers.update(options.get("headers", {}))
         tls = self._credentials.tls_context(server) if server.scheme == "https" else None
         now_s = monotonic()
-        return Attempt(server, tls, call, headers, attempts.connect_s(now_s), attempts.answer_s(now_s))
+        runtime = options.get("_long_polls") if call.wait_s else None
+        return Attempt(server, tls, call, headers, attempts.connect_s(now_s), attempts.answer_s(now_s), runtime)
 
 
 def _has_secret(attempt: Attempt) -> bool:

@@ -5,6 +5,7 @@ Invariants:
 - A proxy's 5xx is a lost answer, exactly like a connection that broke after the request was sent (P1).
 - Once an attempt may have changed something, every error is `OutcomeUnknown` (S15).
 - No attempt and no pause begins after the deadline.
+- A node's 429 has changed nothing. The retry goes to the same node, after the time in `Retry-After` and some jitter.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ ANSWER_S_MAX: Final = 600.0
 WAIT_S_MIN: Final = 0.05
 PAUSE_S: Final = 0.1
 ABOVE_QUOTA: Final = 429
+"""The status for a client above its quota, and also that of a node that is overloaded or at one of its limits."""
 _RETRIED: Final = frozenset({ABOVE_QUOTA, 503})
 _PASSING: Final = _RETRIED | {408, 502, 504, 507}
 """The statuses of temporary errors, which are raised as `Unavailable`. Only those in `_RETRIED` are retried."""
@@ -167,8 +169,11 @@ class Attempts:
         )
         return self._options.get("patient", may_be_balanced and self._options.get("retry", True))
 
-    def on_refusal(self, answer: Answer, now_s: float) -> Next:
-        """Decide how to go on after an answer that is neither a success nor a proxy's failure, or raise KraftError."""
+    def on_refusal(self, answer: Answer, now_s: float, jitter_s: float = 0.0) -> Next:
+        """Decide how to go on after an answer that is neither a success nor a proxy's failure, or raise KraftError.
+
+        `jitter_s` is added to the pause after a 429, but takes at most half of the time that is left for the retry.
+        """
         self._silences.clear()
         self._last_answer = answer
         details = node_error(answer) or {}
@@ -177,8 +182,12 @@ class Attempts:
         is_unknown = details.get("outcome", "unknown" if says_nothing else None) in ("unknown", "written")
         self.is_in_doubt |= is_unknown and self._call.is_write
         may_retry = answer.status in _RETRIED and (self._is_repeatable or not is_unknown)
-        pause_s = retry_after_s(answer) if answer.status == ABOVE_QUOTA else PAUSE_S
-        if may_retry and (self._options.get("retry", True) or self.is_in_doubt) and now_s + pause_s < self._deadline_s:
+        pause_s, wants_retry = PAUSE_S, self._options.get("retry", True)
+        if answer.status == ABOVE_QUOTA:
+            pause_s = retry_after_s(answer)
+            pause_s += max(0.0, min(jitter_s, (self._deadline_s - now_s - pause_s) / 2))
+            wants_retry = self._options.get("_retry_after_429", wants_retry)
+        if may_retry and (wants_retry or self.is_in_doubt) and now_s + pause_s < self._deadline_s:
             # After a 503 another node is asked, because this node may be cut off from the others.
             return Next(pause_s, changes_node=answer.status != ABOVE_QUOTA)
         raise self._answer_error(answer)

@@ -43,6 +43,8 @@ class Attempt(NamedTuple):
     headers: Mapping[str, str]
     connect_s: float
     answer_s: float
+    runtime: Runtime | None = None
+    """The runtime that makes the attempt, if it is not the client's own."""
 
     @property
     def target(self) -> str:
@@ -103,7 +105,24 @@ class Runtime(Protocol):
     def for_jobs(self, slots_count: int) -> Runtime:
         """Return a runtime for this many jobs at a time, which shares no thread with this one. The caller closes it."""
 
+    def for_long_polls(self) -> LongPolls:
+        """Return a runtime that shares no connection with this one. The caller closes it."""
+
     async def close(self) -> None: ...
+
+
+class LongPolls(Runtime, Protocol):
+    """A runtime for the long polls of one worker. Ending them breaks no other request of the client."""
+
+    def stop_waiting(self, *, drops_answers: bool) -> None:
+        """End the running requests by closing the sending side of their connections, upon which a node closes them.
+
+        An answer that is on its way still arrives, unless `drops_answers`. Otherwise `exchange` raises WaitEndedError.
+        """
+
+
+class WaitEndedError(Exception):
+    """`stop_waiting` has ended a request. Unlike NoAnswerError, this says nothing about the node."""
 
 
 class Background(Generic[T]):

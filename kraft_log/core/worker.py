@@ -35,9 +35,10 @@ from kraft_log.core.handlers import (
     job_name,
     log,
 )
+from kraft_log.core.jitter import jitter_s
 from kraft_log.core.job_locks import JOBS_MAX, OLD_NODE_S, PAUSE_S, SLOW_ANSWER_S, HeldJob, JobLocks
 from kraft_log.core.reader import JsonRecord, content_of
-from kraft_log.core.runtime import Background
+from kraft_log.core.runtime import Background, WaitEndedError
 from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, Refused, Unavailable
 from kraft_log.records import Job
@@ -49,8 +50,10 @@ if TYPE_CHECKING:
     from kraft_log.core.handlers import Handler
     from kraft_log.core.session import Session
 
-WAIT_MS: Final = 1_000
-"""The longest wait for jobs, and so the longest time that an idle worker takes to stop."""
+WAIT_MS: Final = 10_000
+"""The longest wait for jobs in one request. A group forgets a worker that has not asked for three times as long."""
+LAST_ANSWER_S: Final = 0.5
+"""How long a stopping worker waits for the node to end that request. A frozen node and some proxies never do."""
 DRAIN_WAIT_MS: Final = 250
 WATCH_S: Final = 0.25
 """The longest time for which the caller's thread waits without waking.
@@ -86,8 +89,6 @@ class WorkOrder(Struct, frozen=True):
     schema: bool = False
     time_limit_s: float | None = None
     accept_late: bool = False
-    wait_ms: int = WAIT_MS
-    """How long a request waits for jobs. A caller that can end the request when the worker stops may raise it."""
 
     def __post_init__(self) -> None:
         if not self.topics or not self.group:
@@ -184,6 +185,10 @@ class Worker:
         self._advises = advises
         self._slots_count = slots_count or (lambda: order.concurrency)
         self._locks = JobLocks(session, order.group, start_jobs=self._start_jobs, on_failure=self._fail)
+        self._long_polls = session.runtime.for_long_polls()
+        self._drops_answer_s = math.inf
+        self._doubts_login = False
+        """Whether a request that waited has got 401. The next request does not wait, so its 401 is final."""
         self._is_stopping = False
         self._is_cancelled = False
         self._failure: BaseException | None = None
@@ -231,6 +236,16 @@ class Worker:
             self._is_stopping = True
         return self._is_stopping
 
+    def stop_waiting(self) -> None:
+        """End the request that waits for jobs, if the worker must stop. Jobs that are on their way are given back.
+
+        The request may not have begun yet, so this is called again and again. The jobs of an answer that is dropped
+        after `LAST_ANSWER_S` stay locked until their locks expire, which does not count as a delivery.
+        """
+        if self.must_stop():
+            self._drops_answer_s = min(self._drops_answer_s, (now_s := monotonic()) + LAST_ANSWER_S)
+            self._long_polls.stop_waiting(drops_answers=now_s >= self._drops_answer_s)
+
     def _fail(self, error: BaseException) -> None:
         """Stop the worker. `run` raises the first such error after the running jobs have ended."""
         self._failure, self._is_stopping = self._failure or error, True
@@ -242,6 +257,7 @@ class Worker:
         finally:
             self._is_stopping = True
             self._locks.close()
+            await self._long_polls.close()
             await settling.result()
         if self._failure is not None:
             raise self._failure
@@ -249,6 +265,7 @@ class Worker:
     async def _watch(self, working: Background[None]) -> None:
         """Wait until the work has ended, and meanwhile interrupt each job that reaches the time limit."""
         while not working.ended.is_set():
+            self.stop_waiting()
             now_s, wait_s = monotonic(), min(WATCH_S, max(self._time_limit_s, PAUSE_S))
             for held in self._locks.held_jobs() if self._time_limit_s < math.inf else ():
                 if held.started_s is None or held.interrupt is None or held.verdict is not None or held.job.is_overdue:
@@ -331,7 +348,8 @@ class Worker:
         If an answer with jobs is lost, these jobs are delivered again when their locks have expired.
         """
         order = self._order
-        wait_ms = 0 if not waits else DRAIN_WAIT_MS if order.drain else order.wait_ms
+        waits &= not self._doubts_login
+        wait_ms = 0 if not waits else DRAIN_WAIT_MS if order.drain else WAIT_MS
         request: AcquireRequest = {"topics": self._topics, "max_records": count, "timeout": wait_ms, "is_busy": is_busy}
         if monotonic() >= self._locks.sends_hints_from_s:
             request["renews_first"] = True
@@ -340,14 +358,21 @@ class Worker:
         try:
             # A frozen node must not use up the whole timeout, because the next request may reach another node.
             timeout_s = min(SLOW_ANSWER_S, self._session.timeout_s / 3)
-            answer = await self._session.request(call, retry=False, patient=False, timeout_s=timeout_s)
+            answer = await self._session.request(
+                call, retry=False, patient=False, timeout_s=timeout_s, _long_polls=self._long_polls
+            )
+        except WaitEndedError:
+            return None
         except KraftError as error:
             if error.status == 400 and "renews_first" in request:
                 self._locks.sends_hints_from_s = monotonic() + OLD_NODE_S
+            elif error.status == 401 and waits:
+                self._doubts_login = True  # the token may have expired during the wait, and the next may be valid
             else:
                 await self._wait_out(error, expected_s)
             return None
         self._locks.answered_s, self._failing_since_s, self._has_reported_absence = monotonic(), math.inf, False
+        self._doubts_login = False
         if not waits:
             self._request_s = self._locks.answered_s - expected_s
         return _decode_acquired(answer.body)
@@ -361,9 +386,10 @@ class Worker:
             return
         if isinstance(error, Refused):
             raise error
-        # A quota only slows the worker down. The cluster is answering, so this does not count towards the timeout.
+        # A quota or overload only slows the worker down. The cluster is answering, so the timeout begins again.
         if error.retry_after_s is not None:
-            end_s = monotonic() + min(error.retry_after_s, SLOW_ANSWER_S)
+            self._failing_since_s = math.inf
+            end_s = monotonic() + min(error.retry_after_s, SLOW_ANSWER_S) + jitter_s()
             while (left_s := end_s - monotonic()) > 0 and not self.must_stop():
                 await self._session.runtime.sleep(min(left_s, WATCH_S))
             return

@@ -2,9 +2,13 @@
 
     python -m scripts.bench.workers --against PATH    # the checkout PATH, with its own .venv, runs the same jobs
     python -m scripts.bench.workers --processes
+    python -m scripts.bench.workers --against PATH --idle
 
 All workers use one node of this checkout, one after the other and by turns. A job notes the time and does nothing else,
 so a rate leaves out the start and the end of the worker. With `--processes` each job computes for about 20 ms.
+
+With `--idle`, each checkout has three nodes of its own, at which its workers wait for jobs, both at the same time. The
+figure is the CPU time that a worker adds to these nodes.
 """
 
 import itertools
@@ -12,6 +16,8 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -23,6 +29,21 @@ NOISE: Final = 0.95
 """The lowest ratio that counts as "no slower", because two runs of the same code differ by this much."""
 TWO_PROCESSES_MIN: Final = 1.6
 COMPUTING_JOBS: Final = 150
+IDLE_WORKERS: Final = 150
+IDLE_S: Final = 60
+IDLE_SAVING_MIN: Final = 5.0
+"""How many times cheaper an idle worker must be than that of release 0.6.0."""
+IDLE_APPLICATION: Final = """
+import asyncio, sys
+from kraft_log import AsyncClient
+async def work(address, delay_s):
+    await asyncio.sleep(delay_s)
+    async with AsyncClient(address) as kraft:
+        await kraft.work("idle", print, group="idle")
+async def main(count, *addresses):
+    await asyncio.gather(*(work(addresses[n % len(addresses)], 10 * n / int(count)) for n in range(int(count))))
+asyncio.run(main(*sys.argv[1:]))
+"""
 APPLICATION: Final = """
 import asyncio, atexit, sys, time
 from kraft_log import AsyncClient, Client
@@ -87,6 +108,35 @@ class Workers:
         return (count - 1) / (times[-1] - times[0])
 
 
+def idle_costs(environments: list[Path], directory: str | None) -> list[float]:
+    """Return the CPU time in ms that an idle worker costs the nodes each second, for each folder of programs."""
+    with ExitStack() as stack:
+        clusters = [
+            stack.enter_context(cluster(3, directory=directory, kraft=str(at / "kraft"))) for at in environments
+        ]
+
+        def cpu_seconds_within(seconds: float) -> list[float]:
+            before = [sum(node.cpu_seconds() for node in made.nodes) for made in clusters]
+            time.sleep(seconds)
+            after = [sum(node.cpu_seconds() for node in made.nodes) for made in clusters]
+            return [end - start for start, end in zip(before, after, strict=True)]
+
+        for made in clusters:
+            with Client(f"127.0.0.1:{made.nodes[0].port}") as kraft:
+                kraft.create_topic("idle", partitions=6)
+                kraft.work("idle", print, group="idle", drain=True)
+        with ExitStack() as workers:
+            for programs, made in zip(environments, clusters, strict=True):
+                addresses = [f"127.0.0.1:{node.port}" for node in made.nodes]
+                command = [str(programs / "python"), "-P", "-c", IDLE_APPLICATION, str(IDLE_WORKERS), *addresses]
+                workers.callback(workers.enter_context(subprocess.Popen(command, start_new_session=True)).kill)
+            time.sleep(130)  # a node examines its heap after two minutes, which must not count
+            with_workers = cpu_seconds_within(IDLE_S)
+        time.sleep(10)
+        pairs = zip(with_workers, cpu_seconds_within(IDLE_S), strict=True)
+        return [1000 * (total - idle) / IDLE_S / IDLE_WORKERS for total, idle in pairs]
+
+
 def compared(what: str, pairs: list[tuple[float, float]], at_least: float) -> dict[str, object]:
     ratio = statistics.median(ours / other for ours, other in pairs)
     ours, other = map(statistics.median, zip(*pairs, strict=True))
@@ -100,8 +150,16 @@ def main() -> None:
     which.add_argument("--processes", action="store_true", help="compare two processes with one")
     options.add_argument("--slots", type=int, choices=(1, 32), default=32, help="jobs at a time, with --against")
     options.add_argument("--rounds", type=int, default=5)
+    options.add_argument("--idle", action="store_true", help="with --against, compare the cost of idle workers")
     chosen = options.parse_args()
     ours, rounds = Path(sys.executable).parent, range(chosen.rounds)
+    if chosen.idle:
+        if chosen.against is None:
+            options.error("--idle needs --against")
+        own, other = idle_costs([ours, chosen.against.resolve() / ".venv/bin"], chosen.directory)
+        row = {"what": "CPU ms a second for an idle worker", "ours": own, "other": other, "saving": other / own}
+        show("workers", [row | {"bound": bound(other / own, at_least=IDLE_SAVING_MIN)}], as_json=chosen.json)
+        return
     with cluster(1, directory=chosen.directory) as made, tempfile.TemporaryDirectory() as folder:
         workers, rows = Workers(f"127.0.0.1:{made.nodes[0].port}", folder), []
         if chosen.processes:

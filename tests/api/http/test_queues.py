@@ -86,6 +86,18 @@ async def test_a_waiting_worker_gets_a_new_job_and_one_that_has_left_gets_none(n
     assert [("a", 1)] == deliveries(await waiting)
 
 
+async def test_a_waiting_worker_gets_the_job_of_a_partition_that_is_added_meanwhile(nodes, monkeypatch):
+    monkeypatch.setattr("api.http.shares.acquire.WAIT_S", 600)
+    monkeypatch.setattr("api.http.shares.acquire.CHECK_INTERVAL_S", 0.05)
+    queue = await HttpQueue(nodes).create()
+    await queue.acquire()
+    waiting = asyncio.create_task(queue.acquire(timeout=60_000))
+    await until(lambda: leader_queue(queue).waiters)
+    assert 200 == (await nodes("PATCH", f"{C}/topics/{queue.name}", json={"partitions_count": 2})).status
+    await queue.produce("a", partition=1)
+    assert [("a", 1)] == deliveries(await asyncio.wait_for(waiting, 30))
+
+
 async def test_a_job_waits_between_tries_and_ends_whole_in_the_dead_letters(nodes):
     queue = await HttpQueue(nodes).create(share_retry_delays_ms="150", share_delivery_count_limit=3)
     await append(queue, build_batch([(b"k", b"bad", [("own", b"1")], 5), (None, b"next", (), 6)]))

@@ -43,7 +43,8 @@ async function look() {
 
 async function isAlive(origin) {
   try {
-    return (await fetch(`${origin}/healthz`, { signal: AbortSignal.timeout(ANSWER_MS), cache: "no-store" })).ok;
+    const response = await fetch(`${origin}/healthz`, { signal: AbortSignal.timeout(ANSWER_MS), cache: "no-store" });
+    return response.ok || response.status === 429; // an overloaded node is there
   } catch {
     return false;
   }

@@ -199,6 +199,7 @@ export async function follow(source, positions, { signal, isLive = false, limit 
     const query = { topic, partition: only, ...filter, offset: positions.join(","), timeout: isLive ? null : 0, max_records: left, ...listed(topic) };
     if (only === null) delete query.partition;
     let ending = null;
+    let pauseMs = PAUSE_MS;
     // Positions belong to the topic's id (S17). It is compared here, because an older node refuses the parameter `topic_id`.
     const onHeaders = (headers) => {
       const topicId = headers.get("Topic-Id");
@@ -226,10 +227,11 @@ export async function follow(source, positions, { signal, isLive = false, limit 
       mine.abort(); // closes a stream that is still open
       if (signal.aborted || !PASSING.includes(error.status)) throw error;
       onGap?.(error);
+      pauseMs = error.retryAfterMs ?? PAUSE_MS;
     }
     if (ending?.reason === "finished") return;
     if (ending?.reason === "error") throw new RequestError(500, ending);
-    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+    await new Promise((resolve) => setTimeout(resolve, pauseMs));
     await findNode();
   }
 }

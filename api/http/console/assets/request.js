@@ -9,6 +9,8 @@ const LOGIN = `kraft.login ${HOME}`; // a proxy may have other clusters below ot
 const ANSWER_MS = 60_000;
 const ELECTION_MS = 10_000; // a read waits so long for a new leader, or for a proxy to choose another node
 const PAUSE_MS = 500;
+const JITTER_MS = 500;
+const OVERLOAD_MS = 30_000; // a request is retried so long after 429, which leaves it time to end within ANSWER_MS
 const WORK_MS = 10;
 
 /** `user`: who is logged in, or null. `refusal`: why the page needs a login now, or null. */
@@ -93,7 +95,7 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
     const node = connection.get().node ?? (await findNode());
     if (node === null) throw new RequestError(0, { message: "No node of the cluster responds. The page resumes as soon as a node does." });
     try {
-      return await checked(await fetch(node + address, options));
+      return await checked(await fetchPatiently(node + address, options));
     } catch (error) {
       const isOfProxy = error.status >= 500 && error.body.error_code === undefined;
       if (isOfProxy && !mayRepeat) throw new RequestError(error.status, { message: `A proxy responded with ${error.status}, so the change may or may not have been made. Check before you retry.` });
@@ -115,10 +117,26 @@ async function send(operation, parameters, { body, signal, isRead, accept = "app
   }
 }
 
-/** Sends what the caller made itself, with the user's login, and returns whatever answer comes. */
-export async function fetchAsUser(address, options = {}) {
+/** `fetch` that waits for `Retry-After` after a 429, and retries. A 429 has changed nothing, so that is safe for any method. */
+async function fetchPatiently(address, options) {
+  const until = performance.now() + OVERLOAD_MS;
+  for (;;) {
+    const response = await fetch(address, options);
+    if (response.status !== 429) return response;
+    const pauseMs = retryAfterMs(response);
+    if (performance.now() + pauseMs > until) return response;
+    await response.text(); // frees the connection
+    await new Promise((resolve) => setTimeout(resolve, pauseMs)); // the next `fetch` throws if the signal has aborted
+  }
+}
+
+/** The jitter keeps the clients that a node has refused together from returning together. */
+const retryAfterMs = (response) => 1000 * (Number(response.headers.get("Retry-After")) || 1) + JITTER_MS * Math.random();
+
+/** Sends what the caller made itself, with the user's login, and returns whatever answer comes; a 429 at once only with `retry: false`. */
+export async function fetchAsUser(address, { retry = true, ...options } = {}) {
   const node = connection.get().node ?? (await findNode()) ?? HOME;
-  return fetch(node + address, { ...options, headers: { ...loginHeaders(login.get().authorization), ...options.headers } });
+  return (retry ? fetchPatiently : fetch)(node + address, { ...options, headers: { ...loginHeaders(login.get().authorization), ...options.headers } });
 }
 
 async function checked(response) {
@@ -131,6 +149,7 @@ async function checked(response) {
     body = { message: `${response.status} ${response.statusText}: ${text.slice(0, 300)}` }; // a proxy's answer
   }
   const error = new RequestError(response.status, body);
+  error.retryAfterMs = response.status === 429 ? retryAfterMs(response) : null;
   error.takesTokens = (response.headers.get("WWW-Authenticate") ?? "").includes("Bearer");
   throw error;
 }
@@ -145,7 +164,7 @@ export async function logIn({ user, password, token }) {
   const octets = new TextEncoder().encode(`${user}:${password}`);
   const authorization = token ? `Bearer ${token}` : `Basic ${btoa(String.fromCharCode(...octets))}`;
   const node = connection.get().node ?? (await findNode());
-  await checked(await fetch(node + addressOf("getKafkaCluster"), { headers: loginHeaders(authorization) }));
+  await checked(await fetchPatiently(node + addressOf("getKafkaCluster"), { headers: loginHeaders(authorization) }));
   keepLogin({ user: token ? "token" : user, refusal: null, authorization });
 }
 

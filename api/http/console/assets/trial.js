@@ -49,7 +49,7 @@ export function createTrial(operation, document) {
     button.disabled = true;
     await attempt(answer, async () => {
       const began = performance.now();
-      const response = await fetchAsUser(address, options);
+      const response = await fetchAsUser(address, { ...options, retry: false });
       const received = await response.text();
       const took = `${response.status} ${response.statusText} · ${Math.round(performance.now() - began)} ms`;
       show(answer, element("p", { class: response.ok ? "good-text" : "bad-text" }, took), received && element("pre", { tabindex: "0", "aria-label": "Response" }, indented(received).slice(0, SHOWN_MAX)));
