@@ -74,6 +74,10 @@ class ConnectionCount:
         """The number of connections that count against the limits."""
         return len(self._clients)
 
+    def room(self) -> int:
+        """Return how many more connections of clients `max.connections` allows."""
+        return self.connections_max - len(self._clients)
+
     @property
     def overflow_count(self) -> int:
         return len(self._unidentified) + len(self._probes) + len(self._listings) + len(self._for_nodes)

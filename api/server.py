@@ -51,6 +51,8 @@ from kraft.errors import DamagedError, OlderCopyError, OtherHistoryError, WrongV
 from kraft.formation import set_journal_aside
 from logstore.set_aside import SET_ASIDE, time_label
 from metadata.access.credentials import Users
+from runtime.background.node_loop import NodeLoop
+from runtime.sockets.acceptor import Acceptor
 from runtime.system.allocator import keep_free_memory, release_memory_when_idle
 from wire.errors import RefusedError
 
@@ -142,7 +144,8 @@ def _run(
     """Run the node, and start it again if the cluster's metadata was restored or recovered while it ran (S22)."""
     while True:
         try:
-            return asyncio.run(serve(formation, is_new=is_new))
+            with asyncio.Runner(loop_factory=NodeLoop) as runner:
+                return runner.run(serve(formation, is_new=is_new))
         except (WrongVotersError, OlderCopyError) as error:
             raise ConfigError(str(error)) from None
         except OtherHistoryError as error:
@@ -238,6 +241,7 @@ class _Process:
         admit_older_brokers(config, tls, lambda: self._node.image)
         self._node.counts.certificate_ends_s = tls.ends_s
         self._served = ServedNode(KafkaContext(self._node, _kafka_settings(config), connections=self._connections))
+        self._acceptor = Acceptor(self._node.work_queue, self._node.tasks, room=self._connections.room)
         self._tasks = self._node.tasks.child()
         """The background tasks of the process, which are cancelled as soon as the node is asked to stop."""
 
@@ -296,6 +300,7 @@ class _Process:
                 tls=self._tls.kafka.get(address.name),
                 security=config.listener_security[address.name],
                 apis=apis,
+                acceptor=self._acceptor,
             )
             for address in config.kafka_listeners
         ]
@@ -308,7 +313,14 @@ class _Process:
         if self._parent is not None:
             app.middlewares.append(self._parent.failing.middleware())
         return [
-            HttpListener(app, at.host, at.port, self._tls.listener if at.tls else None, connections=self._connections)
+            HttpListener(
+                app,
+                at.host,
+                at.port,
+                self._tls.listener if at.tls else None,
+                self._connections,
+                acceptor=self._acceptor,
+            )
             for at in self._config.http_listeners
         ]
 

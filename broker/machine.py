@@ -21,6 +21,8 @@ from broker.place.node_place import NodePlace, Place
 from broker.quorum_membership import quorum_for
 from kraft.quorum import MetadataQuorum
 from logstore.storage import PosixStorage, Storage
+from runtime.background.node_loop import queue_of_loop
+from runtime.background.work_queue import WorkQueue
 
 if TYPE_CHECKING:
     from archive.store import Store
@@ -60,6 +62,7 @@ class Machine:
 
     Both bypass `storage`. So only a node's real process, whose storage is the real disk, switches this on.
     """
+    work_queue: Callable[[], WorkQueue] = queue_of_loop
     new_id: Callable[[], UUID] = uuid.uuid4
     quorum_for: QuorumFor = quorum_for
     open_store: Callable[[str], "Store"] = _open_store

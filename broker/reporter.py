@@ -62,6 +62,7 @@ class Reporter:
         remote: RemoteStorage,
         port_probes: PortProbes,
         unfit: UnfitHandover,
+        is_overloaded: Callable[[], bool],
         refusal: Callable[[], str | None],
     ) -> None:
         """`refusal` returns why the controller does not register this broker, or None."""
@@ -77,6 +78,7 @@ class Reporter:
         self._remote = remote
         self._port_probes = port_probes
         self._unfit = unfit
+        self._is_overloaded = is_overloaded
         self._refusal = refusal
         self._sources: list[Callable[[], Iterable[Finding]]] = []
         self._survey: PartitionSurvey | None = None
@@ -99,7 +101,8 @@ class Reporter:
         return BrokerReport(
             linked=linked[:NAMED_MAX],
             unreached=unreached[:NAMED_MAX],
-            requests_wait_ms=max(0, int(self.requests_wait_ms())),
+            # A full core makes requests wait for memory too. A handover would only move that load elsewhere (L9).
+            requests_wait_ms=0 if self._is_overloaded() else max(0, int(self.requests_wait_ms())),
             relieved_ms_ago=None if relieved_ms is None else max(0, int(self._clock.monotonic_ms() - relieved_ms)),
             hanging_transactions=self._coordinators.hanging_watch.summary,
             queues=self._coordinators.shares.troubles or UNSET,
@@ -129,7 +132,7 @@ class Reporter:
         for condition, text in found:
             counts[condition] += 1
             if counts[condition] <= FINDINGS_OF_A_KIND_MAX:
-                reported.append(ReportedFinding(self._broker_id, condition.label, text[:MAX_MESSAGE_CHARACTERS]))
+                reported.append(ReportedFinding(self._broker_id, condition.key, text[:MAX_MESSAGE_CHARACTERS]))
         return tuple(reported)
 
     def _reported_checks(self) -> tuple[str, ...]:
@@ -167,6 +170,11 @@ class Reporter:
     def full_broker_ids(self) -> set[int]:
         """The brokers whose disk is full or nearly full, according to the controller's last summary."""
         return {disk.broker_id for disk in full_disks_of(self._troubles)}.union(self._troubles.nearly_full or ())
+
+    def is_any_node_overloaded(self) -> bool:
+        """Return whether this node is overloaded, or another one according to the controller's last summary."""
+        reported = (one.condition for one in self._troubles.findings or ())
+        return self._is_overloaded() or any(key.startswith(Condition.NODE_OVERLOADED.key) for key in reported)
 
     def survey(self) -> PartitionSurvey:
         """Return the survey of the present image's partitions. It may have steps left."""

@@ -1,4 +1,4 @@
-"""Does long work on the event loop in short steps, so that other requests get their turn between the steps.
+"""Does long work on the event loop in short steps, so that other requests run between the steps.
 
 What the work iterates over must not change during a pause. So take a copy of any list or dict that other code changes.
 Even a short list can pause, because earlier work may have used up the step. So check a condition after the last pause,
@@ -8,17 +8,20 @@ and act on it without another.
 import asyncio
 import heapq
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Sequence
-from contextvars import Context
 from itertools import islice
 from time import perf_counter
 from typing import Any, Final, TypeVar
 
+from runtime.background.client_tasks import pause
+from runtime.background.node_loop import NodeLoop
+
 STEP_S: Final = 0.005
 """The length of a step: far below what a client notices, and long enough that the pauses cost next to nothing."""
-FULL_STEPS_MAX: Final = 4
-"""Once a turn of the loop has lasted as long as this many steps, further tasks in that turn get only a short step."""
-SHORT_STEP_SHARE: Final = 0.05
-"""The length of a short step, as a share of `STEP_S`. A hundred busy tasks then make a turn of 44 ms, not of 500 ms."""
+SHORT_STEP_S: Final = 0.00025
+"""The length of a step in an iteration that has lasted for four steps already.
+
+A hundred busy tasks then make an iteration of 44 ms, not of 500 ms.
+"""
 STEP_BYTES: Final = 512 << 10
 """Work that reads, checks, copies or sends records ends a step once it has handled this many bytes.
 
@@ -40,52 +43,43 @@ Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 
-class _StepClock:
-    """Knows when the running task must pause. All `Pace` objects of a task share its step until the task yields.
+class _Step:
+    """The step that the last task with a `Pace` has begun. Callbacks that belong to no task count as one task."""
 
-    asyncio does not say when a task has yielded. So the first step in a turn of the loop queues a callback, which runs
-    before any task of this turn can resume. Callbacks that belong to no task count as one task.
-    """
-
-    __slots__ = ("_due_s", "_loop", "_task", "_turn_began_s")
+    __slots__ = ("began_s", "iteration_began_s", "task_id")
 
     def __init__(self) -> None:
-        self._loop: asyncio.AbstractEventLoop | None = None
-        """The loop whose turn is being timed, or None between turns."""
-        self._task: asyncio.Task[Any] | None = None
-        self._turn_began_s = self._due_s = 0.0
+        self.task_id = 0
+        self.began_s = self.iteration_began_s = 0.0
 
-    def due_s(self) -> float:
+    def due_s(self, step_s: float) -> float:
         """Return the end of the running task's step, by `perf_counter`. Begin a step if the task has none."""
         loop = asyncio.get_running_loop()
-        task = asyncio.current_task(loop)
-        if loop is not self._loop:
-            loop.call_soon(self._on_next_turn, context=Context())
-            self._loop, self._task, self._turn_began_s = loop, task, perf_counter()
-            self._due_s = self._turn_began_s + STEP_S
-        elif task is not self._task:
-            now_s = perf_counter()
-            is_crowded = now_s - self._turn_began_s >= FULL_STEPS_MAX * STEP_S
-            self._task, self._due_s = task, now_s + (SHORT_STEP_SHARE * STEP_S if is_crowded else STEP_S)
-        return self._due_s
-
-    def _on_next_turn(self) -> None:
-        self._loop = self._task = None
+        if not isinstance(loop, NodeLoop):
+            return perf_counter() + step_s
+        iteration_began_s, task_id = loop.iterations.began_s, id(asyncio.current_task(loop))
+        if task_id != self.task_id or iteration_began_s != self.iteration_began_s:
+            self.task_id, self.iteration_began_s, self.began_s = task_id, iteration_began_s, perf_counter()
+        is_crowded = self.began_s - iteration_began_s >= 4 * STEP_S
+        return self.began_s + (min(step_s, SHORT_STEP_S) if is_crowded else step_s)
 
 
-_CLOCK: Final = _StepClock()
+_STEP: Final = _Step()
 
 
 class Pace:
-    """Pauses long work whenever its task has run for `STEP_S`. Create it on the event loop.
+    """Pauses long work whenever its task has run for a step. Create it on the event loop.
 
-    A new `Pace` continues the step that its task is in, so many short pieces of work pause as one long piece does.
+    On a `NodeLoop`, a new `Pace` continues the step that its task is in. So many short pieces of work pause as one long
+    piece does.
     """
 
-    __slots__ = ("_due_s",)
+    __slots__ = ("_due_s", "_step_s")
 
-    def __init__(self) -> None:
-        self._due_s = _CLOCK.due_s()
+    def __init__(self, step_s: float | None = None) -> None:
+        """`step_s` replaces `STEP_S`, for work that lasts long and must not be noticed by small requests."""
+        self._step_s = STEP_S if step_s is None else step_s
+        self._due_s = _STEP.due_s(self._step_s)
 
     @property
     def is_due(self) -> bool:
@@ -94,8 +88,8 @@ class Pace:
 
     async def pause_if_due(self) -> None:
         if perf_counter() >= self._due_s:
-            await asyncio.sleep(0)
-            self._due_s = _CLOCK.due_s()
+            await pause()
+            self._due_s = _STEP.due_s(self._step_s)
 
     async def collect(self, items: Iterable[Item]) -> list[Item]:
         """Return the items as a list, and pause between items when that is due. Pass a generator that computes them."""

@@ -1185,6 +1185,8 @@ class BrokerRatesData(TypedDict):
     broker_id: int
     samples: list[BrokerRates] | None
     """The broker's rates for each 5 s, the oldest first. Null if the broker did not answer."""
+    busy_percent: float | None
+    """How full the broker's core was in the last seconds, from 0 to 100. Null if the broker did not say."""
 
 
 class Readiness(TypedDict):

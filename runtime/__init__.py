@@ -2,7 +2,7 @@
 
 It knows nothing of topics, records or Raft, and imports no other package of Kraft.
 
-- `background/` has the owner of tasks, the timer and the backoff.
+- `background/` has the event loop with its queue of clients' work, the owner of tasks, the timer and the backoff.
 - `sockets/` has what asyncio lacks for ports and connections.
 - `tls/` builds the TLS contexts.
 - `system/` has what differs between Linux and macOS.

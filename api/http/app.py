@@ -11,6 +11,8 @@ Invariants: bad input is never answered with 500. A failure is never answered wi
 from __future__ import annotations
 
 import re
+from asyncio import current_task
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import hdrs, web
@@ -24,7 +26,6 @@ from api.http.forwarding.forwarder import FORWARDER, Forwarder
 from api.http.groups.lag_history import LAG_HISTORY, LagHistory
 from api.http.listener import GuardedConnection
 from api.http.metrics.group_series import GROUP_SERIES, GroupSeries
-from api.http.metrics.loop_delay import LOOP_DELAY, LoopDelay
 from api.http.protocol.errors import (
     METHOD_NOT_ALLOWED,
     NOT_FOUND,
@@ -46,16 +47,18 @@ from api.http.routing.admission import admit
 from api.http.routing.context import CONTEXT, Context, context_of
 from api.http.routing.dispatch import DISPATCHER, Dispatcher
 from api.http.routing.expected_cluster import CLUSTER_HEADER, check_expected_cluster, name_cluster
+from api.http.routing.overload import flow_of
 from api.http.routing.paths import is_forwarded
 from api.http.routing.route import READING_METHODS, route_of
 from api.http.routing.without_metadata import doubt_absence, doubt_login
 from api.http.schemas.foreign_registry import RegistryOverHttp
 from api.http.streams.events import HEADERS, LAST_EVENT_ID, try_again_event
-from api.http.streams.search import SEARCH_TURNS, SearchTurns
+from api.http.streams.search import SEARCH_SLOTS, SearchSlots
 from api.http.streams.tails import TAILS, Tails
 from api.http.writes.joined_writes import JOINED_WRITES, JoinedWrites
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
+from runtime.background.client_tasks import CLIENT_TASKS, ClientRequest
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -84,10 +87,9 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
     joined_writes = app[JOINED_WRITES] = JoinedWrites(context)
     serve_calls(context, instances)
     app[TAILS] = Tails(context)
-    app[SEARCH_TURNS] = SearchTurns()
+    app[SEARCH_SLOTS] = SearchSlots(node.work_queue)
     app[GROUP_SERIES] = GroupSeries(context)
     app[LAG_HISTORY] = LagHistory(context)
-    loop_delay = app[LOOP_DELAY] = LoopDelay()
     foreign_registry = node.schemas.foreign = RegistryOverHttp(settings.schema_registry_url)
     node.schemas.is_foreign = bool(settings.schema_registry_url)
     app[DISPATCHER] = Dispatcher(app, _answer, STAGES)
@@ -100,7 +102,6 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
         await transactional_ids.close()
         await context.tasks.close()
         await instances.close()
-        loop_delay.close()
         await foreign_registry.close()
         await forwarder.close()
 
@@ -111,7 +112,8 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
 async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Run the handler of a request and finish its answer. Every request of the application passes through here."""
     context = context_of(request)
-    request_bytes = count_request_bytes(context.in_flight)
+    request_bytes, task = count_request_bytes(context.in_flight), current_task()
+    CLIENT_TASKS[task] = ClientRequest(context.node.work_queue, partial(flow_of, request))
     try:
         response = await _handle(request, handler)
         if not response.prepared:
@@ -127,6 +129,7 @@ async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
         return response
     finally:
         request_bytes.release()
+        del CLIENT_TASKS[task]
 
 
 async def _compress_and_send(request: web.Request, response: web.Response, request_bytes: RequestBytes) -> None:

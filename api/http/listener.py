@@ -23,6 +23,7 @@ from api.http.protocol.sending import UnsentAnswers
 from api.http.routing.context import CONTEXT
 from api.http.routing.dispatch import DISPATCHER
 from api.http.routing.overflow import OverflowSlot
+from api.http.routing.overload import overloaded
 from broker.batch_checks import BatchSample
 from broker.configuration.config_values import Listener
 from broker.event_log import logger
@@ -32,9 +33,11 @@ from runtime.sockets.host_names import addresses_to_bind
 from runtime.sockets.unsent_bytes import can_send
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
     from ssl import SSLContext
 
     from api.http.routing.context import Context
+    from runtime.sockets.acceptor import Acceptor
 
 CHECK_S: Final = 1.0
 """How often a listener checks that its clients read their answers."""
@@ -232,7 +235,11 @@ class HttpListener:
         port: int,
         ssl_context: SSLContext | None = None,
         connections: ConnectionCount | None = None,
+        *,
+        acceptor: Acceptor | None = None,
     ) -> None:
+        """Without an `acceptor`, asyncio accepts all connections at once."""
+        self._acceptor = acceptor
         self._app = app
         self.address = Listener("http" if ssl_context is None else "https", host or "", port)
         self._ssl_context = ssl_context
@@ -259,7 +266,10 @@ class HttpListener:
         """Bind and listen. Raises OSError (address in use, not permitted, no such host)."""
         self._app.freeze()
         self._connections = GuardedServer(self._app, self._count)
-        self._server = await asyncio.get_running_loop().create_server(
+        create_server: Callable[..., Awaitable[asyncio.Server]] = asyncio.get_running_loop().create_server
+        if self._acceptor is not None:
+            create_server = partial(self._acceptor.create_server, refusal=_encode_response(overloaded()))
+        self._server = await create_server(
             self._connections,
             await addresses_to_bind(self.address.host) or None,
             self.address.port,

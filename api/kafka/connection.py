@@ -12,6 +12,7 @@ Invariants:
 - Answers leave in the order of their requests, and each leaves once. A Produce with acks=0 has no answer.
 - The settings bound the memory of a connection. When too many answers are pending, or the client does not read its
   answers, the connection stops handling requests, and then stops reading them.
+- On an overloaded node, a client's requests wait in their order, and none is refused (L9). Followers never wait.
 """
 
 import asyncio
@@ -53,6 +54,7 @@ from broker.fetches.rack_reader import RackReader  # noqa: TC001 - the compiler 
 from broker.fetches.refills import WINDOW_REQUESTS
 from broker.metrics import FOLLOWERS
 from kraft.peers.mutual_tls import is_certificate_of
+from runtime.background.work_queue import PROGRAM_LENGTH_MAX, Admission, Flow, WorkQueue
 from runtime.sockets.dead_peers import watch_for_dead_peer
 from wire.answer_errors import error_codes
 from wire.codec import TooManyEntriesError
@@ -128,11 +130,14 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._on_answered = self._counts.on_answer
         self._on_open = on_open
         self._on_lost = on_lost
+        self._queue: WorkQueue = context.node.work_queue
+        self._is_queued = False
+        """Whether the next request waits in the node's `WorkQueue`."""
         self._order = RequestOrder()
         self._repeated = RepeatedProduces(self, self._order, on_answer=self._answer_soon)
         self._answers_soon = False
         self._incoming = IncomingRequests(
-            self._account, context.settings.request_bytes_max, buffers, on_admitted=self._read_on
+            self._account, context.settings.request_bytes_max, buffers, self._queue, on_admitted=self._read_on
         )
         self._outgoing: OutgoingAnswers
         self._transport: asyncio.Transport | None = None
@@ -245,11 +250,17 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     # -- requests -------------------------------------------------------------------------------------------------
 
-    def _handle_all(self) -> None:
-        """Handle requests up to the limits, write the answers that are ready, and pause or resume reading."""
+    def _handle_all(self, *, is_admitted: bool = False) -> None:
+        """Handle requests up to the limits, write the answers that are ready, and pause or resume reading.
+
+        `is_admitted` says that the first request has waited in the node's `WorkQueue`.
+        """
         out: list[Buffer] = []
         try:
-            while self._unhandled and self._may_handle(self._unhandled[0]):
+            while (
+                self._unhandled and self._may_handle(self._unhandled[0]) and (is_admitted or not self._waits_for_core())
+            ):
+                is_admitted = False
                 if not self._handle_series(out) and self._handle(self._unhandled.popleft(), out) >= WRITE_AT_BYTES:
                     self._outgoing.write(out)
                     out = []
@@ -271,6 +282,22 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._read_on()
         if self._is_draining and not self._pending and not self._unhandled:
             self._close()
+
+    def _waits_for_core(self) -> bool:
+        """Return whether the next request waits in the node's `WorkQueue`, and put it there if it must wait."""
+        if not self._is_queued and self._queue.must_wait() and self.is_client:
+            self._is_queued, frame = True, self._unhandled[0]
+            flow = Flow(frame.api.name, self.address, (frame.header.client_id or "")[:PROGRAM_LENGTH_MAX])
+            self._queue.add(flow, self._on_admission)
+        return self._is_queued
+
+    def _on_admission(self, _admission: Admission) -> None:
+        asyncio.get_running_loop().call_soon(self._handle_admitted)
+
+    def _handle_admitted(self) -> None:
+        self._is_queued = False
+        if self._transport is not None:
+            self._handle_all(is_admitted=True)
 
     def _may_handle(self, frame: RequestFrame) -> bool:
         """Return whether the request can be handled now. A request for leaders also ends a long poll that delays it."""

@@ -16,6 +16,7 @@ from api.kafka.registry import SERVED, VERSIONS, ServedApis
 from broker.access.listener_security import OPEN, ListenerSecurity
 from broker.configuration.config_values import Listener
 from runtime.background.timer import Timer
+from runtime.sockets.acceptor import Acceptor
 from runtime.sockets.closing_ports import close_port
 from runtime.sockets.host_names import addresses_to_bind
 from wire.connection import ReceiveBuffers
@@ -35,7 +36,10 @@ class KafkaListener:
         tls: ssl.SSLContext | None = None,
         security: ListenerSecurity = OPEN,
         apis: ServedApis = SERVED,
+        acceptor: Acceptor | None = None,
     ) -> None:
+        """Without an `acceptor`, asyncio accepts all connections at once."""
+        self._acceptor = acceptor
         self.listener_context = ListenerContext(
             context, address.name, is_replication=is_replication, served=VERSIONS, security=security
         )
@@ -67,7 +71,7 @@ class KafkaListener:
 
     async def start(self) -> None:
         """Bind and listen. Raises OSError (address in use, not permitted, no such host)."""
-        self._server = await asyncio.get_running_loop().create_server(
+        self._server = await (self._acceptor or asyncio.get_running_loop()).create_server(
             self._connect,
             await addresses_to_bind(self.address.host) or None,
             self.address.port,

@@ -1,6 +1,7 @@
 """Answers the calls that arrive over record links, each in a task that its caller can cancel.
 
 The calls may run in any order. A caller that needs an order waits for each answer before it sends its next call.
+On an overloaded node they wait in its `WorkQueue`. They are never refused there, because the caller has begun the work.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ from broker.calls.messages import CANCEL, Request, failure_of
 from broker.calls.record_connection import RecordConnection
 from broker.errors import OutcomeUnknownError
 from runtime.background.tasks import Tasks
+from runtime.background.work_queue import URGENT_SHARES, Flow, WorkQueue
 from wire.errors import RefusedError
 from wire.frames import ReceiveBuffers
 
@@ -21,8 +23,9 @@ Connection = RecordConnection[Request]
 
 
 class IncomingRecordCalls(CallHandlers):
-    def __init__(self, buffers: ReceiveBuffers, tasks: Tasks) -> None:
+    def __init__(self, buffers: ReceiveBuffers, tasks: Tasks, queue: WorkQueue) -> None:
         super().__init__()
+        self._queue = queue
         self.on_backlog_change: Callable[[int], None] = lambda _: None
         """Called with each increase or decrease in the bytes of replies that wait because callers read slowly."""
         self._buffers = buffers
@@ -51,6 +54,8 @@ class IncomingRecordCalls(CallHandlers):
             self._calls[key].cancel()
 
     async def _answer(self, connection: Connection, request: Request) -> None:
+        if self._queue.must_wait() and request.name in self._handlers:
+            await self._queue.wait(Flow(f"forwarded {request.name}", f"node {request.broker_id}", "", URGENT_SHARES))
         try:
             connection.queue((request.number, await self.handle_request(request)))
         except (RefusedError, OutcomeUnknownError) as error:

@@ -57,7 +57,7 @@ class RecordLinks:
     """This broker's record links to other brokers. A link is opened for its first call. Use it on the node's loop."""
 
     def __init__(self, node: NodeContext, buffers: ReceiveBuffers, connect: Connect) -> None:
-        self.incoming = IncomingRecordCalls(buffers, node.tasks)
+        self.incoming = IncomingRecordCalls(buffers, node.tasks, node.work_queue)
         self._connecting = node.tasks.child()
         self.incoming.serve(Relay, self._relay)
         self._node = node

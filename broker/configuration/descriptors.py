@@ -13,11 +13,12 @@ from typing import Final
 from broker.configuration.node_config import NodeConfig
 from runtime.system.limits import raise_open_files_limit
 
-OTHERS: Final = 350
+OTHERS: Final = 400
 """The descriptors reserved for everything except clients and segments.
 
 These are the listeners, the peer link, connections to other nodes, the journal, locks and the interpreter's own files.
-Up to 150 of them are the reserve for connections above `max.connections` (`api/connection_count.py`).
+Up to 150 of them are the reserve for connections above `max.connections` (`api/connection_count.py`), and 32
+more are for accepted sockets that wait (`runtime/sockets/acceptor.py`).
 """
 OPEN_FILES_MIN: Final = 16
 CONNECTIONS_MIN: Final = 16

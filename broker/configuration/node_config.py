@@ -299,7 +299,7 @@ class NodeConfig:
     )
     log_max_open_files: int = setting(
         "log.max.open.files", Integer(16, 1_000_000), 1_000,
-        "Maximum open segment files in all log directories together. If this number plus `max.connections` plus 350 "
+        "Maximum open segment files in all log directories together. If this number plus `max.connections` plus 400 "
         "exceeds `ulimit -Hn`, the node lowers both settings and logs a warning.",
     )
     cleaning: CleaningSettings = field(default_factory=CleaningSettings)

@@ -8,11 +8,10 @@ so that it takes no memory in a cluster without groups.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from broker.coordination.effects import Call
 from broker.coordination.host import CoordinatorHost, internal_topic
@@ -22,7 +21,7 @@ from broker.groups.held_commits import HeldCommits
 from broker.groups.log_events import EVENTS
 from broker.groups.offset_audit import OffsetAudit, moves_back
 from broker.groups.rebalance_log import RebalanceLog
-from broker.now_or_later import NowOrLater, settle, then
+from broker.now_or_later import NowOrLater, then
 from broker.steps import collect, keep
 from metadata import topic_names
 from runtime.background.backoff import wait_for_event
@@ -55,57 +54,9 @@ UNPREPARED_OFFSETS_MAX: Final = 500
 OFFSETS_TOPIC: Final = topic_names.OFFSETS_TOPIC
 EXPIRING_AT_ONCE: Final = 20
 TOMBSTONES_RETRY_S: Final = 1.0
-HEARTBEATS_AT_ONCE: Final = 20
-"""How many heartbeats that may change a group of KIP-848 begin in one turn of the loop. There is a limit because all
-members of a large group send such a heartbeat in a rebalance."""
 
 Response = TypeVar("Response")
 T = TypeVar("T")
-
-
-class TurnLimit:
-    """Spreads requests that many clients send at once over several turns of the event loop.
-
-    In one turn the loop reads all sockets that are ready, and timers and other requests wait until the turn ends.
-    Invariant: the work begins in the order of its requests, even if their clients have disconnected meanwhile.
-
-    Begins at most `count_max` pieces of work in one turn of the loop, and queues the rest for later turns.
-    """
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, count_max: int) -> None:
-        self._loop = loop
-        self._count_max = count_max
-        self._count = 0  # in this turn
-        self._waiting: deque[tuple[Callable[[], NowOrLater[Any]], asyncio.Future[Any]]] = deque()
-
-    def run(self, work: Callable[[], NowOrLater[T]]) -> NowOrLater[T]:
-        """Call `work` now, or in a later turn if this turn has reached the limit. Return its answer or a future."""
-        if self._count < self._count_max:
-            self._take_place()
-            return work()
-        answer: asyncio.Future[Any] = self._loop.create_future()
-        self._waiting.append((work, answer))
-        return answer
-
-    def _take_place(self) -> None:
-        if not self._count:
-            self._loop.call_soon(self._on_next_turn)
-        self._count += 1
-
-    def _on_next_turn(self) -> None:
-        self._count = 0
-        while self._waiting and self._count < self._count_max:
-            work, answer = self._waiting.popleft()
-            # The work of a client that has disconnected does not count toward the limit. Only the limits of open
-            # connections keep this queue short, so such work could otherwise pile up.
-            if not answer.cancelled():
-                self._take_place()
-            try:
-                begun = work()
-            except Exception as error:  # noqa: BLE001 - the caller gets it from the future
-                begun = self._loop.create_future()
-                begun.set_exception(error)
-            settle(answer, begun)
 
 
 class GroupHost(CoordinatorHost["GroupShard"]):
@@ -122,7 +73,6 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         self.settings = settings
         self._has_transactions = has_transactions
         self._topics_deleted = asyncio.Event()
-        self._heartbeats = TurnLimit(node.loop, HEARTBEATS_AT_ONCE)
         self._held: dict[int, HeldCommits] = {}
         self._rebalance_log = RebalanceLog(node.loop)
         self.audit = OffsetAudit(node.loop)
@@ -209,9 +159,6 @@ class GroupHost(CoordinatorHost["GroupShard"]):
 
     def consumer_heartbeat(self, beat: Heartbeat) -> NowOrLater[ConsumerGroupHeartbeatResponse]:
         """Handle a heartbeat of KIP-848. An answer with a new epoch or assignment waits until the log commits it."""
-        return self._heartbeats.run(partial(self._ask_heartbeat, beat))
-
-    def _ask_heartbeat(self, beat: Heartbeat) -> NowOrLater[ConsumerGroupHeartbeatResponse]:
         call: Call[ConsumerGroupHeartbeatResponse] = Call()
         answer = self._ask(beat.request.group_id, call, lambda core, now: core.consumers.heartbeat(call, beat, now))
         return _or_refusal(answer, ConsumerGroupHeartbeatResponse)

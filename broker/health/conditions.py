@@ -101,10 +101,16 @@ class Condition(Enum):
         "operate/security.md#choose-or-change-the-address",
     )
     CERTIFICATE_EXPIRES = ("warning", "A node's certificate expires soon.", "operate/security.md#renew-certificates")
+    NODE_OVERLOADED_NOTICE = ("notice", "Clients ask more of a node than its core can do.", "operate/overload.md")
+    NODE_OVERLOADED = (
+        "warning",
+        "An overloaded node has refused or delayed requests for over a minute.",
+        "operate/overload.md",
+    )
     REQUESTS_WAIT = (
         "critical",
-        "Requests wait at an overloaded node.",
-        "operate/network-failures.md#a-node-is-overloaded-requests-wait",
+        "Requests wait for memory that a node's clients hold.",
+        "operate/overload.md#requests-wait-for-memory",
     )
     CLIENTS_UNSERVED = (
         "critical",
@@ -213,11 +219,16 @@ class Condition(Enum):
 
     @property
     def label(self) -> str:
-        """The name that users see, such as `disk_full`."""
+        """The name that users see, such as `disk_full`. `X_NOTICE` is a milder form of `X`, and has its name."""
+        return self.key.removesuffix("_notice")
+
+    @property
+    def key(self) -> str:
+        """The name by which nodes report this row to each other."""
         return self.name.lower()
 
 
-CONDITIONS: Final = {condition.label: condition for condition in Condition}
+CONDITIONS: Final = {condition.key: condition for condition in Condition}
 FOUND_BY_COMMAND: Final = frozenset(
     {Condition.CLUSTER_DOWN, Condition.NODE_NOT_READY, Condition.ADDRESS_CHANGED, Condition.CERTIFICATE_EXPIRES}
 )

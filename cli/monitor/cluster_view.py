@@ -142,6 +142,7 @@ class ClusterView:
             "node_id": broker["broker_id"],
             "state": _state_of(broker, poller),
             "cpu_percent": None if rates is None else _rounded(rates.cpu_percent),
+            "busy_percent": None if rates is None or rates.busy_percent is None else _rounded(rates.busy_percent),
             "memory_bytes": None if counts is None else int(counts.memory_bytes),
             "free_bytes": None if counts is None or counts.free_bytes is None else int(counts.free_bytes),
             "requests_per_s": None if rates is None else _rounded(rates.requests),

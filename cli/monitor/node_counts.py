@@ -14,9 +14,10 @@ _TRAFFIC: Final = {
 }
 _REQUESTS: Final = ("kafka_network_requestmetrics_requests_total", "kraft_http_requests_total")
 _CPU: Final = "process_cpu_seconds_total"
+_BUSY: Final = "kraft_event_loop_busy_seconds_total"
 _MEMORY: Final = "process_resident_memory_bytes"
 _FREE: Final = "kraft_log_directory_free_bytes"
-_WANTED: Final = frozenset({*_TRAFFIC, *_REQUESTS, _CPU, _MEMORY, _FREE})
+_WANTED: Final = frozenset({*_TRAFFIC, *_REQUESTS, _CPU, _BUSY, _MEMORY, _FREE})
 _OF_FOLLOWERS: Final = ("FetchFollower", "Fetch")
 """The request labels that do not count as requests of clients. `Fetch` is `FetchFollower` plus `FetchConsumer`."""
 
@@ -38,6 +39,8 @@ class NodeCounts(NamedTuple):
     """The free space of the log directory that has the least. None if no log directory works."""
     traffic: Traffic
     topics: Mapping[str, Traffic]
+    busy_s: float | None = None
+    """The time in which the node's event loop was busy. None for a node before 0.7.0."""
 
 
 class NodeRates(NamedTuple):
@@ -48,6 +51,8 @@ class NodeRates(NamedTuple):
     requests: float
     traffic: Traffic
     topics: Mapping[str, Traffic]
+    busy_percent: float | None = None
+    """How full the node's core is, where 100 means that the node can do no more, whatever its CPU limit."""
 
 
 def total(traffics: Iterable[Traffic]) -> Traffic:
@@ -82,6 +87,7 @@ def parse_counts(text: str) -> NodeCounts:
         free_bytes=min(free, default=None),
         traffic=Traffic(**total),
         topics={topic: Traffic(**counts) for topic, counts in topics.items()},
+        busy_s=sums.get(_BUSY),
     )
 
 
@@ -96,9 +102,11 @@ def rates_between(before: Reading[NodeCounts], after: Reading[NodeCounts]) -> No
     def rate(was: Traffic, now: Traffic) -> Traffic:
         return Traffic(*(max(0.0, end - start) / elapsed_s for start, end in zip(was, now, strict=True)))
 
+    busy_s = None if new.busy_s is None else new.busy_s - (old.busy_s or 0.0)
     return NodeRates(
         cpu_percent=100 * (new.cpu_s - old.cpu_s) / elapsed_s,
         requests=max(0.0, new.requests - old.requests) / elapsed_s,
         traffic=rate(old.traffic, new.traffic),
         topics={topic: rate(old.topics.get(topic, Traffic()), counts) for topic, counts in new.topics.items()},
+        busy_percent=None if busy_s is None else 100 * min(max(busy_s / elapsed_s, 0.0), 1.0),
     )

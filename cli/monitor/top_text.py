@@ -69,6 +69,10 @@ def _growth(row: Row) -> str:
     return f"{'grows' if growth > 0 else 'falls'} {abs(growth):,.0f}/s"
 
 
+def _percent(key: str) -> Callable[[Row], str]:
+    return lambda row: "-" if row[key] is None else f"{row[key]:.0f}%"
+
+
 def _behind_most(row: Row) -> str:
     return "" if row["max_lag_topic_name"] is None else f"{row['max_lag_topic_name']}-{row['max_lag_partition_id']}"
 
@@ -83,7 +87,8 @@ STATE_WORDS: Final = {"down": OFFLINE, "fenced": OFFLINE, "no answer": "unreacha
 NODES: Final = (
     _Column("NODE", lambda row: str(row["node_id"]), to_right=False),
     _Column("STATE", lambda row: STATE_WORDS.get(row["state"]) or row["state"], to_right=False),
-    _Column("CPU", lambda row: "-" if row["cpu_percent"] is None else f"{row['cpu_percent']:.0f}%"),
+    _Column("BUSY", _percent("busy_percent")),
+    _Column("CPU", _percent("cpu_percent")),
     _Column("MEMORY", _size("memory_bytes")),
     _Column("REQ/S", _number("requests_per_s")),
     *_TRAFFIC,

@@ -12,6 +12,7 @@ from broker.replication.unserved_clients import UnservedClients
 from metadata.image import Image
 from runtime.background.backoff import Alarm
 from runtime.background.tasks import Tasks, raise_bug
+from runtime.background.work_queue import WorkQueue
 
 
 def stand_in_node(**attributes: object) -> SimpleNamespace:
@@ -25,6 +26,7 @@ def stand_in_node(**attributes: object) -> SimpleNamespace:
         "clock_check": ClockCheck(1, clock, image=lambda: Image.empty("cluster"), is_registered=lambda: True),
         "loop": asyncio.get_running_loop(),
         "tasks": Tasks(raise_bug),
+        "work_queue": WorkQueue(),
         "leader_changes": Alarm(),
         "is_out_of_touch": False,
         "has_cut_links": False,

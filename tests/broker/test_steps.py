@@ -1,6 +1,7 @@
 """Long work yields to the event loop, also when it consists of many short pieces."""
 
 import asyncio
+import itertools
 
 import pytest
 
@@ -8,6 +9,8 @@ from broker import steps
 from broker.calls.handlers import CallHandlers
 from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
+from runtime.background import node_loop
+from runtime.background.node_loop import NodeLoop
 from wire.errors import ErrorCode, RefusedError
 
 PIECE_S = steps.STEP_S / 25
@@ -31,7 +34,8 @@ class Work:
                 self.longest_turn_s = max(self.longest_turn_s, self.now_s - began_s)
             return task.result()
 
-        return asyncio.run(watch_turns())
+        with asyncio.Runner(loop_factory=NodeLoop) as runner:
+            return runner.run(watch_turns())
 
     async def pauses(self, work):
         """Await the work, and return whether the loop ran meanwhile."""
@@ -49,6 +53,9 @@ class Question(BrokerCall[int], frozen=True):
 def work(monkeypatch):
     work = Work()
     monkeypatch.setattr(steps, "perf_counter", lambda: work.now_s)
+    # No two iterations of a real loop begin at the same time.
+    ticks = itertools.count()
+    monkeypatch.setattr(node_loop, "perf_counter", lambda: work.now_s + 1e-12 * next(ticks))
     return work
 
 

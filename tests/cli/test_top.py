@@ -64,6 +64,13 @@ def test_a_node_that_started_again_counts_from_zero():
     assert {"orders": found.traffic} == found.topics
 
 
+def test_a_core_is_as_full_as_its_loop_was_busy_and_an_older_node_does_not_say():
+    older = METRICS.format(records=1, seconds=1)
+    before, after = (parse_counts(f"{older}\nkraft_event_loop_busy_seconds_total {busy_s}") for busy_s in (3, 4.5))
+    assert 75.0 == rates_between(Reading(10.0, before), Reading(12.0, after)).busy_percent
+    assert None is rates_between(Reading(10.0, parse_counts(older)), Reading(12.0, parse_counts(older))).busy_percent
+
+
 def test_lag_that_only_waits_for_the_next_commit_does_not_grow(monkeypatch):
     """Both groups are read every second; one commits every fifth second, the other has stopped."""
     moment = itertools.count()
@@ -91,7 +98,7 @@ def test_lag_that_only_waits_for_the_next_commit_does_not_grow(monkeypatch):
 @pytest.mark.parametrize("space", [Space(80, 22), Space(60, 12), Space(40, 8), Space(200, 60)])
 def test_a_report_fits_the_screen(space):
     traffic = {"records_in_per_s": 1234567.0, "bytes_in_per_s": 1e9, "bytes_out_per_s": 1e9, "requests_per_s": 12345.0}
-    facts = {"state": "fenced", "cpu_percent": 180.0, "memory_bytes": 7e8, "free_bytes": 8e11}
+    facts = {"state": "fenced", "cpu_percent": 180.0, "busy_percent": 100.0, "memory_bytes": 7e8, "free_bytes": 8e11}
     lag = {
         "type": "CONSUMER",
         "members_count": 3,

@@ -11,6 +11,7 @@ from tests.simulation.everything.course import EverythingCourse
 from tests.simulation.everything.faults import MachineFaults
 from tests.simulation.few_producers import FewProducersCourse
 from tests.simulation.flapping_links import FlappingLinks
+from tests.simulation.floods import FloodCourse
 from tests.simulation.groups.course import GroupCourse, GroupNemesis
 from tests.simulation.late_joins import LateJoinCourse
 from tests.simulation.mirrors.course import MirrorCourse
@@ -44,6 +45,7 @@ from tests.simulation.transactions.scenarios import SCENARIOS
 REPLICATION: Final = "replication"
 CLOCKS: Final = "clocks"
 SLOW_DISKS: Final = "slow-disks"
+FLOODS: Final = "floods"
 LATE_JOINS: Final = "late-joins"
 FEW_PRODUCERS: Final = "few-producers"
 OUTAGES: Final = "outages"
@@ -79,6 +81,7 @@ KINDS: Final = {
     REPLICATION: Kind(ReplicationCourse, Nemesis),
     CLOCKS: Kind(ClockCourse, OnlyClocks),
     SLOW_DISKS: Kind(SlowDiskCourse, Nemesis),
+    FLOODS: Kind(FloodCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     LATE_JOINS: Kind(LateJoinCourse, Nemesis),
     FEW_PRODUCERS: Kind(FewProducersCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     OUTAGES: Kind(OutageCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),

@@ -18,6 +18,7 @@ from broker.place.node_place import Placement
 from logstore.redo_keeper import IDENTITY_FILE
 from logstore.storage import Bytes, replace_file
 from tests.logstore.simulated_storage import SimulatedFile, SimulatedStorage
+from tests.simulation.core import Core
 from tests.simulation.virtual_loop import CURRENT_PROCESS, MACHINE_EPOCH_MS, ProcessDeath, VirtualLoop
 from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
@@ -210,6 +211,7 @@ class SimulatedMachine:
         self.clock = Clock(loop)
         self.disk = Disk(self.clock)
         self.sync_s = (0.0001, 0.001)
+        self.core = Core(loop)
         self._loop = loop
         self._rng = rng
         self.begin_directory()
@@ -230,6 +232,7 @@ class SimulatedMachine:
             place_of=lambda _config: self.place,
             threads=lambda _count, _name: threads,
             job_threads=lambda _count, _name: threads,
+            work_queue=self.core.new_queue,
             new_id=self._new_id,
             quorum_for=quorum_for,
             open_store=lambda _url: store,

@@ -39,11 +39,13 @@ from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.deciding.fitness import Impairment
 from metadata.directory_proofs import Verdict, judge
 from metadata.image import Image, Partition, Topic
+from runtime.background import work_queue
 from tests.broker.replication import model_mutants
 from tests.simulation.kinds import (
     CLOCKS,
     FEW_PRODUCERS,
     FLAPPING,
+    FLOODS,
     LATE_JOINS,
     OPERATOR,
     OUTAGES,
@@ -404,6 +406,15 @@ def stamps_by_its_own_clock() -> Iterator[None]:
 @mutant("a node with a wrong clock keeps its leaderships", "S20", kind=CLOCKS)
 def leads_with_a_wrong_clock() -> Iterator[None]:
     with patch.object(UnfitHandover, "_unconfirmed", lambda _: [Impairment.WRONG_CLOCK]):
+        yield
+
+
+# ---- overload
+
+
+@mutant("an iteration starts all queued work, which delays the heartbeats", "L9", kind=FLOODS)
+def queued_work_delays_heartbeats() -> Iterator[None]:
+    with patch.multiple(work_queue, ALLOWANCE_S_MIN=60.0, ALLOWANCE_S_MAX=60.0):
         yield
 
 

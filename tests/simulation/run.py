@@ -17,6 +17,7 @@ import structlog
 
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.cluster import SimulatedCluster, simulated_cluster
+from tests.simulation.core import crowd_cores
 from tests.simulation.kinds import KINDS, REPLICATION
 from tests.simulation.virtual_loop import CURRENT_PROCESS
 
@@ -115,6 +116,7 @@ def run(seed: int, *, without: frozenset[str] = frozenset(), kind: str = REPLICA
     ran, parts = RunResult(seed, kind), KINDS[kind]
     nodes_count, voters_count = parts.sizes[seed % len(parts.sizes)]
     with simulated_cluster(seed, parts.cluster, nodes_count=nodes_count, voters_count=voters_count) as cluster:
+        crowd_cores([machine.core for machine in cluster.machines.values()], seed)
         nemesis = parts.nemesis(cluster, without=without)
         events = EventLog(cluster)
         course = parts.course(cluster, nemesis)

@@ -37,6 +37,8 @@ class OsProcess:
         self.address = address
         self.is_alive = True
         self.is_stopped = False
+        self.is_busy = False
+        """Whether its loop is in a long iteration. Callbacks then wait too, but the quorum's thread still runs."""
         self.context = copy_context()
         self.context.run(CURRENT_PROCESS.set, self)
         self.on_killed: list[Callable[[], None]] = []
@@ -60,6 +62,17 @@ class OsProcess:
         The original handles go back into the loop's queue, so that a callback can still cancel a later one.
         """
         self.is_stopped = False
+        self._run_due()
+
+    def be_busy(self, for_s: float) -> None:
+        def end() -> None:
+            self.is_busy = False
+            self._run_due()
+
+        self.is_busy = True
+        asyncio.get_running_loop().call_later(for_s, end, context=Context())
+
+    def _run_due(self) -> None:
         due, self._due = self._due, []
         asyncio.get_running_loop()._ready.extend(due)
 
@@ -73,7 +86,7 @@ class OsProcess:
         """Run a callback in its own context, which is already active."""
         if not self.is_alive:
             return
-        if self.is_stopped:
+        if self.is_stopped or self.is_busy:
             self._due.append(handle())
         else:
             with contextlib.suppress(ProcessDeath):

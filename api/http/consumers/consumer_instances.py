@@ -5,7 +5,6 @@ Confluent's REST proxy, Pandaproxy, Karapace and the Strimzi bridge. As in those
 commits N+1, the next offset to read.
 """
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Annotated, Any, Final
@@ -46,6 +45,7 @@ from metadata.access.acls import ResourceType
 from metadata.image import CONTINUITY_METADATA_VERSION, PROGRESS_METADATA_VERSION
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
+from runtime.background.client_tasks import pause
 from wire.errors import RefusedError
 
 TOPICS_MAX: Final = 1_000
@@ -509,7 +509,7 @@ async def post_offsets(received: GroupRequest, instance: ConsumerInstance) -> No
             raise bad_request(f"metadata of {one.topic}-{one.partition} is above {metadata_bytes_max} bytes")
         offsets[partition] = CommittedOffset(min(one.offset + 1, MAX_INT64), metadata=metadata)
     # Let other requests run first, because the coordinator handles all offsets without a pause.
-    await asyncio.sleep(0)
+    await pause()
     await instance.commit(offsets)
 
 

@@ -55,6 +55,7 @@ from api.http.routing.path_templates import INSTANCE
 from api.http.routing.route import SecondCopy
 from broker.steps import Pace
 from metadata.access.acls import ResourceType
+from runtime.background.client_tasks import ClientRequest, current_request, working_for
 
 if TYPE_CHECKING:
     from api.http.consumers.consumer_instance import ConsumerInstance
@@ -157,17 +158,18 @@ async def _poll(received: GroupRequest, instance: ConsumerInstance, shape: Answe
         shape = shape._replace(media_type=f"application/vnd.kafka.{instance.settings.format}.v2+json")
     timeout_ms = instance.settings.request_timeout_ms if shape.timeout_ms is None else shape.timeout_ms
     until_s = asyncio.get_running_loop().time() + timeout_ms / 1000
-    waiting = _next_records(received.context, instance, shape, until_s)
+    waiting = _next_records(received.context, instance, shape, until_s, current_request())
     parts = await while_connected(received.request, received.context.poll(waiting))
     return _reply(instance, shape, [part for part in parts or [] if _is_next(instance, part)])
 
 
 async def _next_records(
-    context: Context, instance: ConsumerInstance, shape: AnswerFormat, until_s: float
+    context: Context, instance: ConsumerInstance, shape: AnswerFormat, until_s: float, request: ClientRequest | None
 ) -> list[Part]:
     """Return the instance's next records within the limits, or an empty list if none arrive before `until_s`.
 
-    The positions are not moved past these records. `_reply` does that.
+    The positions are not moved past these records. `_reply` does that. This runs in a task of its own, as a part of
+    `request`.
     """
     loop = asyncio.get_running_loop()
     try:
@@ -198,7 +200,8 @@ async def _next_records(
             taken = AnswerRecords(
                 context.in_flight, max_records=limits.max_records, max_bytes=limits.max_bytes, decoder=decoder
             )
-            parts, newly_blocked = await _sort_out(instance, pulled, positions, shape, taken)
+            with working_for(request):
+                parts, newly_blocked = await _sort_out(instance, pulled, positions, shape, taken)
             # After a seek or a rebalance, the partitions that were blocked earlier may be readable.
             blocked = newly_blocked if changed.is_set() else blocked | newly_blocked
             if instance.names_blocked or len(blocked) == len(instance.positions):

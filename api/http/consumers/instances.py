@@ -33,6 +33,8 @@ INSTANCES_MAX: Final = 1_000
 
 Each instance costs a task and two heartbeats a second, so this many take about a tenth of a core.
 """
+OVERLOADED_PACE: Final = 0.25
+"""How fast an instance's idle time passes while a node is overloaded, and so may refuse its requests (L9)."""
 SWEEP_S: Final = 0.5
 
 
@@ -114,9 +116,12 @@ class Instances:
         while True:
             await asyncio.sleep(SWEEP_S)
             now_s = asyncio.get_running_loop().time()
+            is_overloaded = bool(self._by_name) and self._context.node.reporter.is_any_node_overloaded()
             for name, instance in list(self._by_name.items()):
                 if self._by_name.get(name) is not instance:
                     continue  # its client has deleted or replaced it while an earlier instance left its group
+                if is_overloaded:
+                    instance.last_used_s = min(now_s, instance.last_used_s + (1 - OVERLOADED_PACE) * SWEEP_S)
                 idle_ms = 0.0 if instance in self._in_use else (now_s - instance.last_used_s) * 1000
                 if instance.is_lost or idle_ms > instance.settings.instance_timeout_ms:
                     del self._by_name[name]

@@ -51,6 +51,7 @@ from metadata.image import CONTINUITY_METADATA_VERSION, Topic
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
 from metadata.versions import check_groups, check_version
+from runtime.background.client_tasks import pause
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_GENERATION, NO_MEMBER
 
@@ -319,7 +320,7 @@ async def post_delete(received: GroupRequest, body: GroupOffsetDeletion) -> List
     partitions = [TopicPartition(one.topic_name, one.partition_id) for one in wanted]
     client_rights().check(ResourceType.TOPIC, [one.topic for one in partitions])
     # Let other requests run first, because the coordinator handles all partitions without a pause.
-    await asyncio.sleep(0)
+    await pause()
     groups, group = received.context.node.groups, find_group(received)
     members_count = len(group.members)
     refused = first_error(await result_of(groups.delete_offsets(received.group_id, partitions, REQUESTER.get())))

@@ -48,6 +48,8 @@ class BrokerRatesData(Resource, tag="KraftBrokerRates"):
     broker_id: int
     samples: list[BrokerRates] | None
     """The broker's rates for each 5 s, the oldest first. Null if the broker did not answer."""
+    busy_percent: float | None
+    """How full the broker's core was in the last seconds, from 0 to 100. Null if the broker did not say."""
 
 
 class BrokerRatesDataList(Listing, tag="KraftBrokerRatesList"):
@@ -56,6 +58,7 @@ class BrokerRatesDataList(Listing, tag="KraftBrokerRatesList"):
 
 class _Answered(Struct):
     samples: list[BrokerRates]
+    busy_percent: float | None = None
 
 
 _decoder: Final = msgspec.json.Decoder(_Answered)
@@ -66,8 +69,8 @@ async def list_rates(request: web.Request, context: Context, query: RatesQuery) 
     """Show how busy all brokers are and were, for up to an hour."""
     # A broker that is down delays the response only briefly, and has no samples.
     links = Links(request)
-    found = await read_each(context, lambda broker: _samples(context, broker, query.seconds))
-    data = [_resource(links, broker, samples) for broker, samples in found]
+    found = await read_each(context, lambda broker: _rates_of(context, broker, query.seconds))
+    data = [_resource(links, broker, rates) for broker, rates in found]
     return links.list_of(BrokerRatesDataList, "/brokers/-/rates", data)
 
 
@@ -75,27 +78,29 @@ async def list_rates(request: web.Request, context: Context, query: RatesQuery) 
 async def get_rates(request: web.Request, context: Context, broker: Broker, query: RatesQuery) -> BrokerRatesData:
     """Show how busy a broker is and was, for up to an hour."""
     check_receiver(request, broker)
-    return _resource(Links(request), broker, await _samples(context, broker, query.seconds))
+    return _resource(Links(request), broker, await _rates_of(context, broker, query.seconds))
 
 
 def per_second(count: int, duration_ms: float) -> float:
     return round(count * 1000 / max(duration_ms, SHORTEST_MS), 1)
 
 
-def _resource(links: Links, broker: Broker, samples: list[BrokerRates] | None) -> BrokerRatesData:
+def _resource(links: Links, broker: Broker, rates: _Answered | None) -> BrokerRatesData:
     return BrokerRatesData(
         metadata=links.metadata(f"/brokers/{broker.broker_id}/rates"),
         cluster_id=links.cluster_id,
         broker_id=broker.broker_id,
-        samples=samples,
+        samples=None if rates is None else rates.samples,
+        busy_percent=None if rates is None else rates.busy_percent,
     )
 
 
-async def _samples(context: Context, broker: Broker, seconds: int) -> list[BrokerRates]:
+async def _rates_of(context: Context, broker: Broker, seconds: int) -> _Answered:
     if broker.broker_id == context.node.broker_id:
-        return [_rates(span) for span in context.node.traffic.recent_spans(seconds)]
+        samples = [_rates(span) for span in context.node.traffic.recent_spans(seconds)]
+        return _Answered(samples, round(100 * context.node.load.busy_share(), 1))
     path = f"/brokers/{broker.broker_id}/rates"
-    return (await ask(context, broker, path, _decoder, {"seconds": str(seconds)})).samples
+    return await ask(context, broker, path, _decoder, {"seconds": str(seconds)})
 
 
 def _rates(span: Span) -> BrokerRates:

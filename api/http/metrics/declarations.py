@@ -472,6 +472,17 @@ BY_SUBJECT: Final = {
         ),
         Metric("kraft_event_loop_delay_seconds", Kind.HISTOGRAM, "Event loop lag: how late a timer ran."),
         Metric(
+            "kraft_event_loop_busy_seconds_total",
+            Kind.COUNTER,
+            "Time in which the event loop was busy. A rate of 1 means that the node's core is full.",
+        ),
+        Metric(
+            "kraft_work_queue_wait_seconds",
+            Kind.HISTOGRAM,
+            "How long clients' work has waited for a full core. Work that did not wait is not counted.",
+        ),
+        Metric("kraft_overload_refusals_total", Kind.COUNTER, "Requests and connections refused for overload."),
+        Metric(
             "kraft_setting_not_enforced",
             Kind.GAUGE,
             "1 for each restriction that this node does not enforce.",

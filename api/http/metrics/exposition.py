@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 from enum import Enum
 from math import inf
-from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
 from api.http.metrics.declarations import METRICS
@@ -15,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from broker.metrics import Histogram
+    from broker.steps import Pace
 
 SLICE_S: Final = 0.0005
 """How long a scrape works before it lets the loop run other tasks.
@@ -33,20 +32,6 @@ class Format(Enum):
 
     TEXT = "text/plain; version=0.0.4; charset=utf-8"
     OPEN_METRICS = "application/openmetrics-text; version=1.0.0; charset=utf-8"
-
-
-class LoopTurns:
-    """Lets the loop run other work between slices of a long task."""
-
-    __slots__ = ("_until_s",)
-
-    def __init__(self) -> None:
-        self._until_s = perf_counter() + SLICE_S
-
-    async def pause_if_due(self) -> None:
-        if perf_counter() >= self._until_s:
-            await asyncio.sleep(0)
-            self._until_s = perf_counter() + SLICE_S
 
 
 class Family:
@@ -110,7 +95,7 @@ def labels_of(**labels: str) -> str:
     return f"{{{','.join(pairs)}}}" if pairs else ""
 
 
-async def exposition(families: Iterable[Family], form: Format, turns: LoopTurns) -> list[bytes]:
+async def exposition(families: Iterable[Family], form: Format, pace: Pace) -> list[bytes]:
     """Return the encoded text of all families, in blocks of about `BLOCK_BYTES`."""
     blocks, block = [], bytearray()
     for family in families:
@@ -119,7 +104,7 @@ async def exposition(families: Iterable[Family], form: Format, turns: LoopTurns)
             if len(block) >= BLOCK_BYTES:
                 blocks.append(bytes(block))
                 block.clear()
-            await turns.pause_if_due()
+            await pace.pause_if_due()
     if form is Format.OPEN_METRICS:
         block += b"# EOF\n"
     return [*blocks, bytes(block)]

@@ -19,8 +19,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from aiohttp import web
 
 from api.http.groups.group_lags import states_of
-from api.http.metrics.exposition import Family, LoopTurns, labels_of
+from api.http.metrics.exposition import SLICE_S, Family, labels_of
 from api.http.metrics.partition_series import named_topics
+from broker.steps import Pace
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -69,7 +70,7 @@ class GroupSeries:
         self._gathering: asyncio.Task[None] | None = None
         self._scraped_s = 0.0
 
-    async def families(self, turns: LoopTurns) -> list[Family]:
+    async def families(self, pace: Pace) -> list[Family]:
         """Return the groups' metrics, with the lags of the last round.
 
         Start the background task if it is not running.
@@ -92,19 +93,19 @@ class GroupSeries:
                         lags.add(lag, labels)
                 elif lag is not None:
                     sums[labels] = sums.get(labels, 0) + lag
-            await turns.pause_if_due()
+            await pace.pause_if_due()
         for labels, lag in sums.items():
             lags.add(lag, labels)
-        return [offsets, lags, await self._expired(turns), *await self._states(turns)]
+        return [offsets, lags, await self._expired(pace), *await self._states(pace)]
 
-    async def _expired(self, turns: LoopTurns) -> Family:
+    async def _expired(self, pace: Pace) -> Family:
         expired = Family("kraft_consumer_group_expired_records_total")
         for group_id, topic, count in self._context.node.coordinators.overtaken_groups.expired_counts():
             expired.add(count, labels_of(consumergroup=group_id, topic=topic))
-            await turns.pause_if_due()
+            await pace.pause_if_due()
         return expired
 
-    async def _states(self, turns: LoopTurns) -> list[Family]:
+    async def _states(self, pace: Pace) -> list[Family]:
         counts = Family("kraft_groups")
         members = Family("kafka_consumergroup_members")
         states, with_members = Counter[tuple[str, str]](), 0
@@ -113,7 +114,7 @@ class GroupSeries:
                 states[group.type, group.state] += 1
                 if group.members and (with_members := with_members + 1) <= SERIES_MAX:
                     members.add(len(group.members), labels_of(consumergroup=group.group_id))
-                await turns.pause_if_due()
+                await pace.pause_if_due()
         for (kind, state), count in sorted(states.items()):
             counts.add(count, labels_of(type=kind, state=state))
         omitted = Family("kraft_groups_omitted")
@@ -132,7 +133,7 @@ class GroupSeries:
         self._found, self._omitted_count = [], 0
 
     async def _find(self) -> list[_Found]:
-        turns, committed, omitted_count = LoopTurns(), list[_CommittedOffset](), 0
+        pace, committed, omitted_count = Pace(SLICE_S), list[_CommittedOffset](), 0
         by_topic: dict[str, set[TopicPartition]] = {}
         for shard in self._context.node.groups.shards():
             for group_id, group in list(shard.groups.items()):
@@ -141,16 +142,16 @@ class GroupSeries:
                 for one, at in list(group.offsets):
                     committed.append(_CommittedOffset(shard, shown, one, at.offset))
                     by_topic.setdefault(one.topic, set()).add(one)
-                    await turns.pause_if_due()
-                await turns.pause_if_due()
+                    await pace.pause_if_due()
+                await pace.pause_if_due()
         self._omitted_count = omitted_count
         states: States = {}
         for partitions in by_topic.values():
             states |= await states_of(self._context, partitions, as_node=True)
-            await turns.pause_if_due()
-        return await self._series(committed, states, turns)
+            await pace.pause_if_due()
+        return await self._series(committed, states, pace)
 
-    async def _series(self, committed: list[_CommittedOffset], states: States, turns: LoopTurns) -> list[_Found]:
+    async def _series(self, committed: list[_CommittedOffset], states: States, pace: Pace) -> list[_Found]:
         image, found = self._context.node.image, []
         named = named_topics(image)
         for start in range(0, len(committed), AT_ONCE):
@@ -165,7 +166,7 @@ class GroupSeries:
                     found.append(_Found(shard, labels, offset, lag))
                 else:
                     found.append(_Found(shard, labels_of(consumergroup=group_id), None, lag))
-            await turns.pause_if_due()
+            await pace.pause_if_due()
         return found
 
 

@@ -7,17 +7,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from api.http.metrics.exposition import Family, LoopTurns, labels_of
+from api.http.metrics.exposition import Family, labels_of
 from broker.health.conditions import FOUND_BY_COMMAND, Condition
 
 if TYPE_CHECKING:
     from broker.node import Node
+    from broker.steps import Pace
 
 
-async def health_families(node: Node, turns: LoopTurns) -> list[Family]:
+async def health_families(node: Node, pace: Pace) -> list[Family]:
     survey = node.reporter.survey()
     for _ in survey.steps:
-        await turns.pause_if_due()
+        await pace.pause_if_due()
     health = node.reporter.health(survey)
     present = {finding.condition for finding in health.findings}
     if health.healthy and node.reporter.pending_reasons():

@@ -7,19 +7,19 @@ import resource
 import time
 from typing import TYPE_CHECKING, Final
 
-from api.http.metrics.exposition import Family, LoopTurns, labels_of
+from api.http.metrics.exposition import Family, labels_of
 from runtime.system.limits import open_files_count, resident_bytes
 
 if TYPE_CHECKING:
-    from api.http.metrics.loop_delay import LoopDelay
     from api.http.routing.context import Context
     from broker.node import Node
+    from broker.steps import Pace
     from metadata.image import Broker
 
 AT_ONCE: Final = 500
 
 
-async def controller_families(node: Node, turns: LoopTurns) -> list[Family]:
+async def controller_families(node: Node, pace: Pace) -> list[Family]:
     """Return the cluster-wide metrics.
 
     A node that is not the active controller reports its gauges as 0, as in Kafka.
@@ -32,7 +32,7 @@ async def controller_families(node: Node, turns: LoopTurns) -> list[Family]:
             for start in range(0, len(topic.partitions), AT_ONCE):
                 indexes = range(start, min(start + AT_ONCE, len(topic.partitions)))
                 leaderless += sum(image.leader_of(topic, index) is None for index in indexes)
-                await turns.pause_if_due()
+                await pace.pause_if_due()
     return [
         *families,
         Family("kafka_controller_kafkacontroller_offlinepartitionscount").add(leaderless),
@@ -49,7 +49,7 @@ def _broker_families(in_service: list[Broker]) -> list[Family]:
     return [Family("kafka_brokers").add(len(in_service)), info]
 
 
-async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]:
+async def node_families(context: Context) -> list[Family]:
     """Return the metrics of this process and its disks."""
     node = context.node
     open_files, memory_bytes = await asyncio.to_thread(_process_state)
@@ -90,7 +90,7 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
         producer_bytes,
         forgotten_age,
         Family("kraft_log_sync_seconds").add_histogram(node.counts.log_syncs),
-        Family("kraft_event_loop_delay_seconds").add_histogram(loop_delay.delays),
+        *_load_families(node),
         Family("kraft_kafka_held_bytes").add(node.counts.request_bytes()),
         Family("kraft_fetch_cached_partitions").add(node.counts.kept_fetch_partitions()),
         Family("kraft_http_held_bytes").add(context.in_flight.held_bytes),
@@ -101,6 +101,15 @@ async def node_families(context: Context, loop_delay: LoopDelay) -> list[Family]
         Family("process_max_fds").add(resource.getrlimit(resource.RLIMIT_NOFILE)[0]),
         Family("process_resident_memory_bytes").add(memory_bytes),
         Family("process_cpu_seconds_total").add(time.process_time()),
+    ]
+
+
+def _load_families(node: Node) -> list[Family]:
+    return [
+        Family("kraft_event_loop_delay_seconds").add_histogram(node.load.loop_delays),
+        Family("kraft_event_loop_busy_seconds_total").add(node.load.busy_s),
+        Family("kraft_work_queue_wait_seconds").add_histogram(node.load.queue_waits),
+        Family("kraft_overload_refusals_total").add(node.work_queue.refusals_count),
     ]
 
 

@@ -11,7 +11,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
-from api.http.metrics.exposition import Family, LoopTurns, add_rows, labels_of
+from api.http.metrics.exposition import Family, add_rows, labels_of
 from metadata.topic_configs import min_in_sync_replicas
 
 if TYPE_CHECKING:
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
     from broker.node import Node
     from broker.replication.replica import Replica
+    from broker.steps import Pace
     from metadata.image import Image, Topic
 
 TOPICS_MAX: Final = 1_000
@@ -61,7 +62,7 @@ def _topic_labels(name: str) -> str:
     return labels_of(topic=name)
 
 
-async def partition_families(node: Node, turns: LoopTurns) -> list[Family]:
+async def partition_families(node: Node, pace: Pace) -> list[Family]:
     """Return all families about topics and partitions."""
     walk, replicas = _Walk(node), node.replicas()
     for start in range(0, len(replicas), AT_ONCE):
@@ -69,10 +70,10 @@ async def partition_families(node: Node, turns: LoopTurns) -> list[Family]:
             if replica.is_leader and not replica.is_cut_off:  # else the next leader has the series
                 walk.add(replica)
         walk.write()
-        await turns.pause_if_due()
+        await pace.pause_if_due()
     return [
         *walk.families(),
-        *await _traffic(node, walk.led_topics, turns),
+        *await _traffic(node, walk.led_topics, pace),
         *_replica_counts(node, walk, len(replicas)),
     ]
 
@@ -170,13 +171,13 @@ class _Walk:
         return [self._partitions, *self._gauges]
 
 
-async def _traffic(node: Node, led_topics: set[str], turns: LoopTurns) -> list[Family]:
+async def _traffic(node: Node, led_topics: set[str], pace: Pace) -> list[Family]:
     """Return this broker's traffic counters: the totals, and series for the topics that it leads or has served."""
     by_topic = node.counts.by_topic(node.image.topic_ids)
     families = []
     for attribute, name in TRAFFIC.items():
         families.append(Family(name).add(node.counts.total(attribute)))
-        await turns.pause_if_due()
+        await pace.pause_if_due()
     named = list(named_topics(node.image))
     for start in range(0, len(named), AT_ONCE):
         shown = [
@@ -185,7 +186,7 @@ async def _traffic(node: Node, led_topics: set[str], turns: LoopTurns) -> list[F
             if (counts := by_topic.get(name)) is not None and (name in led_topics or counts.is_used)
         ]
         add_rows(families, [labels for labels, _ in shown], [counts for _, counts in shown])
-        await turns.pause_if_due()
+        await pace.pause_if_due()
     return families
 
 

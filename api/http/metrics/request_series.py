@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from api.http.metrics.exposition import Family, LoopTurns, labels_of
+from api.http.metrics.exposition import Family, labels_of
 from broker.metrics import FOLLOWERS, RequestTimes
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
@@ -13,18 +13,19 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from broker.node import Node
+    from broker.steps import Pace
 
 QUANTILES: Final = (0.5, 0.95, 0.99, 0.999)
 
 
-async def request_families(node: Node, turns: LoopTurns) -> list[Family]:
+async def request_families(node: Node, pace: Pace) -> list[Family]:
     calls = Family("kafka_network_requestmetrics_requests_total")
     times = Family("kafka_network_requestmetrics_totaltimems")
     for name, counts in _by_name(node.counts.requests).items():
         calls.add(counts.count, labels_of(request=name))
         for quantile, took_s in zip(QUANTILES, counts.quantiles_s(QUANTILES), strict=True):
             times.add(1000 * took_s, labels_of(request=name, quantile=str(quantile)))
-        await turns.pause_if_due()
+        await pace.pause_if_due()
     errors = Family("kafka_network_requestmetrics_errors_total")
     for (key, code), occurred in sorted(node.counts.errors.items()):
         errors.add(occurred, labels_of(request=API[key].name, error=ErrorCode(code).name))
@@ -45,5 +46,6 @@ def _by_name(requests: Mapping[int, RequestTimes]) -> dict[str, RequestTimes]:
     """
     named = {API[key].name: times for key, times in requests.items() if key not in (FOLLOWERS, ApiKey.FETCH)}
     fetches = {"FetchConsumer": requests.get(ApiKey.FETCH), "FetchFollower": requests.get(FOLLOWERS)}
-    made = {name: times for name, times in fetches.items() if times is not None}
+    # The parts are copied, so that they still add up after a pause.
+    made = {name: RequestTimes.sum([times]) for name, times in fetches.items() if times is not None}
     return {**named, **made, **({"Fetch": RequestTimes.sum(made.values())} if made else {})}

@@ -7,10 +7,9 @@ from typing import Final
 from aiohttp import web
 
 from api.http.access.needs import DESCRIBE_CLUSTER
-from api.http.metrics.exposition import Format, LoopTurns, exposition
+from api.http.metrics.exposition import SLICE_S, Format, exposition
 from api.http.metrics.group_series import GROUP_SERIES
 from api.http.metrics.health_series import health_families
-from api.http.metrics.loop_delay import LOOP_DELAY
 from api.http.metrics.node_series import controller_families, node_families
 from api.http.metrics.partition_series import partition_families
 from api.http.metrics.quorum_series import quorum_families
@@ -26,6 +25,7 @@ from api.http.protocol.replies import NO_STORE, accepts_gzip, gzip_stream
 from api.http.protocol.sending import check_connected
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
+from broker.steps import Pace
 
 _FORMATS: Final = {form.value.partition(";")[0]: form for form in Format}
 METRICS: Final = dict.fromkeys(_FORMATS, bytes)
@@ -36,44 +36,42 @@ METRICS: Final = dict.fromkeys(_FORMATS, bytes)
 async def get_metrics(request: web.Request, context: Context) -> web.StreamResponse:
     """Show the node's metrics, for Prometheus."""
     form = _FORMATS[negotiate(request, *_FORMATS)]
-    turns = LoopTurns()
-    loop_delay = request.app[LOOP_DELAY]
-    loop_delay.begin()
+    pace = Pace(SLICE_S)
     families = [
-        *await partition_families(context.node, turns),
-        *await request.app[GROUP_SERIES].families(turns),
-        *await share_families(context.node, turns),
-        *await transaction_families(context.node, turns),
-        *await store_families(context.node, turns),
+        *await partition_families(context.node, pace),
+        *await request.app[GROUP_SERIES].families(pace),
+        *await share_families(context.node, pace),
+        *await transaction_families(context.node, pace),
+        *await store_families(context.node, pace),
         *schema_families(context.node),
         *schedule_families(context.node),
-        *await request_families(context.node, turns),
-        *await controller_families(context.node, turns),
-        *await health_families(context.node, turns),
+        *await request_families(context.node, pace),
+        *await controller_families(context.node, pace),
+        *await health_families(context.node, pace),
         *quorum_families(context.node),
-        *await node_families(context, loop_delay),
+        *await node_families(context),
     ]
-    blocks = await exposition(families, form, turns)
+    blocks = await exposition(families, form, pace)
     families.clear()  # a client that reads slowly holds only the blocks
     answer = web.StreamResponse(headers={"Content-Type": form.value, "Vary": "Accept-Encoding", **NO_STORE})
     if accepts_gzip(request.headers.get("Accept-Encoding")):
         answer.headers["Content-Encoding"] = "gzip"
-        blocks = await _compress(blocks, turns)
+        blocks = await _compress(blocks, pace)
     if context.is_draining:
         answer.force_close()
-    await _send(request, answer, blocks, turns)
+    await _send(request, answer, blocks, pace)
     return answer
 
 
-async def _compress(blocks: list[bytes], turns: LoopTurns) -> list[bytes]:
+async def _compress(blocks: list[bytes], pace: Pace) -> list[bytes]:
     stream, compressed = gzip_stream(), []
     for block in blocks:
         compressed.append(stream.compress(block))
-        await turns.pause_if_due()
+        await pace.pause_if_due()
     return [*compressed, stream.flush()]
 
 
-async def _send(request: web.Request, answer: web.StreamResponse, blocks: list[bytes], turns: LoopTurns) -> None:
+async def _send(request: web.Request, answer: web.StreamResponse, blocks: list[bytes], pace: Pace) -> None:
     answer.content_length = size_bytes = sum(map(len, blocks))
     request_bytes().set_answer(size_bytes)
     await answer.prepare(request)
@@ -81,5 +79,5 @@ async def _send(request: web.Request, answer: web.StreamResponse, blocks: list[b
         for block in filter(None, blocks):
             check_connected(request)
             await answer.write(block)
-            await turns.pause_if_due()
+            await pace.pause_if_due()
     await answer.write_eof()

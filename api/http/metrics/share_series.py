@@ -11,17 +11,18 @@ from itertools import groupby
 from typing import TYPE_CHECKING, Final
 
 from api.http.groups.queue_counts import counts_of
-from api.http.metrics.exposition import Family, LoopTurns, labels_of
+from api.http.metrics.exposition import Family, labels_of
 from metadata.group_configs import is_paused
 from metadata.topic_configs import in_force
 
 if TYPE_CHECKING:
     from broker.node import Node
+    from broker.steps import Pace
 
 SERIES_MAX: Final = 1_000
 
 
-async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
+async def share_families(node: Node, pace: Pace) -> list[Family]:
     lag = Family("kraft_share_group_lag")
     jobs = Family("kraft_share_group_jobs")
     age = Family("kraft_share_group_oldest_job_age_seconds")
@@ -38,7 +39,7 @@ async def share_families(node: Node, turns: LoopTurns) -> list[Family]:
     )
     omitted, omitted_count = Family("kraft_share_group_topics_omitted"), 0
     for index, (group_id, topic, views) in enumerate(pairs):
-        await turns.pause_if_due()
+        await pace.pause_if_due()
         if index >= SERIES_MAX:
             omitted_count += 1
             continue

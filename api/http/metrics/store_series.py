@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from api.http.metrics.exposition import Family, LoopTurns, labels_of
+from api.http.metrics.exposition import Family, labels_of
 from api.http.metrics.partition_series import named_topics
 
 if TYPE_CHECKING:
     from broker.node import Node
+    from broker.steps import Pace
 
 
-async def store_families(node: Node, turns: LoopTurns) -> list[Family]:
+async def store_families(node: Node, pace: Pace) -> list[Family]:
     if not node.remote.is_used:
         return []
     service, remote = node.remote.service, node.image.remote
@@ -25,7 +26,7 @@ async def store_families(node: Node, turns: LoopTurns) -> list[Family]:
         Family("kafka_server_brokertopicmetrics_remotefetcherrors_total").add(reads.failures),
         Family("kraft_store_deleted_files_total").add(service.checkpoints.deleted_count),
         Family("kraft_store_checkpoint_interval_seconds").add(node.config.remote.checkpoint_interval_ms / 1000),
-        *await _of_topics(node, turns),
+        *await _of_topics(node, pace),
     ]
     if node.quorum.is_leader and remote.checkpoint is not None:
         age = Family("kraft_store_checkpoint_age_seconds")
@@ -33,14 +34,14 @@ async def store_families(node: Node, turns: LoopTurns) -> list[Family]:
     return families
 
 
-async def _of_topics(node: Node, turns: LoopTurns) -> list[Family]:
+async def _of_topics(node: Node, pace: Pace) -> list[Family]:
     """Return each topic's bytes in the store and bytes waiting for upload, over the partitions that this node leads."""
     stored, waiting, named = Counter[str](), Counter[str](), named_topics(node.image)
     for led in list(node.remote.service.leaders.partitions.values()):
         if (name := led.log.topic_name) in named and led.is_current and not led.replica.is_cut_off:
             stored[name] += led.stored.size_bytes
             waiting[name] += led.waiting_bytes
-        await turns.pause_if_due()
+        await pace.pause_if_due()
     sizes = Family("kafka_server_brokertopicmetrics_remotelogsizebytes")
     lags = Family("kafka_server_brokertopicmetrics_remotecopylagbytes")
     for name, size_bytes in stored.items():

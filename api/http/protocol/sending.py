@@ -6,13 +6,15 @@ in flight. Small answers do not go through `send`.
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, Final
 
 from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES
+from runtime.background.client_tasks import pause
 from runtime.sockets.unsent_bytes import can_send, unacknowledged_bytes, unsent_bytes
 
 if TYPE_CHECKING:
+    import asyncio
+
     from aiohttp import web
 
     from api.http.protocol.in_flight import InFlightBytes
@@ -46,7 +48,7 @@ async def send(request: web.Request, response: web.Response) -> None:
         with memoryview(body) as pieces:
             for start in range(0, len(body), piece_bytes):
                 if start and start % STEP_BYTES == 0:
-                    await asyncio.sleep(0)  # a write pauses by itself only if the client reads too slowly
+                    await pause()  # a write pauses by itself only if the client reads too slowly
                 check_connected(request)
                 await response.write(pieces[start : start + piece_bytes])
     await response.write_eof()

@@ -9,15 +9,16 @@ while it pauses. If the node holds too many bytes for that, the answer is finish
 
 from __future__ import annotations
 
-import asyncio
 from inspect import isfunction
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from api.http.protocol.errors import ApiError
+from api.http.protocol.sending import LARGE_BYTES
 from api.http.reads.batch_records import VALUE_BYTES_A_WEIGHT, Allowance, BatchParser, RecordRuns
 from api.http.reads.one_pass import OnePass
 from api.http.reads.record_rendering import convert_records
+from runtime.background.client_tasks import pause
 
 if TYPE_CHECKING:
     from api.http.protocol.in_flight import InFlightBytes
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
     from api.http.reads.schema_decoding import RecordDecoder
 
 IS_COMPILED: Final = not isfunction(OnePass.steps)
+QUEUED_FROM_BYTES: Final = 8 << 20
+"""While responses hold more memory than this, only a few are built at a time, and further requests wait."""
 
 
 class AnswerRecords:
@@ -52,6 +55,8 @@ class AnswerRecords:
         """
         if self.records_left == 0:
             return [], batches.start_offset
+        if len(batches.data) > LARGE_BYTES:
+            await self._pause(0)  # the batches of many forwarded reads may have arrived together
         return await self.take_in_one_pass(batches, shape) or await self._parse_and_convert(batches, shape)
 
     async def take_in_one_pass(self, batches: Batches, shape: Shape) -> tuple[list[Any], int] | None:
@@ -81,7 +86,7 @@ class AnswerRecords:
         if 2 * (in_flight.answer_bytes + held_bytes) <= in_flight.answer_bytes_max:
             in_flight.change_answers(held_bytes)
             try:
-                await asyncio.sleep(0)
+                await pause(holds_much_memory=in_flight.answer_bytes > QUEUED_FROM_BYTES)
             finally:
                 in_flight.change_answers(-held_bytes)
 

@@ -38,6 +38,7 @@ from broker.steps import PARTITION_BYTES_MAX
 from logstore.log_answers import ALL_OFFSETS, LogSlice, OffsetOutOfRangeError
 from metadata.image import OPERATIONS_METADATA_VERSION
 from metadata.integers import MAX_INT32
+from runtime.background.client_tasks import pause
 from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
 
@@ -365,7 +366,7 @@ async def _read_visible(context: Context, replica: Replica, offset: int, wanted:
         else:
             if not visible.data:
                 # Skipping aborted records can take many reads, so other requests get a turn between them.
-                await asyncio.sleep(0)
+                await pause()
             skipped = replace(fetched, slice=visible)
             if visible.data or context.is_draining or now_s() > deadline_s + SKIP_S_MAX:
                 return skipped

@@ -1,6 +1,7 @@
 """Decides whether a request may reach its handler.
 
-Requests of foreign web pages are refused first. Then the client's login, rights and quotas are checked.
+On an overloaded node a request first waits (`overload.py`). Then requests of foreign web pages are refused, and the
+client's login, permissions and quotas are checked.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from api.http.access.rights import Rights, begin_request
 from api.http.protocol.node_headers import has_node_headers
 from api.http.protocol.query import check_no_query
 from api.http.routing.context import context_of
+from api.http.routing.overload import wait_for_admission
 from api.http.routing.paths import path_text
 from api.http.routing.route import READING_METHODS, route_of
 from api.http.routing.without_metadata import check_metadata
@@ -43,9 +45,8 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     # `client` is set only if another node has forwarded the request and has signed who the client is. The checks of the
     # login and the quotas below are for requests that come directly from a client.
     client = await context.node_signature.client_of(request) if has_node_headers(request.headers) else None
-    overflow: OverflowSlot | None = request.overflow  # type: ignore[attr-defined]  # all are of `NodeRequest`
-    if overflow is not None:
-        overflow.check(None if route is None else route.name, is_signed=client is not None)
+    if request.overflow is not None or node.work_queue.must_wait():  # type: ignore[attr-defined]  # a `NodeRequest`
+        await _wait_for_room(request, is_signed=client is not None)
     if client is None:
         node.counts.http_requests += 1
         if route is None or not route.is_open:
@@ -73,3 +74,13 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
         return await handler(request)
     with context.interruptions.interruptible(rights):
         return await handler(request)
+
+
+async def _wait_for_room(request: web.Request, *, is_signed: bool) -> None:
+    """Apply the limits on connections, or wait for the node's core. Raise 429 if there is no room for the request."""
+    overflow: OverflowSlot | None = request.overflow  # type: ignore[attr-defined]  # all are of `NodeRequest`
+    if overflow is None:
+        await wait_for_admission(request, is_forwarded=is_signed)
+    else:  # the reserve is small, and a connection that waited in it would be evicted
+        route = route_of(request)
+        overflow.check(None if route is None else route.name, is_signed=is_signed)

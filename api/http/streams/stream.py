@@ -9,6 +9,7 @@ repeats a record. If the topic is deleted, the last position is `earliest`, whic
 """
 
 import asyncio
+from collections.abc import Callable
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Annotated, Any, Final, NamedTuple
@@ -40,10 +41,11 @@ from api.http.streams.events import LAST_EVENT_ID
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
 from api.http.streams.reader import Gap, Piece, StreamReader
 from api.http.streams.record_filter import RecordFilter, SearchQuery
-from api.http.streams.search import SEARCH_TURNS, count_records
+from api.http.streams.search import SEARCH_SLOTS, SLICE_BYTES, batches_to_parse, count_records, matches_in, select
 from api.http.streams.tails import PIECE_BYTES, TAILS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
+from runtime.background.client_tasks import current_request, pause
 
 HEARTBEAT_S: Final = 15.0
 PROGRESS_S: Final = 1.0
@@ -155,10 +157,15 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
     answer = web.StreamResponse(headers={"Content-Type": media_type, **events.HEADERS, **topic_id_header(topic)})
     # A stream can be interrupted at any point, so its connection can't be used for another request.
     answer.force_close()
-    await answer.prepare(request)
-    if request.method != "HEAD":
-        reader = StreamReader(context, request.app[TAILS], topic, offsets, isolation=query.isolation, grows=is_whole)
-        await RecordStream(request, answer, reader, topic, options).run()
+    free_slot = await request.app[SEARCH_SLOTS].take(request) if query.is_search else lambda: None
+    try:
+        await answer.prepare(request)
+        if request.method != "HEAD":
+            tails = request.app[TAILS]
+            reader = StreamReader(context, tails, topic, offsets, isolation=query.isolation, grows=is_whole)
+            await RecordStream(request, answer, reader, topic, options, on_wait=free_slot).run()
+    finally:
+        free_slot()
     await answer.write_eof()
     return answer
 
@@ -185,7 +192,11 @@ class RecordStream:
         reader: StreamReader,
         topic: Topic,
         options: StreamOptions,
+        *,
+        on_wait: Callable[[], None],
     ) -> None:
+        """`on_wait` is called before each wait for new records, for a slow client or for the client's quota."""
+        self._on_wait = on_wait
         self._request = request
         self._answer = answer
         self._reader = reader
@@ -206,6 +217,8 @@ class RecordStream:
 
     async def run(self) -> None:
         """Send records until the stream ends, and then send an `end` event with the reason."""
+        if (request := current_request()) is not None:
+            request.favoured_steps = 0
         try:
             with self._context.interruptions.interruptible(client_rights()):
                 await self._copy()
@@ -283,7 +296,7 @@ class RecordStream:
             elif self._options.decoder is not None:
                 runs, following = await self._new_answer(MAX_INT32).parse(batches)
             else:
-                runs, following = await self._request.app[SEARCH_TURNS].matches_in(batches, wanted)
+                runs, following = await matches_in(batches, wanted)
         except ApiError as error:
             if (gap := self._reader.on_error(at, error)) is not None:
                 await self._send_gap(gap)
@@ -293,9 +306,7 @@ class RecordStream:
         else:
             async with aclosing(self._options.decoder.decode_all(self._topic.name, runs)) as portions:
                 async for some in portions:
-                    await self._send_runs(
-                        at, some if wanted is None else await self._request.app[SEARCH_TURNS].select(some, wanted)
-                    )
+                    await self._send_runs(at, some if wanted is None else await select(some, wanted))
         self._reader.offsets[at] = following
 
     async def _send_runs(self, at: int, runs: RecordRuns) -> None:
@@ -337,9 +348,7 @@ class RecordStream:
 
     async def _read_slice(self) -> Piece | Gap | None:
         await self._wait_for_quota()
-        turns = self._request.app[SEARCH_TURNS]
-        with turns.counting():
-            return await self._reader.read(self._quota.bound_read(turns.slice_bytes))
+        return await self._reader.read(self._quota.bound_read(SLICE_BYTES))
 
     async def _search(self, piece: Piece) -> None:
         """Send the records of a piece that match the search, and move the position past all that was searched."""
@@ -351,7 +360,7 @@ class RecordStream:
         self._charged_bytes = len(batches.data)
         self._searched_records += count_records(batches)
         check_connected(self._request)
-        hits = await self._request.app[SEARCH_TURNS].search(batches.data, self._options.wanted)
+        hits = await batches_to_parse(batches.data, self._options.wanted)
         check_connected(self._request)
         for batch in hits:
             # A large batch takes several rounds. The search can't leave the rest to its next read, as a stream without
@@ -378,6 +387,7 @@ class RecordStream:
 
     async def _wait(self) -> None:
         """Wait for more records, and send a heartbeat if one is due. Raises `_EndedError` at the timeout or a drain."""
+        self._on_wait()
         now_s, timeout_s = self._now_s(), self._options.timeout_s
         wait_s = self._sent_s + HEARTBEAT_S - now_s
         if timeout_s is not None and not self._reader.is_unsettled:
@@ -407,9 +417,10 @@ class RecordStream:
         self._sent_s = self._now_s()
         writing = asyncio.ensure_future(self._answer.write(data))
         try:
-            # This starts the write, and gives other requests a turn.
-            await asyncio.sleep(0)
+            # This starts the write, and lets other requests run.
+            await pause()
             if not writing.done():
+                self._on_wait()
                 await self._context.poll(_finish(writing))
             if writing.done():
                 writing.result()
@@ -424,6 +435,7 @@ class RecordStream:
 
     async def _wait_for_quota(self) -> None:
         while pause_ms := self._quota.charge_read(0):
+            self._on_wait()
             await self._context.poll(asyncio.sleep(min(pause_ms / 1000, QUOTA_LOOK_S)))
             self._check_draining()
             check_connected(self._request)

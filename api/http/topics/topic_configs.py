@@ -1,6 +1,5 @@
 """The routes that read and change the settings of topics. Several settings are changed either all or not at all."""
 
-import asyncio
 from typing import Annotated, Final
 
 from aiohttp import web
@@ -29,6 +28,7 @@ from metadata.broker_settings import dynamic_topic_defaults
 from metadata.image import Topic
 from metadata.requests import AlterConfigsRequest
 from metadata.topic_configs import ConfigEntry, ConfigSource, describe, find_config
+from runtime.background.client_tasks import pause
 
 TOPICS_DEFAULT: Final = 100
 TOPICS_MAX: Final = 200
@@ -92,7 +92,7 @@ async def list_all_configs(request: web.Request, context: Context, query: TopicC
     for topic in topics[:limit]:
         data += await of_topic.settings(request, topic)
         # Other requests get a turn between two topics.
-        await asyncio.sleep(0)
+        await pause()
     path = "/topics/-/configs"
     following = next_path(path, request, topics[limit - 1].name) if len(topics) > limit else None
     return links.list_of(TopicConfigDataList, path, data, following=following)

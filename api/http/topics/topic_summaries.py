@@ -3,7 +3,6 @@
 Only a partition's leader knows its size, so each broker is asked once for the sizes of all topics.
 """
 
-import asyncio
 from collections.abc import Mapping
 from typing import Final
 
@@ -27,6 +26,7 @@ from metadata.image import Image, Topic
 from metadata.remote.topic_rules import is_stored
 from metadata.topic_configs import MIRROR_SOURCE, in_force
 from metadata.topic_names import is_internal
+from runtime.background.client_tasks import pause
 
 PATH: Final = "/topics/-/summaries"
 AT_ONCE: Final = 500
@@ -96,7 +96,7 @@ async def list_summaries(request: web.Request, context: Context) -> web.Response
                 _add_settings(summary, topic, context.node.topic_defaults)
             data.append(summary)
         if number % AT_ONCE == 0:
-            await asyncio.sleep(0)
+            await pause()
     return json_reply(Links(request).list_of(TopicSummaryList, PATH, data))
 
 
@@ -114,7 +114,7 @@ async def _led_topics(node: Node) -> _LedTopics:
             if replica.is_leader and rights.may_see(ResourceType.TOPIC, name):
                 found[name].partitions_count += 1
                 found[name].size_bytes += replica.log.size_bytes
-        await asyncio.sleep(0)
+        await pause()
     return found
 
 

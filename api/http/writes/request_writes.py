@@ -44,6 +44,7 @@ from broker.steps import Pace, gather, in_thread_if
 from metadata.image import Broker, Topic
 from metadata.topic_configs import MIRROR_SOURCE
 from metadata.topic_names import check_not_internal
+from runtime.background.client_tasks import pause
 from wire.partitioner import partitions_for_keys
 from wire.record_batch import RecordFields
 
@@ -182,12 +183,12 @@ async def _with_partitions_of_keys(
     """
     keys = {index: key for index, record in enumerate(records) if (key := record[0]) and named[index] is None}
     is_long = sum(map(len, keys.values())) > LOOP_KEY_BYTES_MAX
-    await asyncio.sleep(0)
+    await pause()
     by_key = await in_thread_if(is_long, partial(partitions_for_keys, list(keys.values()), partitions_count))
     found = list(named)
     for index, partition in zip(keys, by_key, strict=True):
         found[index] = partition
-    await asyncio.sleep(0)
+    await pause()
     return found
 
 

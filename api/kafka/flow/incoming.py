@@ -13,10 +13,13 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from api.kafka.flow.bytes_in_flight import SMALL_REQUEST_BYTES, BytesInFlight
+from runtime.background.work_queue import WorkQueue
 from wire.connection import InvalidFrameError, ReceiveBuffers, RequestFrame, ServerConnection
 
 DEADLINE_BYTES: Final = 16 * 1024 * 1024
 """A request of up to this size must arrive within the usual deadline. A larger one gets proportionally more time."""
+BUSY_READ_BYTES: Final = 16 * 1024
+"""The size of a read on an overloaded node, because it takes long to split 256 KiB into small requests."""
 PRESSED_DEADLINE_S: Final = 5.0
 """While memory is short, a connection is closed if no byte of its incomplete request arrives for this long."""
 
@@ -37,17 +40,24 @@ class IncomingRequests:
         "_is_waiting",
         "_loop",
         "_on_admitted",
+        "_queue",
         "_received_s",
         "_request_bytes_max",
         "_wire",
     )
 
     def __init__(
-        self, account: BytesInFlight, request_bytes_max: int, buffers: ReceiveBuffers, on_admitted: Callable[[], None]
+        self,
+        account: BytesInFlight,
+        request_bytes_max: int,
+        buffers: ReceiveBuffers,
+        queue: WorkQueue,
+        on_admitted: Callable[[], None],
     ) -> None:
         """`on_admitted` is called when reading can continue after `settle` returned False."""
         self._loop = asyncio.get_running_loop()
         self._account = account
+        self._queue = queue
         self._request_bytes_max = request_bytes_max
         self._wire = ServerConnection(request_bytes_max, buffers)
         self._on_admitted = on_admitted
@@ -77,6 +87,8 @@ class IncomingRequests:
         memory reserved yet.
         """
         space = self._wire.space()
+        if self._queue.is_in_use and self._begun_bytes < BUSY_READ_BYTES and not self._has_whole_size:
+            return space[:BUSY_READ_BYTES]
         requests = self._account.requests
         if not requests.held_bytes or self._has_whole_size or not requests.is_pressed:
             return space

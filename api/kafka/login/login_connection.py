@@ -15,6 +15,7 @@ from api.kafka.context import ListenerContext
 from api.kafka.lists.list_rule import DECODED_AT_ONCE
 from api.kafka.login.login import Login
 from broker.event_log import logger
+from runtime.background.work_queue import Flow
 from wire.connection import DecodeError, ServerConnection, read_request
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest
@@ -96,7 +97,10 @@ class LoginConnection(asyncio.Protocol):
         try:
             async with asyncio.timeout(LOGIN_DEADLINE_S):
                 while self.login.proof is None:
-                    self.transport.writelines(await self._respond(await self._next_frame()))
+                    frame = await self._next_frame()
+                    if (queue := self.listener.context.node.work_queue).must_wait():
+                        await queue.wait(Flow("Kafka logins", self.login.address))
+                    self.transport.writelines(await self._respond(frame))
                     if self.login.has_failed:
                         self.transport.close()
                         return

@@ -89,7 +89,8 @@ groups:
         annotations:
           summary: "The condition {{ $labels.condition }} has come and gone {{ $value }} times in an hour"
       - alert: KraftNotice
-        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!="records_lost"}[5m]) > 0
+        # A bulk load is no incident. An overload that clients suffer from becomes a warning.
+        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!~"records_lost|node_overloaded"}[5m]) > 0
         annotations:
           summary: "`kraft status` has a notice: {{ $labels.condition }}"
 
@@ -196,7 +197,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Requests to {{ $labels.instance }} wait {{ $value | humanizeDuration }}: the node is overloaded"
+          summary: "Requests to {{ $labels.instance }} wait {{ $value | humanizeDuration }} for memory"
       - record: group:kraft_growing_lag:sum
         expr: |
           sum by (job, namespace, app_kubernetes_io_instance, consumergroup, topic) (kafka_consumergroup_lag) > 10000

@@ -30,6 +30,7 @@ from broker.configuration.part_settings import QuotaSettings
 from broker.controller.producer_ids import ProducerIds
 from broker.errors import ExpectedOffsetError
 from broker.health.cluster_health import PartitionSurvey, health_of
+from broker.health.node_load import NodeLoad
 from broker.health.trouble_reasons import NodeView
 from broker.metrics import BrokerCounts, TopicCounts
 from broker.replication.replica import Fetched
@@ -67,6 +68,7 @@ from metadata.requests import (
     SetMetadataVersionRequest,
 )
 from runtime.background.backoff import Alarm
+from runtime.background.node_loop import queue_of_loop
 from runtime.background.tasks import Tasks
 from tests.metadata.world import DEFAULT_SETTINGS
 from wire.errors import ErrorCode, RefusedError
@@ -259,6 +261,7 @@ class FakeNode:
         )
         self.topic_defaults = cluster.topic_defaults
         loop = asyncio.get_running_loop()
+        self.work_queue = queue_of_loop()
         self.audit = Audit(now_s=loop.time, set_timer=loop.call_later)
         self.authorizer = Authorizer(lambda: self.image.access, audit=self.audit, super_users=("User:root",))
         self.quota_usage = QuotaUsage(QuotaSettings(), SystemClock())
@@ -272,6 +275,8 @@ class FakeNode:
         self.clock = SystemClock()
         self.replication_tls = None
         self.tasks = Tasks(self.fail)
+        self.loop = loop
+        self.load = NodeLoad(self)
         self.leader_changes = Alarm()
         self.unserved = UnservedClients()
         self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(self, ReceiveBuffers(0), self._link))
@@ -279,7 +284,7 @@ class FakeNode:
         self.transactions = SimpleNamespace(has_topic=False)
         registry = RegistryCoordinator(NoLog(), WorkerProcess("registry", self.tasks), now_ms=lambda: 0)
         self.schemas = SchemaClient(registry.answer, self.tasks, self)
-        self.reporter = SimpleNamespace(full_broker_ids=set(), pending_reasons=list)
+        self.reporter = SimpleNamespace(full_broker_ids=set(), pending_reasons=list, is_any_node_overloaded=bool)
         self.not_ready: list[str] = []
         self.failure: BaseException | None = None
         self.admin_failures: list[Exception] = []

@@ -47,8 +47,9 @@ class Story:
         return self
 
     def condition(self, name, value, node=1, *, is_named=True):
-        self.conditions |= {name} if is_named else set()
-        return self.add("kraft_health_condition", value, node, condition=name, severity=CONDITIONS[name].severity)
+        row = CONDITIONS[name]
+        self.conditions |= {row.label} if is_named else set()
+        return self.add("kraft_health_condition", value, node, condition=row.label, severity=row.severity)
 
     def down(self, is_down, *, keeps_targets=True):
         self.is_down, self.keeps_targets = is_down, keeps_targets
@@ -127,6 +128,7 @@ def every_condition():
 
 def near_every_limit():
     story = Story().add("kraft_certificate_expiry_time_seconds", 15 * 86400).add("kraft_requests_wait_seconds", 1)
+    story.condition("node_overloaded_notice", 1, is_named=False)
     story.add("kraft_share_group_oldest_job_age_seconds", 900, **QUEUE).add("kafka_consumergroup_lag", 50_000)
     story.add("kraft_store_checkpoint_age_seconds", 7000).add("kraft_store_checkpoint_interval_seconds", 3600)
     story.add("kraft_log_directory_free_bytes", 11).add("kraft_log_directory_size_bytes", 100)

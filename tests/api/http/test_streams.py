@@ -167,20 +167,20 @@ async def test_no_second_answer_follows_in_a_stream_that_fails(api, monkeypatch)
 
 
 async def test_a_search_ends_soon_after_its_reader_has_left(api, monkeypatch):
-    monkeypatch.setattr(search.SearchTurns, "slice_bytes", 1)
+    monkeypatch.setattr(stream, "SLICE_BYTES", 1)
     monkeypatch.setattr(stream, "PROGRESS_S", 1000)
     await api.topic()
     for _ in range(300):
         await send(api, b"hay")
     searched = []
-    find = search.batches_to_parse
+    find = stream.batches_to_parse
 
     async def batches_to_parse(*query):
         searched.append(query)
         await asyncio.sleep(0.01)
         return await find(*query)
 
-    monkeypatch.setattr(search, "batches_to_parse", batches_to_parse)
+    monkeypatch.setattr(stream, "batches_to_parse", batches_to_parse)
     async with stream_of(api, "offset=0&contains=needle"):
         await until(lambda: searched)
     await until(lambda: not api.cluster.listeners[0].connections, timeout_s=1 + 9)
@@ -190,7 +190,6 @@ async def test_a_search_ends_soon_after_its_reader_has_left(api, monkeypatch):
 
 
 async def test_other_work_comes_between_while_a_search_looks_at_records_that_nearly_match(api, monkeypatch):
-    monkeypatch.setattr(search, "WORK_S", search.BUSY_WORK_S)
     await api.topic()
     await send(api, *[b'{"a":"needle"}'] * 5000)
     loop, matches = asyncio.get_running_loop(), RecordFilter.matches

@@ -6,9 +6,6 @@ from uuid import UUID
 import pytest
 from msgspec import structs
 
-from broker.groups.consumer.heartbeats import Heartbeat
-from broker.groups.host import HEARTBEATS_AT_ONCE
-from broker.now_or_later import result_of
 from broker.transactions.calls import InitProducer
 from metadata.access.acls import Operation, ResourceType
 from tests.api.http.real_groups import C, group_cluster
@@ -53,15 +50,6 @@ async def api(tmp_path):
         with closing(await RawClient.connect(made.cluster.nodes[0].clients.port)) as made.kafka:
             await coordinator(made.kafka)
             yield made
-
-
-async def test_members_that_join_at_once_share_several_turns_of_the_loop(api):
-    groups, fields = api.cluster.nodes[0].node.groups, {"subscribed_topic_names": ["t"], "topic_partitions": []}
-    ids = [f"m{number}" for number in range(3 * HEARTBEATS_AT_ONCE)]
-    requests = [ConsumerGroupHeartbeatRequest("g", one, rebalance_timeout_ms=9_000, **fields) for one in ids]
-    waiting = [groups.consumer_heartbeat(Heartbeat(request, "c", "/h")) for request in requests]
-    assert HEARTBEATS_AT_ONCE == len(groups.group("g").members)
-    assert ids == [(await result_of(one)).member_id for one in waiting]
 
 
 async def test_both_listeners_show_the_group(api):

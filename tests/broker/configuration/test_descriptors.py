@@ -18,7 +18,7 @@ def test_caps_that_fit_stay_as_they_are():
     assert [] == warnings
 
 
-@pytest.mark.parametrize("limit", [382, 512, 1024, 4096, 11_349])
+@pytest.mark.parametrize("limit", [OTHERS + 32, 512, 1024, 4096, 11_349])
 def test_a_low_limit_lowers_the_caps_with_a_warning_of_one_line(limit):
     warnings: list[str] = []
     config = fit_to_limit(DEFAULTS, limit, warnings)

@@ -14,6 +14,7 @@ import { createTraffic } from "./traffic.js";
 export const title = "Nodes";
 
 const LOAD_MS = 5000;
+const BUSY_HINT = "How full the node's core was in the last seconds. At 100%, clients wait";
 const CHARTS = [
   ["records_in_per_s", { title: "Records written per second", format: rate }],
   ["requests_per_s", { title: "Requests per second", format: rate }],
@@ -26,16 +27,16 @@ export function open(root, route) {
   return node === null ? openList(root, route) : openNode(root, route, node);
 }
 
-/** Returns `{quorum, nodes}`: the brokers, each with `role`, `version` and `directories`. */
+/** Returns `{quorum, nodes}`: the brokers, each with `role`, `version`, `directories` and `busy`. */
 async function readNodes(signal) {
-  const ask = (operation) => call(operation, {}, { signal });
-  const [brokers, quorum, disks, versions] = await Promise.all([ask("listKafkaBrokers"), ask("getKraftQuorum"), ask("listKraftLogDirectories"), ask("listKraftBrokerVersions")]);
+  const ask = (operation, values = {}) => call(operation, values, { signal });
+  const [brokers, quorum, disks, versions, rates] = await Promise.all([ask("listKafkaBrokers"), ask("getKraftQuorum"), ask("listKraftLogDirectories"), ask("listKraftBrokerVersions"), ask("listKraftBrokerRates", { seconds: 1 })]);
   const nodes = brokers.data.map((broker) => {
     const isIt = (one) => one.broker_id === broker.broker_id;
     const isVoter = quorum.voters.some((one) => one.node_id === broker.broker_id);
     const role = broker.broker_id === quorum.leader_id ? "controller" : isVoter ? "voter" : "observer";
     const directories = disks.data.find(isIt)?.log_directories;
-    return { ...broker, role, directories, version: versions.data.find(isIt)?.version ?? (directories ? "before 0.2" : "–") };
+    return { ...broker, role, directories, busy: rates.data.find(isIt)?.busy_percent ?? null, version: versions.data.find(isIt)?.version ?? (directories ? "before 0.2" : "–") };
   });
   return { quorum, nodes };
 }
@@ -68,6 +69,7 @@ function openList(root, route) {
       { title: "Leads", cell: (one) => count(one.leaders_count), isNumber: true, isWide: true, width: "80px", order: (one) => one.leaders_count, hint: "The number of partitions that this node leads" },
       { title: "Replicas", cell: (one) => count(one.replicas_count), isNumber: true, isWide: true, width: "85px", order: (one) => one.replicas_count },
       { title: "Out of sync", cell: behindCell, isNumber: true, isWide: true, width: "100px", order: (one) => one.out_of_sync_replicas_count, hint: "Replicas that are not in sync" },
+      { title: "Core", cell: busyCell, isWide: true, width: "150px", order: (one) => one.busy ?? -1, hint: BUSY_HINT },
       { title: "Disk", cell: (one) => diskCell(one.directories), width: "min(210px, 30vw)", hint: "Space used, over all log directories" },
     ],
   });
@@ -109,7 +111,7 @@ function openNode(root, route, id) {
     const node = (await readNodes(signal)).nodes.find((one) => String(one.broker_id) === id);
     if (!node) throw new RequestError(404, { message: `The cluster has no node ${id}.` });
     const facts = [["State", stateBadge(node)], ["Role", node.role], ["Version", node.version], ["Rack", node.rack ?? "–"]];
-    show(figures, tiles([...facts, ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Out of sync", behindCell(node), "Replicas that are not in sync"]]));
+    show(figures, tiles([...facts, ["Core busy", node.busy === null ? "–" : `${Math.round(node.busy)}%`, BUSY_HINT], ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Out of sync", behindCell(node), "Replicas that are not in sync"]]));
     const listeners = [...Object.entries(node.listeners), ["HTTP", node.http], ["Peers", node.peer]];
     show(addresses, listeners.map(([name, at]) => [element("dt", {}, name), element("dd", { class: "mono" }, `${at.host}:${at.port}`)]));
     disks.setRows(node.directories ?? []);
@@ -146,6 +148,10 @@ function stateBadge(node) {
 
 function behindCell({ out_of_sync_replicas_count: behind }) {
   return element("span", { class: behind > 0 && "warning-text" }, count(behind));
+}
+
+function busyCell({ busy }) {
+  return busy === null ? "–" : meter(busy / 100, `${Math.round(busy)}% busy`);
 }
 
 function diskCell(directories) {

@@ -1,0 +1,63 @@
+"""Lets HTTP requests wait in the node's `WorkQueue` while its core is full, and refuses the late ones with 429 (L9).
+
+Invariant: a request is refused here only before it has changed anything, so every client may retry it.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from api.http.protocol.errors import THROTTLED, ApiError
+from api.http.protocol.in_flight import request_bytes
+from api.http.routing.context import context_of
+from api.http.routing.route import route_of
+from runtime.background.work_queue import PROGRAM_LENGTH_MAX, URGENT_SHARES, Admission, Flow
+
+if TYPE_CHECKING:
+    from aiohttp import web
+
+URGENT_ROUTES: Final = frozenset(
+    {
+        "acknowledgeKraftShareGroupRecords", "commitConsumerInstanceOffsets", "releaseConsumerInstance",
+        "getConsumerInstanceAssignment", "getLiveness", "getReadiness", "getCaughtUp",
+    }
+)  # fmt: skip
+"""The routes that keep a lock or a membership, and the probes. They get more shares, and are never refused."""
+READ_AHEAD_BYTES: Final = 512 * 1024
+"""About how much of a body aiohttp reads before a handler asks for it."""
+
+
+def flow_of(request: web.Request, *, is_forwarded: bool = False) -> Flow:
+    """Return the request's kind and client. The login is not known yet, so a client is an address and a program."""
+    route, names = route_of(request), request.match_info
+    kind = (route and route.name) or "other HTTP requests"
+    program = request.headers.get("User-Agent", "")[:PROGRAM_LENGTH_MAX]
+    if subject := names.get("topic") or names.get("group"):
+        program = f"{program} on {subject[:PROGRAM_LENGTH_MAX]}".lstrip()
+    if is_forwarded:
+        return Flow(f"forwarded {kind}", request.remote or "", program, URGENT_SHARES)
+    return Flow(kind, request.remote or "", program, URGENT_SHARES if kind in URGENT_ROUTES else 1.0)
+
+
+async def wait_for_admission(request: web.Request, *, is_forwarded: bool) -> None:
+    """Wait until the request may begin. Raise 429 if it is late, and ConnectionError if its client has gone.
+
+    A request that another node has signed is never late, because it may be one step of a change that has begun.
+    """
+    flow, held = flow_of(request, is_forwarded=is_forwarded), request_bytes()
+    may_refuse = flow.shares < URGENT_SHARES
+    if may_refuse and request.body_exists:
+        held.reserve_body(min(request.content_length or READ_AHEAD_BYTES, READ_AHEAD_BYTES))
+    queue = context_of(request).node.work_queue
+    admission = await queue.wait(flow, is_gone=lambda: request.transport is None, may_refuse=may_refuse)
+    held.set_body(0)
+    if admission is Admission.GONE:
+        raise ConnectionResetError("the client has closed the connection")
+    if admission is Admission.LATE:
+        raise overloaded()
+
+
+def overloaded() -> ApiError:
+    return ApiError(
+        429, THROTTLED, "this node is overloaded, and has not begun the request: retry after the time in Retry-After"
+    )

@@ -1,0 +1,52 @@
+"""Measures how full the node's core is, and how long clients wait for it, for health, metrics and the console."""
+
+import asyncio
+from collections import deque
+from typing import Final
+
+from broker.health.conditions import Finding
+from broker.health.overload import WINDOW_S, OverloadWatch
+from broker.metrics import Histogram
+from broker.node_context import NodeContext
+from runtime.background.node_loop import NodeLoop
+
+BUSY_WINDOWS: Final = 5
+"""Over how many windows `busy_share` is an average."""
+
+
+class NodeLoad:
+    def __init__(self, node: NodeContext) -> None:
+        self.queue_waits: Final = Histogram()
+        self.loop_delays: Final = Histogram()
+        """How many seconds late a timer would have run, sampled ten times a second."""
+        self._now_s = node.loop.time
+        self._queue = queue = node.work_queue
+        self._watch = OverloadWatch(node.broker_id)
+        self._iterations = node.loop.iterations if isinstance(node.loop, NodeLoop) else None
+        self._readings = deque([(self._now_s(), self.busy_s)], maxlen=BUSY_WINDOWS)
+        queue.on_bug, queue.on_waited = node.tasks.on_bug, self.queue_waits.add
+        if self._iterations is not None:
+            self._iterations.on_delay = self.loop_delays.add
+
+    async def run(self) -> None:
+        """Judge the load once in each window, until cancelled."""
+        while True:
+            await asyncio.sleep(WINDOW_S)
+            self._watch.on_usage(self._queue.take_usage(), self._now_s())
+            self._readings.append((self._now_s(), self.busy_s))
+
+    @property
+    def busy_s(self) -> float:
+        """The total time in which the event loop was not waiting for events."""
+        return 0.0 if self._iterations is None else self._iterations.busy_s
+
+    def busy_share(self) -> float:
+        """Return the share of the last seconds in which the event loop was busy, from 0 to 1."""
+        since_s, busy_s = self._readings[0]
+        return min(1.0, (self.busy_s - busy_s) / max(self._now_s() - since_s, WINDOW_S))
+
+    def is_overloaded(self) -> bool:
+        return self._watch.is_overloaded(self._now_s())
+
+    def findings(self) -> list[Finding]:
+        return self._watch.findings(self._now_s())

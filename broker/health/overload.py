@@ -1,0 +1,87 @@
+"""Decides from the usage of the node's `WorkQueue` whether the node is overloaded, and names the busiest client (pure).
+
+Overload is a notice at first, because a bulk load fills any core. It becomes a warning only if clients suffer for long.
+It is never reported as `requests_wait`, which would hand the leaderships over: the load would follow them (L9).
+"""
+
+import math
+import re
+from collections import defaultdict
+from typing import Final
+
+from broker.health.conditions import Condition, Finding
+from runtime.background.work_queue import Flow, QueueUsage
+
+WINDOW_S: Final = 1.0
+"""How often `OverloadWatch.on_usage` must be called."""
+NOTICED_WAIT_S: Final = 0.1
+NOTICE_AFTER_S: Final = 3.0
+"""The node is overloaded once work has waited for `NOTICED_WAIT_S`, or was refused, for this long on end."""
+LONG_WAIT_S: Final = 1.0
+WARNING_AFTER_S: Final = 60.0
+"""The notice becomes a warning once work has waited for `LONG_WAIT_S`, or was refused, for this long on end."""
+GAP_S: Final = 2.5
+"""A shorter interruption does not end an overload, because refused clients return in waves."""
+_UNSAFE: Final = re.compile(r"[^\w .:/@+-]", re.ASCII)
+"""What is left out of a client's own name. A terminal obeys control characters, and backticks mark advice (H3)."""
+
+
+class _Spell:
+    """The time in which something has been seen again and again, without a gap of `GAP_S`."""
+
+    def __init__(self) -> None:
+        self._first_s = self._last_s = -math.inf
+
+    def on_seen(self, now_s: float) -> None:
+        if now_s - self._last_s > GAP_S + WINDOW_S:
+            self._first_s = now_s - WINDOW_S
+        self._last_s = now_s
+
+    def has_lasted(self, duration_s: float, now_s: float) -> bool:
+        return now_s - self._last_s <= GAP_S and self._last_s - self._first_s >= duration_s
+
+
+class OverloadWatch:
+    def __init__(self, node_id: int) -> None:
+        self._node_id = node_id
+        self._waiting, self._suffering = _Spell(), _Spell()
+        self._busiest = ""
+
+    def on_usage(self, usage: QueueUsage, now_s: float) -> None:
+        """Take note of what the queue has done in the last `WINDOW_S`."""
+        if usage.refusals or usage.wait_s_max >= NOTICED_WAIT_S:
+            self._waiting.on_seen(now_s)
+            self._busiest = _describe_busiest(usage.cpu_s) or self._busiest
+        if usage.refusals or usage.wait_s_max > LONG_WAIT_S:
+            self._suffering.on_seen(now_s)
+
+    def is_overloaded(self, now_s: float) -> bool:
+        return self._waiting.has_lasted(NOTICE_AFTER_S, now_s)
+
+    def findings(self, now_s: float) -> list[Finding]:
+        if not self.is_overloaded(now_s):
+            return []
+        if self._suffering.has_lasted(WARNING_AFTER_S, now_s):
+            condition = Condition.NODE_OVERLOADED
+            effect = "requests have been refused or have waited for over a second, for more than a minute"
+        else:
+            condition, effect = Condition.NODE_OVERLOADED_NOTICE, "requests wait for its core"
+        advice = "set a quota, let clients send larger batches, balance the leaders, or add nodes"
+        return [Finding(condition, f"node {self._node_id} is overloaded, and {effect}{self._busiest}: {advice}")]
+
+
+def _describe_busiest(cpu_s: dict[Flow, float]) -> str:
+    """Name the kind of request that has used the most CPU time, and the client that has used the most of that."""
+    by_kind = defaultdict[str, float](float)
+    for flow, used_s in cpu_s.items():
+        by_kind[flow.kind] += used_s
+    if not by_kind:
+        return ""
+    kind = max(by_kind, key=by_kind.__getitem__)
+    flows = [flow for flow in cpu_s if flow.kind == kind]
+    busiest = max(flows, key=cpu_s.__getitem__)
+    program = f" ({_UNSAFE.sub('?', busiest.program)})" if busiest.program else ""
+    client = f"from {busiest.address}{program}" if busiest.address else ""
+    if len(flows) > 1:
+        client = f"from {len(flows):,} clients, most of all {client}"
+    return f"; its largest load is {kind} {client}".rstrip()

@@ -1,0 +1,74 @@
+"""The event loop of a node's process. Its selector knows when each iteration begins, and how long the loop is idle.
+
+So the selector sets the deadline of the `WorkQueue`, measures the loop's load, and limits how many sockets one
+iteration reads (L9). It uses only public names of asyncio.
+"""
+
+import asyncio
+import selectors
+from time import perf_counter
+from typing import TYPE_CHECKING, Final
+
+from runtime.background.work_queue import ITERATION_S, WorkQueue
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+SOCKETS_AT_ONCE: Final = 64
+"""The most ready sockets that one iteration reads. The others are still ready in the next iteration."""
+ITERATIONS_MAX: Final = 16
+"""More sockets are read if some would otherwise wait for more iterations than this."""
+SAMPLE_S: Final = 0.1
+"""The time between two samples of the loop's delay."""
+
+Ready = list[tuple[selectors.SelectorKey, int]]
+_select: Final = selectors.DefaultSelector.select
+
+
+class Iterations(selectors.DefaultSelector):
+    """The selector of a `NodeLoop`. Its times are those of `perf_counter`."""
+
+    def __init__(self, queue: WorkQueue) -> None:
+        super().__init__()
+        self.began_s = perf_counter()
+        """When the running iteration began."""
+        self.busy_s = 0.0
+        """The total time of all finished iterations, including the time in which the kernel gave the loop no CPU."""
+        self.on_delay: Callable[[float], None] = lambda _: None
+        """Gets a sample of how many seconds late a timer would have run."""
+        self._queue = queue
+        self._sample_due_s = self.began_s
+        self._read_s: dict[int, float] = {}
+        """For each descriptor, when it was last chosen from too many ready ones."""
+
+    def select(self, timeout: float | None = None) -> Ready:
+        ended_s = perf_counter()
+        self.busy_s += ended_s - self.began_s
+        ready = _select(self, timeout)
+        self.began_s = began_s = perf_counter()
+        self._queue.iteration_deadline_s = began_s + ITERATION_S
+        if began_s >= self._sample_due_s:
+            overslept_s = 0.0 if timeout is None else began_s - ended_s - timeout
+            self.on_delay(max(0.0, ended_s - self._sample_due_s, overslept_s))
+            self._sample_due_s = began_s + SAMPLE_S
+        return ready if len(ready) <= SOCKETS_AT_ONCE else self._longest_unread(ready)
+
+    def _longest_unread(self, ready: Ready) -> Ready:
+        read_s = self._read_s
+        ready.sort(key=lambda one: read_s.get(one[0].fd, 0.0))
+        del ready[max(SOCKETS_AT_ONCE, len(ready) // ITERATIONS_MAX) :]
+        read_s.update((key.fd, self.began_s) for key, _ in ready)
+        return ready
+
+
+class NodeLoop(asyncio.SelectorEventLoop):
+    def __init__(self) -> None:
+        self.work_queue = WorkQueue()
+        self.iterations = Iterations(self.work_queue)
+        super().__init__(self.iterations)
+
+
+def queue_of_loop() -> WorkQueue:
+    """Return the queue of the running `NodeLoop`. On another loop, return a new queue that sees no iterations."""
+    loop = asyncio.get_running_loop()
+    return loop.work_queue if isinstance(loop, NodeLoop) else WorkQueue()

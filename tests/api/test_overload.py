@@ -1,0 +1,196 @@
+"""On an overloaded node, requests wait in their order, or get a 429 that has changed nothing (L9)."""
+
+import asyncio
+
+import pytest
+
+from api.http.consumers import instances
+from api.http.reads import answer_records
+from api.http.routes import STAGES
+from api.http.routing.context import CONTEXT
+from api.http.routing.overload import URGENT_ROUTES
+from api.http.streams import search, stream
+from runtime.background.client_tasks import CLIENT_TASKS
+from runtime.background.work_queue import LATE_S, Flow, QueueUsage
+from tests.api.http.instance_client import Client, instance_of
+from tests.api.http.real_groups import C, group_cluster
+from tests.api.kafka.messages import produce, produced
+from tests.api.kafka.raw_client import RawClient
+from tests.runtime.held_queue import held
+from tests.waiting import until
+from wire.messages import ApiKey
+from wire.messages.api_versions import ApiVersionsRequest
+
+
+@pytest.fixture
+async def api(tmp_path):
+    async with group_cluster(tmp_path, size=1) as made:
+        await made.ready("t", 1)
+        yield made
+
+
+RECORDS = f"{C}/topics/t/partitions/0/records"
+RECORD = {"value": {"type": "STRING", "data": "a"}}
+
+
+def node_of(api, node_id=1):
+    return api.cluster.members[node_id].node
+
+
+async def late(api, *request, **options):
+    """Return the response to a request that has waited for too long."""
+    with held(node_of(api).work_queue) as hold:
+        asking = asyncio.create_task(api(*request, **options))
+        await until(lambda: hold.waiting_count)
+        hold.pass_time(LATE_S + 1)
+        await hold.serve_all()
+    return await asking
+
+
+def report_overload(node):
+    usage = QueueUsage()
+    usage.refusals, usage.cpu_s = 1, {Flow("Produce", "10.0.0.7"): 1.0}
+    for ago_s in range(-4, 60):  # it also lasts into the future, for as long as a test may take
+        node.load._watch.on_usage(usage, node.loop.time() + ago_s)
+
+
+async def test_a_late_write_is_refused_and_not_written(api):
+    refused = await late(api, "POST", RECORDS, json=RECORD)
+    assert (429, 42901, "1") == (refused.status, refused.body["error_code"], refused.headers["Retry-After"])
+    assert [] == await api.values()
+    metrics = (await api("GET", "/metrics")).body.decode()
+    assert "\nkraft_overload_refusals_total 1\n" in metrics
+    assert "\nkraft_work_queue_wait_seconds_count 1\n" in metrics
+    assert not CLIENT_TASKS
+
+
+async def test_a_write_whose_client_has_given_up_is_dropped(api):
+    with held(node_of(api).work_queue) as hold:
+        asking = asyncio.create_task(api("POST", RECORDS, json=RECORD))
+        await until(lambda: hold.waiting_count)
+        connections = api.cluster.members[1].http.connections
+        asking.cancel()
+        await until(lambda: api.cluster.members[1].http.connections < connections)
+        hold.pass_time(1)
+        await hold.serve_all()
+    await until(lambda: not CLIENT_TASKS)
+    assert [] == await api.values()
+
+
+async def test_the_bodies_of_waiting_requests_count_as_memory(api):
+    in_flight = api.cluster.members[1].http._app[CONTEXT].in_flight
+    with held(node_of(api).work_queue) as hold:
+        asking = asyncio.create_task(api("POST", RECORDS, json={"value": {"type": "STRING", "data": "a" * 100_000}}))
+        await until(lambda: hold.waiting_count)
+        assert in_flight.held_bytes > 100_000
+        await hold.serve_all()
+    assert (200, 0) == ((await asking).status, in_flight.held_bytes)
+
+
+async def test_a_refused_poll_does_not_move_the_position_and_a_commit_is_never_refused(api):
+    await api.produce("t", 0, "a", "b")
+    client = await Client(api, nodes=(1,)).make(["t"])
+    await until(lambda: instance_of(api, client).assignment)
+    assert 429 == (await late(api, "GET", f"{client.path}/records")).status
+    assert ["a", "b"] == await client.values(2)
+    assert 204 == (await late(api, "POST", f"{client.path}/offsets")).status
+    assert {("t", 0): 2} == await api.committed("g")
+
+
+@pytest.mark.parametrize("path", ["/healthz", "/readyz", "/caughtupz"])
+async def test_a_probe_is_never_refused(api, path):
+    assert 200 == (await late(api, "GET", path)).status
+
+
+def test_the_urgent_routes_exist():
+    assert {route.name for route in STAGES[-1]()} >= URGENT_ROUTES
+
+
+async def test_a_poll_builds_its_response_through_the_queue(api, monkeypatch):
+    monkeypatch.setattr(answer_records, "QUEUED_FROM_BYTES", -1)
+    await api.produce("t", 0, "a" * 100_000)
+    client = await Client(api, nodes=(1,)).make(["t"])
+    with held(node_of(api).work_queue, is_crowded=False) as hold:
+        polling = asyncio.create_task(client.values(1))
+        await until(lambda: hold.waiting_count)
+    assert ["a" * 100_000] == await polling
+
+
+async def test_an_idle_instance_expires_later_while_a_node_is_overloaded(api, monkeypatch):
+    monkeypatch.setattr(instances, "OVERLOADED_PACE", -1.0)  # its idle time stands still, also on a slow machine
+    monkeypatch.setattr(instances, "SWEEP_S", 0.05)
+    report_overload(node_of(api))
+    client = await Client(api, nodes=(1,)).make(consumer_instance_timeout_ms=1000)
+    instance = instance_of(api, client)
+    made_s = instance.last_used_s
+    await until(lambda: instance.last_used_s > made_s + 1.1)
+    assert 200 == (await client("GET", "/assignments")).status
+
+
+async def test_the_requests_of_a_kafka_connection_wait_in_their_order(api):
+    topic_id, queue = node_of(api).image.topic("t").topic_id, node_of(api).work_queue
+    client = await RawClient.connect(api.cluster.members[1].listener.port)
+    with held(queue) as hold:
+        for number in range(30):
+            client.send(ApiKey.PRODUCE, produce(topic_id, b"%d" % number))
+            client.send(ApiKey.API_VERSIONS, ApiVersionsRequest())
+            await until(lambda: hold.waiting_count)
+            assert number or 0 == node_of(api).replica(topic_id, 0).log.log_end_offset
+            hold.pass_time(LATE_S)
+            await hold.serve_once()
+    responses = [await client.answer() for _ in range(60)]
+    client.close()
+    assert list(range(30)) == [produced(response).base_offset for response in responses[::2]]
+    assert list(map(str, range(30))) == await api.values()
+
+
+async def test_forwarded_writes_wait_but_replication_does_not(tmp_path):
+    async with group_cluster(tmp_path) as api:
+        await api.replicated("t", [[1, 2]])
+        await api.cluster.led("t", 1)
+        assert 200 == (await api("POST", RECORDS, json=RECORD, node=2)).status  # opens the links
+        with held(node_of(api).work_queue) as hold:
+            forwarded = asyncio.create_task(api("POST", RECORDS, json=RECORD, node=2))
+            await until(lambda: hold.waiting_count)
+            assert ["forwarded AppendRecords"] == [
+                flow.kind for kind in node_of(api).work_queue._waiting for flow in kind.new
+            ]
+            hold.pass_time(LATE_S + 1)
+            await hold.serve_all()
+            assert 1 == (await forwarded).body["offset"], "the follower has fetched it while the queue stood still"
+
+
+async def test_searches_beyond_the_limit_are_refused_until_one_has_reached_the_end(api, monkeypatch):
+    await api.produce("t", 0, "needle")
+    monkeypatch.setattr(search, "LATE_S", 0.05)
+    may_scan, scan = asyncio.Event(), stream.batches_to_parse
+
+    async def scan_later(*arguments):
+        await may_scan.wait()
+        return await scan(*arguments)
+
+    monkeypatch.setattr(stream, "batches_to_parse", scan_later)
+    path = f"{RECORDS}:stream?offset=0&contains=needle"
+    endless = [await api.cluster.client.get(api.cluster.url(path)) for _ in range(search.AT_ONCE)]
+    assert 429 == (await api("GET", f"{path}&timeout=0")).status
+    assert 1 == node_of(api).work_queue.refusals_count
+    monkeypatch.setattr(search, "LATE_S", 30)
+    may_scan.set()
+    assert b"needle" in (await api("GET", f"{path}&timeout=0")).body
+    for response in endless:
+        response.close()
+
+
+async def test_all_nodes_report_an_overload_and_it_moves_no_leadership(tmp_path):
+    async with group_cluster(tmp_path) as api:
+        busy, other = node_of(api, 1), node_of(api, 2)
+        busy.reporter.requests_wait_ms = lambda: 60_000.0
+        assert 60_000 == busy.reporter.report().requests_wait_ms
+        report_overload(busy)
+        assert 0 == busy.reporter.report().requests_wait_ms
+        await until(other.reporter.is_any_node_overloaded)
+        health = (await api("GET", f"{C}/health", node=2)).body
+        (found,) = [one for one in health["conditions"] if one["name"] == "node_overloaded"]
+        assert "node 1 is overloaded" in found["message"]
+        assert "Produce from 10.0.0.7" in found["message"]
+        assert 200 == (await api("GET", "/readyz")).status

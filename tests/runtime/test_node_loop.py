@@ -1,0 +1,141 @@
+"""A node's loop knows its iterations, and accepts connections through the queue of clients' work (L9)."""
+
+import asyncio
+import contextlib
+import socket
+import sys
+
+import pytest
+
+from runtime.background import node_loop
+from runtime.background.node_loop import NodeLoop
+from runtime.background.tasks import Tasks, raise_bug
+from runtime.background.work_queue import ITERATION_S, WorkQueue
+from runtime.sockets.acceptor import Acceptor
+from runtime.sockets.closing_ports import close_port
+from tests.runtime.held_queue import held
+from tests.waiting import until
+
+
+@pytest.fixture
+def loop():
+    with contextlib.closing(NodeLoop()) as made:
+        yield made
+
+
+def test_each_iteration_gets_a_new_deadline(loop):
+    async def deadlines():
+        before = loop.work_queue.iteration_deadline_s
+        await asyncio.sleep(0)
+        assert before < loop.work_queue.iteration_deadline_s == loop.iterations.began_s + ITERATION_S
+
+    loop.run_until_complete(deadlines())
+
+
+def test_work_counts_as_busy_and_as_a_delay_but_waiting_does_not(loop, monkeypatch):
+    now_s, delays = [loop.iterations.began_s], []
+    monkeypatch.setattr(node_loop, "perf_counter", lambda: now_s[0])
+    monkeypatch.setattr(node_loop, "_select", lambda _, timeout: now_s.insert(0, now_s[0] + timeout) or [])
+    loop.iterations.on_delay = delays.append
+    loop.iterations.select(5.0)
+    now_s[0] += 0.4
+    loop.iterations.select(0.0)
+    assert 0.4 == pytest.approx(loop.iterations.busy_s)
+    assert [0.0, 0.3] == pytest.approx(delays, abs=1e-6)
+
+
+def test_an_iteration_reads_few_sockets_and_each_socket_gets_its_chance(loop):
+    with contextlib.ExitStack() as stack:
+        for _ in range(150):
+            ours, theirs = map(stack.enter_context, socket.socketpair())
+            theirs.send(b"x")
+            loop.add_reader(ours, print)
+            stack.callback(loop.remove_reader, ours)
+        chosen = [{key.fd for key, _ in loop.iterations.select(0)} for _ in range(3)]
+    assert [node_loop.SOCKETS_AT_ONCE] * 3 == list(map(len, chosen))
+    assert 150 == len(set().union(*chosen))
+
+
+class Port:
+    """A server behind an `Acceptor`, which notes the first bytes of each connection that it opens."""
+
+    def __init__(self):
+        self.queue, self.tasks, self.room = WorkQueue(), Tasks(raise_bug), 1000
+        self.acceptor = Acceptor(self.queue, self.tasks, room=lambda: self.room)
+        self.served, self.clients = [], []
+
+    async def listen(self):
+        served = self.served
+
+        class Serves(asyncio.Protocol):
+            def connection_made(self, transport):
+                self.transport = transport
+
+            def data_received(self, data):
+                served.append(data)
+                self.transport.close()
+
+        return await self.acceptor.create_server(Serves, "127.0.0.1", 0, backlog=500, refusal=b"429")
+
+    def connect(self, server, request):
+        """Connect and send without letting the loop run."""
+        self.clients.append(client := socket.create_connection(server.sockets[0].getsockname(), timeout=30))
+        client.send(request)
+        return client
+
+
+@pytest.fixture
+async def port():
+    made = Port()
+    made.server = await made.listen()
+    yield made
+    close_port(made.server)
+    for client in made.clients:
+        client.close()
+    await until(lambda: not made.queue.is_in_use and not made.tasks.count)
+
+
+async def test_a_lone_connection_does_not_wait(port):
+    port.connect(port.server, b"GET /")
+    with held(port.queue, is_crowded=False):
+        await until(lambda: port.served)
+
+
+async def test_a_probe_does_not_wait_behind_a_storm_from_its_own_address(port):
+    for _ in range(300):
+        port.connect(port.server, b"POST /v3/records")
+    port.connect(port.server, b"GET /healthz")
+    await until(lambda: len(port.served) == 301)
+    assert port.served.index(b"GET /healthz") < 150
+
+
+async def test_a_storm_beyond_the_limit_loses_its_own_oldest_connections_with_a_refusal(port):
+    port.room, other = 0, await port.listen()
+    with held(port.queue, is_crowded=False) as hold:
+        storm = [port.connect(port.server, b"POST /v3/records") for _ in range(100)]
+        while not port.queue.refusals_count:
+            await hold.serve_once()
+        port.connect(other, b"GET /healthz")
+    await until(lambda: len(port.served) + port.queue.refusals_count == 101)
+    close_port(other)
+    assert b"GET /healthz" in port.served
+    assert 0 < port.queue.refusals_count == [client.recv(10) for client in storm].count(b"429")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells that a client has closed")
+async def test_in_a_storm_clients_that_have_gone_are_not_served(port):
+    for _ in range(300):
+        port.connect(port.server, b"POST /v3/records").close()
+    port.connect(port.server, b"GET /healthz")
+    await until(lambda: b"GET /healthz" in port.served and not port.queue.is_in_use)
+    assert len(port.served) < 150
+
+
+async def test_connections_that_wait_when_the_port_closes_are_refused(port):
+    with held(port.queue, is_crowded=False):
+        waiting = [port.connect(port.server, b"GET /") for _ in range(5)][1:]
+        await until(lambda: port.served)
+        close_port(port.server)
+        await asyncio.sleep(0)
+    await until(lambda: not port.queue.is_in_use)
+    assert [b"429"] * 4 == [client.recv(10) for client in waiting]
