@@ -14,7 +14,7 @@ from tests.faults.namespaces import Namespaces, has_own_network
 from tests.faults.operator.manual import quoted
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not has_own_network(), reason="no network namespace of its own: see test_namespaces.py")
+pytestmark = pytest.mark.skipif(not has_own_network(), reason="not applicable: test_namespaces.py runs it")
 
 PARTITIONS = 6
 WRITTEN_S = 15.0

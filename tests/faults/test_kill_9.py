@@ -54,7 +54,7 @@ def judge(cluster: Cluster, workload: Workload) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_one_node_keeps_every_acknowledged_record(form: Form, chance: random.Random):
     cluster = form(1)
     workload = begin(cluster, chance)
@@ -71,6 +71,8 @@ def test_one_node_keeps_every_acknowledged_record(form: Form, chance: random.Ran
     judge(cluster, workload)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_three_nodes_keep_every_acknowledged_record_and_topic(form: Form, chance: random.Random):
     cluster = form(3)
     workload = begin(cluster, chance)

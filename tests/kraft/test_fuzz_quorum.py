@@ -32,7 +32,7 @@ def test_a_seed_is_the_same_schedule_every_time():
 @pytest.mark.parametrize(
     "seeds",
     [
-        range(4, 7),
+        pytest.param(range(4, 7), marks=[pytest.mark.long, pytest.mark.ci]),
         *(pytest.param(range(first, first + CHUNK), marks=pytest.mark.long) for first in range(7, 107, CHUNK)),
     ],
     ids=str,

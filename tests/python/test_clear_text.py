@@ -103,6 +103,8 @@ def mutated_files(draw):
     return "\n".join(lines)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @settings(max_examples=50, deadline=None, suppress_health_check=[*HealthCheck])
 @given(text=mutated_files(), page=st.sampled_from([name for name in PAGES if name != "gateway"]))
 def test_no_mutation_of_a_secure_file_leaks_its_password(port, text, page):

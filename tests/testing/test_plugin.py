@@ -85,6 +85,8 @@ def test_each_worker_has_a_cluster_of_its_own(project):
     assert (project / "a").read_text() != (project / "b").read_text()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_nothing_is_left_when_pytest_is_killed(project):
     (project / "test_long.py").write_text(
         "import time\n"
