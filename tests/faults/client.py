@@ -163,7 +163,7 @@ class Client:
             answer = self.request("POST", "/v3/clusters/-/producers", b"{}")
         except (NotSentError, DoubtfulError):
             return None
-        if answer.status == 503:
+        if answer.status in {429, 503}:
             return None
         assert answer.status in {200, 201}, (answer.status, answer.body[:500])
         return Producer(answer.json()["producer_id"], answer.json()["producer_epoch"], 0)
@@ -180,7 +180,7 @@ class Client:
             return None
         if answer.status != 200:
             # 404: the node does not know the topic yet
-            assert answer.status in {404, 503, 507}, (answer.status, answer.body[:500])
+            assert answer.status in {404, 429, 503, 507}, (answer.status, answer.body[:500])
             return None
         body = answer.json()
         records = tuple((record["offset"], record["value"]["data"]) for record in body["records"])
@@ -194,7 +194,7 @@ class Client:
         while True:
             path = f"{TOPICS}/{topic}/partitions/{partition}/records?offset={offset}"
             answer = self.request("GET", path, None, {"Accept": RECORD_BATCH})
-            if answer.status == 503:
+            if answer.status in {429, 503}:
                 raise DoubtfulError(f"{path}: {answer.body[:500]!r}")
             assert answer.status == 200, (answer.status, answer.body[:500])
             first = int(answer.headers["Log-Start-Offset"]) if first is None else first
@@ -240,4 +240,6 @@ class Client:
 
 
 def _outcome_of(error: Mapping[str, Any]) -> Outcome:
-    return Outcome.REFUSED if error.get("outcome") == "not_written" else Outcome.UNKNOWN
+    """A 429 has changed nothing (L9), so the checkers report its record if that appears in a log."""
+    is_refused = error.get("outcome") == "not_written" or str(error.get("error_code")).startswith("429")
+    return Outcome.REFUSED if is_refused else Outcome.UNKNOWN

@@ -72,7 +72,7 @@ class QueueWorkers(ClientThreads):
             answer = client.request("POST", f"{self._path}/records:{action}", json.dumps(document).encode())
         except (NotSentError, DoubtfulError):
             return None
-        assert answer.status in {200, 207, 404, 503, 507}, (answer.status, answer.body[:500])
+        assert answer.status in {200, 207, 404, 429, 503, 507}, (answer.status, answer.body[:500])
         return answer.json() if answer.status < 300 else None
 
     def _job_of(self, record: Any) -> Job:

@@ -88,7 +88,7 @@ class Shared:
         serialize = functools.partial(self.serialize, topic)
         sent, answer = client.send_batch(topic, int(index), texts, producer=producer, serialize=serialize)
         assert answer is None or answer.status != 500, answer
-        return sent, answer is None or answer.status > 500
+        return sent, answer is None or answer.status == 429 or answer.status > 500
 
     def new_texts(self, writer: str, count: int) -> tuple[str, ...]:
         return tuple(f"{writer}/{next(self.numbers)}" for _ in range(count))
@@ -99,7 +99,7 @@ class Shared:
         document = {"schemaType": "JSON", "schema": json.dumps({"title": title, "type": "string"})}
         with contextlib.suppress(NotSentError, DoubtfulError), node.client() as client:
             answer = client.request("POST", f"/subjects/{subject}/versions", json.dumps(document).encode())
-            assert answer.status in {200, 503}, (answer.status, answer.body[:500])
+            assert answer.status in {200, 429, 503}, (answer.status, answer.body[:500])
             if answer.status == 200:
                 self.evidence.registrations.append(Registration(answer.json()["id"], title, began_s, time.monotonic()))
                 return answer.json()["id"]

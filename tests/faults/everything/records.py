@@ -38,7 +38,7 @@ def fetch(node: Node, topic: str, partition: int, offset: int | str) -> Any:
     """One page of committed records, or None if the node has none to give now."""
     with contextlib.suppress(NotSentError, DoubtfulError), node.client(timeout_s=5) as client:
         answer = client.get(f"{http.TOPICS}/{topic}/partitions/{partition}/records?offset={offset}")
-        assert answer.status in {200, 404, 416, 503, 507}, (answer.status, answer.body[:500])
+        assert answer.status in {200, 404, 416, 429, 503, 507}, (answer.status, answer.body[:500])
         return answer.json() if answer.status == 200 else None
     return None
 
