@@ -29,7 +29,7 @@ NOISE: Final = 0.95
 """The lowest ratio that counts as "no slower", because two runs of the same code differ by this much."""
 TWO_PROCESSES_MIN: Final = 1.6
 COMPUTING_JOBS: Final = 150
-IDLE_WORKERS: Final = 150
+IDLE_WORKERS: Final = 200
 IDLE_S: Final = 60
 IDLE_SAVING_MIN: Final = 5.0
 """How many times cheaper an idle worker must be than that of release 0.6.0."""
@@ -126,12 +126,15 @@ def idle_costs(environments: list[Path], directory: str | None) -> list[float]:
                 kraft.create_topic("idle", partitions=6)
                 kraft.work("idle", print, group="idle", drain=True)
         with ExitStack() as workers:
+            processes = []
             for programs, made in zip(environments, clusters, strict=True):
                 addresses = [f"127.0.0.1:{node.port}" for node in made.nodes]
                 command = [str(programs / "python"), "-P", "-c", IDLE_APPLICATION, str(IDLE_WORKERS), *addresses]
-                workers.callback(workers.enter_context(subprocess.Popen(command, start_new_session=True)).kill)
+                processes.append(workers.enter_context(subprocess.Popen(command)))
+                workers.callback(processes[-1].kill)
             time.sleep(130)  # a node examines its heap after two minutes, which must not count
             with_workers = cpu_seconds_within(IDLE_S)
+            assert all(process.poll() is None for process in processes), "workers have failed: is the machine busy?"
         time.sleep(10)
         pairs = zip(with_workers, cpu_seconds_within(IDLE_S), strict=True)
         return [1000 * (total - idle) / IDLE_S / IDLE_WORKERS for total, idle in pairs]
