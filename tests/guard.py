@@ -19,7 +19,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 RLIMIT_LOCKS = 10
-KILLING_S = 10
+ROUNDS_MAX = 500
+"""Not a time limit, because a busy machine may need that time for a single round."""
 
 
 @contextlib.contextmanager
@@ -55,8 +56,7 @@ def kill_processes_in(folder: Path) -> None:
 
 def _kill_marked(mark: int, is_chosen: Callable[[int], bool]) -> None:
     """Repeat until none is left, because a process may start another one just before it dies."""
-    deadline_s = time.monotonic() + KILLING_S
-    while time.monotonic() < deadline_s:
+    for _ in range(ROUNDS_MAX):
         has_killed = False
         for pid in (int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdigit()):
             with contextlib.suppress(OSError):  # it has ended, or it belongs to another user
