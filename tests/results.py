@@ -55,6 +55,11 @@ def results_of(config: pytest.Config) -> list[Result]:
     return list(config.pluginmanager.get_plugin("recorder").results.values())
 
 
+def record_failure(config: pytest.Config, result: Result, details: str) -> None:
+    """Take back a test's success because of a later check, so that a resumed run repeats the test."""
+    config.pluginmanager.get_plugin("recorder").record({**result, "outcome": "failed", "details": details})
+
+
 def current_commit(folder: Path) -> str:
     command = ["git", "describe", "--always", "--abbrev=8", "--exclude=*", "--dirty= with changes"]
     try:
@@ -110,7 +115,7 @@ class Recorder:
             return
         reports = self._reports.pop(report.nodeid)
         outcomes = {one.outcome for one in reports}
-        self.results[report.nodeid] = result = Result(
+        result = Result(
             test=report.nodeid,
             outcome=next(outcome for outcome in ("failed", "skipped", "passed") if outcome in outcomes),
             duration_s=round(sum(one.duration for one in reports), 3),
@@ -119,6 +124,10 @@ class Recorder:
             details="\n".join(one.longreprtext for one in reports if not one.passed),
             properties=dict(report.user_properties),
         )
+        self.record(result)
+
+    def record(self, result: Result) -> None:
+        self.results[result["test"]] = result
         if self._file:
             self._append(json.dumps(result, default=str))
 

@@ -101,3 +101,6 @@ def test_a_series_is_checked_over_all_its_seeds_also_after_a_resume(tmp_path):
         "the mean of 'reads' is 1, expected at least 2",
         "the median of 'writes' is 0, expected at least 2",
     ] == re.findall(r"from seed 0: (.*)", output)
+    project.write("test_it.py", tests.replace("many(range(3), ", "many(range(3))  # "))
+    code, output = project.run("--results=results")
+    assert (0, True) == (code, "3 passed in" in output), "the seeds of the failed series run again"

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.results import results_of
+from tests.results import Result, record_failure, results_of
 
 RecordCounts = Callable[[Mapping[str, int]], None]
 COUNTED: Final = "counted"
@@ -78,27 +78,27 @@ def problems_of(runs: list[dict[str, Any]]) -> Iterator[str]:
             yield f"the median of '{what}' is {found:g}, expected at least {least:g}"
 
 
-def _passed(config: pytest.Config, name: str) -> list[Any]:
-    passed = (result["properties"] for result in results_of(config) if result["outcome"] == "passed")
-    return [properties[name] for properties in passed if name in properties]
+def _passed_with(config: pytest.Config, name: str) -> list[Result]:
+    return [result for result in results_of(config) if result["outcome"] == "passed" and name in result["properties"]]
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    runs_by_series = defaultdict(list)
-    for run in _passed(session.config, COUNTED):
-        runs_by_series[run["name"]].append(run)
-    session.config.stash[PROBLEMS] = problems = [
-        f"FAILED {name}: {problem}"
-        for name, runs in runs_by_series.items()
-        if len(runs) == len(runs[0]["seeds"])
-        for problem in problems_of(runs)
-    ]
+    results_by_series = defaultdict(list)
+    for result in _passed_with(session.config, COUNTED):
+        results_by_series[result["properties"][COUNTED]["name"]].append(result)
+    session.config.stash[PROBLEMS] = problems = []
+    for name, results in results_by_series.items():
+        runs = [result["properties"][COUNTED] for result in results]
+        if len(runs) == len(runs[0]["seeds"]) and (found := list(problems_of(runs))):
+            problems += [f"FAILED {name}: {problem}" for problem in found]
+            for result in results:
+                record_failure(session.config, result, "\n".join(found))
     if problems and session.exitstatus == pytest.ExitCode.OK:
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
-    if hunts := sorted(_passed(config, HUNTED)):
+    if hunts := sorted(result["properties"][HUNTED] for result in _passed_with(config, HUNTED)):
         terminalreporter.section(f"{len(hunts)} planted bugs found by the simulator")
         for line in hunts:
             terminalreporter.write_line(line)
