@@ -105,3 +105,13 @@ def test_a_faulty_proxy_and_broken_links_lose_nothing_while_nodes_die(tmp_path):
     assert 0 == campaign.counts["destructive steps"]
     assert campaign.counts["HTTP connections broken between nodes"]
     assert campaign.counts["proxy: requests sent twice"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_l9_a_flood_fences_no_node_and_loses_nothing(tmp_path):
+    campaign = EverythingCampaign(1, tmp_path, print, ("flood",))
+    campaign.run(0)
+    assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
+    assert 1 == campaign.counts["floods without a fence or a lost leader"]
+    assert campaign.counts["flood: useful requests"]
