@@ -369,6 +369,7 @@ class _Process:
 
     async def stop(self) -> None:
         await self._tasks.close()
+        self._acceptor.close()
         await self._served.stop()
         self._log.info("stopped")
 

@@ -19,6 +19,7 @@ import asyncio
 import ssl
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,6 +28,7 @@ from api.kafka.context import ListenerContext
 from api.kafka.flow.bytes_in_flight import SMALL_REQUEST_BYTES
 from api.kafka.flow.incoming import IncomingRequests
 from api.kafka.flow.outgoing import OutgoingAnswers
+from api.kafka.flow.overload import flow_of
 from api.kafka.flow.pending_answer import PendingAnswer
 from api.kafka.flow.record_checks import RecordChecks
 from api.kafka.flow.throttle import Throttle
@@ -54,7 +56,8 @@ from broker.fetches.rack_reader import RackReader  # noqa: TC001 - the compiler 
 from broker.fetches.refills import WINDOW_REQUESTS
 from broker.metrics import FOLLOWERS
 from kraft.peers.mutual_tls import is_certificate_of
-from runtime.background.work_queue import PROGRAM_LENGTH_MAX, Admission, Flow, WorkQueue
+from runtime.background.client_tasks import ClientRequest, adopt
+from runtime.background.work_queue import Admission, WorkQueue
 from runtime.sockets.dead_peers import watch_for_dead_peer
 from wire.answer_errors import error_codes
 from wire.codec import TooManyEntriesError
@@ -133,6 +136,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._queue: WorkQueue = context.node.work_queue
         self._is_queued = False
         """Whether the next request waits in the node's `WorkQueue`."""
+        self._has_ended = False
         self._order = RequestOrder()
         self._repeated = RepeatedProduces(self, self._order, on_answer=self._answer_soon)
         self._answers_soon = False
@@ -215,6 +219,15 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._unhandled.extend(error.requests)
         self._handle_all()
 
+    def eof_received(self) -> None:
+        """Handle the requests that still wait for the core, because the connection closes now.
+
+        Over TLS the end can arrive together with the last requests. A producer with acks=0 would lose those.
+        """
+        if self._is_queued and self._transport is not None:
+            self._is_queued, self._has_ended = False, True
+            self._handle_all()
+
     def pause_writing(self) -> None:
         self._outgoing.pause()
 
@@ -285,11 +298,15 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _waits_for_core(self) -> bool:
         """Return whether the next request waits in the node's `WorkQueue`, and put it there if it must wait."""
-        if not self._is_queued and self._queue.must_wait() and self.is_client:
-            self._is_queued, frame = True, self._unhandled[0]
-            flow = Flow(frame.api.name, self.address, (frame.header.client_id or "")[:PROGRAM_LENGTH_MAX])
-            self._queue.add(flow, self._on_admission)
+        if not self._is_queued and self._queue.must_wait() and self.is_client and not self._has_ended:
+            self._is_queued = True
+            self._queue.add(flow_of(self._unhandled[0].header, self.address), self._on_admission)
         return self._is_queued
+
+    def _pause_in_queue(self, header: RequestHeader, answer: asyncio.Future[Any]) -> None:
+        """If a task builds a client's response in steps, let its pauses wait in the node's `WorkQueue`."""
+        if isinstance(answer, asyncio.Task) and self.is_client:
+            adopt(answer, ClientRequest(self._queue, partial(flow_of, header, self.address)))
 
     def _on_admission(self, _admission: Admission) -> None:
         asyncio.get_running_loop().call_soon(self._handle_admitted)
@@ -392,6 +409,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 self._waiting_apis.add(header.api_key)
             self._pending.append(PendingAnswer(header, answer, began_s))
             answer.add_done_callback(self._on_answer)
+            self._pause_in_queue(header, answer)
             if header.api_key == PRODUCE_KEY:
                 self._count_full_window()
         elif answer is not None and self._pending:
@@ -518,6 +536,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             elif isinstance(answer := pending.future.result(), Message) and _is_long(answer):
                 pending.future = asyncio.ensure_future(encode_long_answer(self, pending.header, answer))
                 pending.future.add_done_callback(self._on_answer)
+                self._pause_in_queue(pending.header, pending.future)
                 break
             else:
                 # A list holds the buffers of an answer that `encode_long_answer` has encoded.

@@ -32,7 +32,7 @@ class NodeLoad:
         """Judge the load once in each window, until cancelled."""
         while True:
             await asyncio.sleep(WINDOW_S)
-            self._watch.on_usage(self._queue.take_usage(), self._now_s())
+            self._watch.on_usage(self._queue.take_usage(), self._now_s(), busy_share=self.busy_share())
             self._readings.append((self._now_s(), self.busy_s))
 
     @property

@@ -20,6 +20,8 @@ NOTICE_AFTER_S: Final = 3.0
 LONG_WAIT_S: Final = 1.0
 WARNING_AFTER_S: Final = 60.0
 """The notice becomes a warning once work has waited for `LONG_WAIT_S`, or was refused, for this long on end."""
+BUSY_SHARE_MIN: Final = 0.5
+"""Refusals at a core that is less busy have another cause, such as searches that wait for remote storage."""
 GAP_S: Final = 2.5
 """A shorter interruption does not end an overload, because refused clients return in waves."""
 _UNSAFE: Final = re.compile(r"[^\w .:/@+-]", re.ASCII)
@@ -47,12 +49,13 @@ class OverloadWatch:
         self._waiting, self._suffering = _Spell(), _Spell()
         self._busiest = ""
 
-    def on_usage(self, usage: QueueUsage, now_s: float) -> None:
+    def on_usage(self, usage: QueueUsage, now_s: float, *, busy_share: float = 1.0) -> None:
         """Take note of what the queue has done in the last `WINDOW_S`."""
-        if usage.refusals or usage.wait_s_max >= NOTICED_WAIT_S:
+        has_refused = usage.refusals > 0 and busy_share >= BUSY_SHARE_MIN
+        if has_refused or usage.wait_s_max >= NOTICED_WAIT_S:
             self._waiting.on_seen(now_s)
             self._busiest = _describe_busiest(usage.cpu_s) or self._busiest
-        if usage.refusals or usage.wait_s_max > LONG_WAIT_S:
+        if has_refused or usage.wait_s_max > LONG_WAIT_S:
             self._suffering.on_seen(now_s)
 
     def is_overloaded(self, now_s: float) -> bool:

@@ -15,7 +15,7 @@ from cli.client.smaller_requests import is_too_large_for_proxy
 from cli.copying.workers import ATTEMPT_S
 from cli.terminal.failure import Failure
 from kraft_log.core.calls import Answer, Call
-from kraft_log.core.jitter import jitter_s
+from kraft_log.core.runtime import jitter_s
 from kraft_log.core.session import CALLS
 from wire.record_batch import RecordBatch, iterate_batches
 

@@ -27,9 +27,9 @@ from kraft_log.core.error_codes import (
     THROTTLED,
     TOPIC_NOT_FOUND,
 )
-from kraft_log.core.jitter import jitter_s
 from kraft_log.core.reader import partitions_in
 from kraft_log.core.retries import PAUSE_S
+from kraft_log.core.runtime import jitter_s
 from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 from kraft_log.records import Record

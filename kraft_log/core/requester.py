@@ -25,7 +25,6 @@ from kraft_log.core.foreign_answers import (
     node_error,
     summary,
 )
-from kraft_log.core.jitter import jitter_s
 from kraft_log.core.retries import (
     ABOVE_QUOTA,
     WAIT_S_MIN,
@@ -36,7 +35,7 @@ from kraft_log.core.retries import (
     ProxyFailureError,
 )
 from kraft_log.core.routes import Routes
-from kraft_log.core.runtime import Address, Attempt
+from kraft_log.core.runtime import Address, Attempt, jitter_s
 from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import ssl
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, Self, TypeVar
 
 from kraft_log.core.retries import NoAnswerError
 
@@ -167,3 +168,12 @@ def no_answer(server: Address, error: BaseException, *, is_sent: bool) -> NoAnsw
     silence = NoAnswerError(server, reason, is_sent=is_sent, is_of_tls=isinstance(error, ssl.SSLError) and not is_sent)
     silence.has_timed_out = is_sent and isinstance(error, TimeoutError)
     return silence
+
+
+JITTER_S_MAX: Final = 0.5
+
+
+def jitter_s() -> float:
+    """Return a random time to add to `Retry-After`, so that clients that were refused together return apart."""
+    # The module `random` belongs to the application, which may have given all its processes the same seed.
+    return int.from_bytes(os.urandom(2)) / 2**16 * JITTER_S_MAX

@@ -35,10 +35,9 @@ from kraft_log.core.handlers import (
     job_name,
     log,
 )
-from kraft_log.core.jitter import jitter_s
 from kraft_log.core.job_locks import JOBS_MAX, OLD_NODE_S, PAUSE_S, SLOW_ANSWER_S, HeldJob, JobLocks
 from kraft_log.core.reader import JsonRecord, content_of
-from kraft_log.core.runtime import Background, WaitEndedError
+from kraft_log.core.runtime import Background, WaitEndedError, jitter_s
 from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, Refused, Unavailable
 from kraft_log.records import Job

@@ -7,7 +7,7 @@ which must never wait in that queue.
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -53,6 +53,12 @@ async def pause(*, holds_much_memory: bool = False) -> None:
     request = CLIENT_TASKS.get(asyncio.current_task())
     if request is not None and (holds_much_memory or request.queue.must_wait()):
         await request.wait_to_continue()
+
+
+def adopt(task: asyncio.Task[Any], request: ClientRequest) -> None:
+    """Let the task pause as a part of `request` until it ends."""
+    CLIENT_TASKS[task] = request
+    task.add_done_callback(CLIENT_TASKS.pop)
 
 
 def current_request() -> ClientRequest | None:

@@ -47,6 +47,8 @@ HURRIED_LATE_S: Final = 0.2
 Such clients have short timeouts, so the node would otherwise finish only requests for which nobody waits any more.
 """
 HURRIED_S: Final = 5.0
+BACKLOG_S: Final = 0.1
+"""The queue is backlogged if work that may be refused has lately waited this long."""
 URGENT_SHARES: Final = 8.0
 """The shares of work that keeps a lock or a membership, or that finishes what another node has begun.
 
@@ -168,7 +170,7 @@ class WorkQueue:
         self.on_waited: Callable[[float], None] = lambda _: None
         """Gets the seconds that each piece of work has spent in the queue."""
         self.refusals_count = 0
-        self._now_s, self._cpu_s = now_s, cpu_s
+        self.now_s, self._cpu_s = now_s, cpu_s
         self._context = copy_context()
         """The context of the queue's callbacks, which must not be that of the request that happens to come first."""
         self._kinds: dict[str, _Kind] = {}
@@ -177,7 +179,7 @@ class WorkQueue:
         self._front_s = 0.0
         """The `used_s` of the kind that was served last. A kind that had nothing to do starts from here."""
         self._allowance_s = ALLOWANCE_S_MAX
-        self._slice_deadline_s = -math.inf
+        self._slice_deadline_s = self._backlogged_until_s = -math.inf
         self._served_s = self._first_cpu_s = self._measured_cpu_s = 0.0
         self._refuses_newest = cycle((True, True, True, False))
         """Every fourth refusal goes to the oldest request, whose client could otherwise wait for the whole overload."""
@@ -186,7 +188,12 @@ class WorkQueue:
 
     def must_wait(self) -> bool:
         """Return whether a client's work must go through the queue now."""
-        return self._now_s() >= (self._slice_deadline_s if self.is_in_use else self.iteration_deadline_s)
+        return self.now_s() >= (self._slice_deadline_s if self.is_in_use else self.iteration_deadline_s)
+
+    @property
+    def is_backlogged(self) -> bool:
+        """Whether work that may be refused has waited for `BACKLOG_S` in the last moments."""
+        return self.now_s() < self._backlogged_until_s
 
     def add(
         self,
@@ -196,15 +203,17 @@ class WorkQueue:
         is_gone: Callable[[], bool] | None = None,
         may_refuse: bool = False,
         cost_s_min: float = 0.0,
+        since_s: float | None = None,
     ) -> None:
         """Queue work that has not begun.
 
         `on_admission` is called once. It must not do the work, but schedule one callback of the loop for it, as
         `Future.set_result` does. `is_gone` returns whether the client has closed its connection. `cost_s_min` is for
-        work whose cost comes in later iterations, where the queue can't measure it.
+        work whose cost comes in later iterations, where the queue can't measure it. `since_s` is for work that has
+        waited elsewhere before.
         """
         self._activate(self._kind_of(flow)).add(
-            _Work(flow, on_admission, self._now_s(), is_gone, may_refuse, cost_s_min)
+            _Work(flow, on_admission, self.now_s() if since_s is None else since_s, is_gone, may_refuse, cost_s_min)
         )
 
     def wait(
@@ -221,7 +230,7 @@ class WorkQueue:
 
     async def wait_as_paused(self, flow: Flow, rank: int) -> None:
         """Wait until a request that has begun may do its next step."""
-        since_s = self._now_s()
+        since_s = self.now_s()
         while True:
             admitted: asyncio.Future[Admission] = asyncio.get_running_loop().create_future()
             work = _Work(flow, _resolver(admitted), since_s)
@@ -230,10 +239,6 @@ class WorkQueue:
             # Cheap first steps can make the estimate far too low, so check what this iteration has really cost.
             if self._measured_cpu_s - self._first_cpu_s <= 2 * ALLOWANCE_S_MAX:
                 return
-
-    def paused_count(self, flow: Flow) -> int:
-        """Return how many requests of this flow's kind have paused, and wait in the queue."""
-        return len(self._kind_of(flow).paused)
 
     def count_refusal(self, flow: Flow) -> None:
         """Count a request that was refused because the node is overloaded, here or by another limit."""
@@ -260,7 +265,7 @@ class WorkQueue:
         if kind not in self._waiting:
             self._waiting[kind], kind.used_s = None, max(kind.used_s, self._front_s)
         if not self.is_in_use:
-            self.is_in_use, self._served_s = True, self._now_s()
+            self.is_in_use, self._served_s = True, self.now_s()
             self.call_in_next_iteration(self._serve)
         return kind
 
@@ -277,7 +282,7 @@ class WorkQueue:
 
     def _admit_some(self) -> None:
         """Choose the next iteration's work. Callbacks run in their order, so `_measure` runs between the pieces."""
-        now_s, call_soon = self._now_s(), asyncio.get_running_loop().call_soon
+        now_s, call_soon = self.now_s(), asyncio.get_running_loop().call_soon
         was_long, self._served_s = now_s - self._served_s > ITERATION_S, now_s
         left_s = min(max(self._allowance_s * (0.7 if was_long else 1.1), ALLOWANCE_S_MIN), ALLOWANCE_S_MAX)
         self._allowance_s, self._first_cpu_s = left_s, math.inf
@@ -321,6 +326,8 @@ class WorkQueue:
     def _note(self, work: _Work, admission: Admission, now_s: float) -> None:
         self.on_waited(waited_s := now_s - work.since_s)
         self._usage.wait_s_max = max(self._usage.wait_s_max, waited_s)
+        if work.may_refuse and waited_s > BACKLOG_S:
+            self._backlogged_until_s = now_s + 5 * BACKLOG_S
         if admission is Admission.LATE:
             self.count_refusal(work.flow)
 
@@ -333,7 +340,7 @@ class WorkQueue:
             (kind, flow), cost_s = last, cpu_s - self._measured_cpu_s
             kind.cost_s += 0.25 * (cost_s - kind.cost_s)
             self._usage.add(flow, cost_s)
-        self._measured_cpu_s, self._slice_deadline_s = cpu_s, self._now_s() + next_slice_s
+        self._measured_cpu_s, self._slice_deadline_s = cpu_s, self.now_s() + next_slice_s
 
 
 def _resolver(admitted: asyncio.Future[Admission]) -> Callable[[Admission], object]:

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from itertools import cycle
+from itertools import cycle, islice
 from typing import Any, Final, NamedTuple
 
 from runtime.background.tasks import Tasks
@@ -26,12 +26,15 @@ STORM_COUNT: Final = 32
 WAITING_MIN: Final = 32
 """How many sockets may wait at a node that has no room for clients, so that nodes and probes still get in (L8)."""
 SHARES: Final = 0.5
-"""The share of accepting, and that of opening connections. Together they get as much as one kind of request."""
+"""The share of opening connections. Accepting them is far cheaper, and has a whole share so that it keeps up."""
 ACCEPTING: Final = "accepting connections"
 CONNECTING: Final = "new connections"
-PLAIN_COST_S: Final = 0.0003
+PLAIN_COST_S: Final = 0.0005
 TLS_COST_S: Final = 0.0015
 """The CPU time of a new connection. Its transport and handshake come in later iterations, which are not measured."""
+SLOWED_FACTOR: Final = 16
+"""While HTTP requests queue up, a storm's connections open this many times more slowly: they would only bring more."""
+COMPARED_GROUPS_MAX: Final = 64
 RETRY_S: Final = 1.0
 """The pause after a failed accept, which usually means that the process has no free descriptor."""
 REQUEST_BYTES: Final = 64 * 1024
@@ -54,8 +57,8 @@ class Acceptor:
         self.queue = queue
         self.tasks = tasks
         self._room = room
-        self._waiting: dict[_Group, deque[socket.socket]] = {}
-        """The sockets, the oldest first. The queue has a piece of work for each, but does not know for which."""
+        self._waiting: dict[_Group, deque[tuple[socket.socket, float]]] = {}
+        """The sockets with the times of their accept, the oldest first. A group has one piece of queued work."""
         self._waiting_count = 0
         self._takes_newest = cycle((True, True, True, False))
         """In a storm the newest client most likely still waits. Every fourth is the oldest, so that none starves."""
@@ -72,42 +75,49 @@ class Acceptor:
         return server
 
     def add(self, sock: socket.socket, group: _Group) -> None:
-        """Let an accepted socket wait. If too many wait then, turn one away."""
-        waiting = self._waiting.setdefault(group, deque())
-        waiting.append(sock)
+        """Let an accepted socket wait. If there is no room for it, the largest group loses its oldest socket."""
+        if (waiting := self._waiting.get(group)) is None:
+            waiting = self._waiting[group] = deque()
+            self._queue_next(group, self.queue.now_s())
+        waiting.append((sock, self.queue.now_s()))
         self._waiting_count += 1
-        if self._waiting_count > max(self._room(), WAITING_MIN):
-            # A flood loses its own oldest socket, so that it can't push a probe out.
-            loser = group if len(waiting) > 1 else next(iter(self._waiting))
-            self.queue.count_refusal(loser.flow)
-            loser.port.refuse(self._take(loser, newest=False))
-            if loser == group:
-                return  # the new socket inherits the old one's piece of work
-        self.queue.add(
-            group.flow,
-            partial(self._on_admission, group),
-            is_gone=lambda: group not in self._waiting,
-            cost_s_min=group.port.cost_s,
-        )
+        if len(waiting) > STORM_COUNT and _has_closed(waiting[0][0]):
+            self._take(group, newest=False).close()
+        elif self._waiting_count > max(self._room(), WAITING_MIN):
+            compared = (group, *islice(self._waiting, COMPARED_GROUPS_MAX))
+            largest = max(compared, key=lambda one: len(self._waiting[one]))
+            self.queue.count_refusal(largest.flow)
+            largest.port.refuse(self._take(largest, newest=False))
+
+    def close(self) -> None:
+        """Turn away the sockets that still wait."""
+        for group, waiting in self._waiting.items():
+            while waiting:
+                group.port.refuse(self._take(group, newest=False))
 
     def _take(self, group: _Group, *, newest: bool) -> socket.socket:
-        waiting = self._waiting[group]
-        if len(waiting) == 1:
-            del self._waiting[group]
         self._waiting_count -= 1
-        return waiting.pop() if newest else waiting.popleft()
+        return (self._waiting[group].pop() if newest else self._waiting[group].popleft())[0]
+
+    def _queue_next(self, group: _Group, since_s: float) -> None:
+        is_slowed = len(self._waiting[group]) > STORM_COUNT and self.queue.is_backlogged
+        cost_s = group.port.cost_s * (SLOWED_FACTOR if is_slowed else 1)
+        self.queue.add(group.flow, partial(self._on_admission, group), cost_s_min=cost_s, since_s=since_s)
 
     def _on_admission(self, group: _Group, _admission: Admission) -> None:
         """Open one of the group's sockets. In a storm, close those on the way whose clients have gone."""
-        for _ in range(ACCEPTS_AT_ONCE):
-            if group not in self._waiting:
-                return
-            is_storm = len(self._waiting[group]) > STORM_COUNT
-            sock = self._take(group, newest=is_storm and next(self._takes_newest))
-            if not (is_storm and _has_closed(sock)):
+        waiting = self._waiting[group]
+        newest = len(waiting) > STORM_COUNT and next(self._takes_newest)
+        for _ in range(min(len(waiting), STORM_COUNT)):
+            sock = self._take(group, newest=newest)
+            if len(waiting) < STORM_COUNT or not _has_closed(sock):
                 group.port.open(sock)
-                return
+                break
             sock.close()
+        if waiting:
+            self._queue_next(group, waiting[0][1])
+        else:
+            del self._waiting[group]
 
 
 class _Port:
@@ -139,7 +149,7 @@ class _Port:
             self._accept(opens_first=True)
 
     def _accept_later(self) -> None:
-        self._queue.add(Flow(ACCEPTING, "", shares=SHARES), lambda _: self._loop.call_soon(self._accept))
+        self._queue.add(Flow(ACCEPTING, ""), lambda _: self._loop.call_soon(self._accept))
 
     def _accept(self, *, opens_first: bool = False) -> None:
         """Accept some connections, and let them wait. With `opens_first`, the first does not wait."""

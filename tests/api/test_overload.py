@@ -1,6 +1,9 @@
 """On an overloaded node, requests wait in their order, or get a 429 that has changed nothing (L9)."""
 
 import asyncio
+import contextlib
+import socket
+import ssl
 
 import pytest
 
@@ -9,17 +12,23 @@ from api.http.reads import answer_records
 from api.http.routes import STAGES
 from api.http.routing.context import CONTEXT
 from api.http.routing.overload import URGENT_ROUTES
+from api.http.shares import acquire
 from api.http.streams import search, stream
+from api.kafka.listener import KafkaListener
+from broker.configuration.config_values import Listener
 from runtime.background.client_tasks import CLIENT_TASKS
 from runtime.background.work_queue import LATE_S, Flow, QueueUsage
 from tests.api.http.instance_client import Client, instance_of
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.kafka.messages import produce, produced
 from tests.api.kafka.raw_client import RawClient
+from tests.api.slow_reader import client_tls, server_tls
 from tests.runtime.held_queue import held
 from tests.waiting import until
+from wire.connection import ClientConnection
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest
+from wire.messages.metadata import MetadataRequest
 
 
 @pytest.fixture
@@ -97,8 +106,8 @@ async def test_a_refused_poll_does_not_move_the_position_and_a_commit_is_never_r
     assert {("t", 0): 2} == await api.committed("g")
 
 
-@pytest.mark.parametrize("path", ["/healthz", "/readyz", "/caughtupz"])
-async def test_a_probe_is_never_refused(api, path):
+@pytest.mark.parametrize("path", ["/healthz", "/readyz", "/caughtupz", "/console/health.js"])
+async def test_a_probe_or_a_file_of_the_console_is_never_refused(api, path):
     assert 200 == (await late(api, "GET", path)).status
 
 
@@ -194,3 +203,69 @@ async def test_all_nodes_report_an_overload_and_it_moves_no_leadership(tmp_path)
         assert "node 1 is overloaded" in found["message"]
         assert "Produce from 10.0.0.7" in found["message"]
         assert 200 == (await api("GET", "/readyz")).status
+
+
+async def test_waiting_bodies_leave_memory_for_urgent_requests(api):
+    in_flight = api.cluster.members[1].http._app[CONTEXT].in_flight
+    client = await Client(api, nodes=(1,)).make(["t"])
+    await until(lambda: instance_of(api, client).assignment)
+    in_flight.change(held_bytes := 3 * in_flight.bytes_max // 4)
+    with held(node_of(api).work_queue):
+        assert 429 == (await api("POST", RECORDS, json=RECORD)).status
+    assert 204 == (await late(api, "POST", f"{client.path}/offsets", json={"offsets": []})).status
+    in_flight.change(-held_bytes)
+
+
+async def test_the_last_writes_of_a_tls_producer_that_closes_at_once_are_kept(api, tmp_path):
+    at, node = Listener("ANY", "127.0.0.1", 0, tls=True), node_of(api)
+    listener = KafkaListener(api.cluster.context, at, is_replication=False, tls=server_tls(tmp_path))
+    await listener.start()
+    wire, plain = ClientConnection("producer"), socket.create_connection(("127.0.0.1", listener.port))
+    plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    with (
+        await asyncio.to_thread(client_tls().wrap_socket, plain, server_hostname="127.0.0.1") as client,
+        held(node.work_queue),
+    ):
+        await until(lambda: listener.connections)
+        for value in (b"a", b"b"):
+            client.sendall(b"".join(wire.send(ApiKey.PRODUCE, 9, produce("t", value, acks=0))[1]))
+        client.settimeout(0)
+        with contextlib.suppress(ssl.SSLWantReadError):
+            client.unwrap()  # the loop has not run meanwhile, so the node gets this with the requests
+        await until(lambda: not listener.connections)
+    await listener.stop()
+    assert 2 == node.replica(node.image.topic("t").topic_id, 0).log.log_end_offset
+
+
+async def test_a_long_kafka_response_is_built_through_the_queue(api, monkeypatch):
+    monkeypatch.setattr("broker.steps.STEP_S", 0)
+    client, queue = await RawClient.connect(api.cluster.members[1].listener.port), node_of(api).work_queue
+    with held(queue) as hold:
+        client.send(ApiKey.METADATA, MetadataRequest(topics=None))
+        await until(lambda: hold.waiting_count)
+        await hold.serve_once()
+        await until(lambda: hold.waiting_count)
+        assert 1 == len(queue._kinds["Metadata"].paused)
+    assert ["t"] == [topic.name for topic in (await client.answer()).topics]
+    client.close()
+
+
+async def test_a_job_whose_worker_leaves_while_its_response_waits_is_given_back(api, monkeypatch):
+    await api.produce("t", 0, "job")
+    has_locked, may_continue = asyncio.Event(), asyncio.Event()
+
+    class SlowPace:
+        async def pause_if_due(self):
+            has_locked.set()
+            await may_continue.wait()
+
+    monkeypatch.setattr(acquire, "Pace", SlowPace)
+    request = "POST", f"{C}/share-groups/q/records:acquire"
+    wanted = {"topics": ["t"], "timeout": 20_000, "lock_ms": 60_000}
+    leaving = asyncio.create_task(api(*request, json=wanted))
+    await has_locked.wait()
+    connections = api.cluster.members[1].http.connections
+    leaving.cancel()
+    await until(lambda: api.cluster.members[1].http.connections < connections)
+    may_continue.set()
+    assert [1] == [job["delivery_count"] for job in (await api(*request, json=wanted)).body["records"]]

@@ -4,7 +4,7 @@ import pytest
 
 from cli.main import run
 from kraft_log import Client, Unavailable
-from kraft_log.core import jitter, retries
+from kraft_log.core import retries, runtime
 from kraft_log.core.access.addresses import parse_server
 from kraft_log.core.calls import Answer
 from kraft_log.core.retries import Attempts
@@ -19,7 +19,7 @@ RETRY_AFTER_S = 0.02
 def overloaded(kraft_cluster, monkeypatch):
     """A proxy whose `Retry-After` clients take for a short time. Fails the test if a retry comes sooner."""
     monkeypatch.setattr(retries, "retry_after_s", lambda _: RETRY_AFTER_S)
-    monkeypatch.setattr(jitter, "JITTER_S_MAX", 0.001)
+    monkeypatch.setattr(runtime, "JITTER_S_MAX", 0.001)
     proxy = RefusingProxy(int(kraft_cluster.http_url.rpartition(":")[2]))
     yield proxy
     proxy.close()
@@ -39,7 +39,7 @@ def use_as_learned_address(client, proxy):
 def test_the_pause_after_a_429_has_jitter_and_leaves_time_for_the_retry(timeout_s, longest_s):
     def pause_s():
         attempts = Attempts(CALLS.list_topics(), {}, servers_count=3, timeout_s=timeout_s, now_s=0)
-        following = attempts.on_refusal(Answer(429, {"retry-after": "1"}, BODY), 0, jitter.jitter_s())
+        following = attempts.on_refusal(Answer(429, {"retry-after": "1"}, BODY), 0, runtime.jitter_s())
         assert not following.changes_node
         return following.pause_s
 

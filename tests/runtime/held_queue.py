@@ -15,7 +15,7 @@ class Hold:
     def __init__(self, queue: WorkQueue) -> None:
         self.rounds = []
         self._queue = queue
-        self.now_s = queue._now_s()
+        self.now_s = queue.now_s()
 
     @property
     def waiting_count(self) -> int:
@@ -42,7 +42,7 @@ def held(queue: WorkQueue, *, is_crowded: bool = True) -> Iterator[Hold]:
     try:
         with (
             patch.object(queue, "call_in_next_iteration", hold.rounds.append),
-            patch.object(queue, "_now_s", lambda: hold.now_s),
+            patch.object(queue, "now_s", lambda: hold.now_s),
             patch.object(queue, "iteration_deadline_s", -math.inf if is_crowded else math.inf),
         ):
             yield hold

@@ -11,6 +11,7 @@ from runtime.background import node_loop
 from runtime.background.node_loop import NodeLoop
 from runtime.background.tasks import Tasks, raise_bug
 from runtime.background.work_queue import ITERATION_S, WorkQueue
+from runtime.sockets import acceptor
 from runtime.sockets.acceptor import Acceptor
 from runtime.sockets.closing_ports import close_port
 from tests.runtime.held_queue import held
@@ -129,6 +130,15 @@ async def test_in_a_storm_clients_that_have_gone_are_not_served(port):
     port.connect(port.server, b"GET /healthz")
     await until(lambda: b"GET /healthz" in port.served and not port.queue.is_in_use)
     assert len(port.served) < 150
+
+
+async def test_a_small_group_of_sockets_loses_none_to_a_flood_at_the_limit(port):
+    port.room = 0
+    with held(port.queue, is_crowded=False):
+        for request in [b"POST /v3/records"] * 40 + [b"GET /healthz"] * 3 + [b"POST /v3/records"] * 40:
+            port.connect(port.server, request)
+        await until(lambda: port.queue.refusals_count == 83 - 1 - acceptor.WAITING_MIN)
+    await until(lambda: port.served.count(b"GET /healthz") == 3)
 
 
 async def test_connections_that_wait_when_the_port_closes_are_refused(port):

@@ -19,12 +19,17 @@ if TYPE_CHECKING:
 URGENT_ROUTES: Final = frozenset(
     {
         "acknowledgeKraftShareGroupRecords", "commitConsumerInstanceOffsets", "releaseConsumerInstance",
-        "getConsumerInstanceAssignment", "getLiveness", "getReadiness", "getCaughtUp",
+        "getConsumerInstanceAssignment", "listKafkaClusters", "getLiveness", "getReadiness", "getCaughtUp",
     }
 )  # fmt: skip
-"""The routes that keep a lock or a membership, and the probes. They get more shares, and are never refused."""
+"""The routes that keep a lock or a membership, and the probes. They get more shares, and are never refused.
+
+A worker lists the clusters before it sends an acknowledgement to a node that it has not used yet.
+"""
 READ_AHEAD_BYTES: Final = 512 * 1024
 """About how much of a body aiohttp reads before a handler asks for it."""
+WAITING_MEMORY_SHARE: Final = 0.75
+"""The part of `queued.max.request.bytes` up to which bodies may wait. The rest is for urgent and begun requests."""
 
 
 def flow_of(request: web.Request, *, is_forwarded: bool = False) -> Flow:
@@ -45,10 +50,15 @@ async def wait_for_admission(request: web.Request, *, is_forwarded: bool) -> Non
     A request that another node has signed is never late, because it may be one step of a change that has begun.
     """
     flow, held = flow_of(request, is_forwarded=is_forwarded), request_bytes()
-    may_refuse = flow.shares < URGENT_SHARES
+    context, route = context_of(request), route_of(request)
+    is_page = route is not None and route.name is None  # a browser does not ask again for a script of the console
+    queue, may_refuse = context.node.work_queue, flow.shares < URGENT_SHARES and not is_page
     if may_refuse and request.body_exists:
-        held.reserve_body(min(request.content_length or READ_AHEAD_BYTES, READ_AHEAD_BYTES))
-    queue = context_of(request).node.work_queue
+        size_bytes, in_flight = min(request.content_length or READ_AHEAD_BYTES, READ_AHEAD_BYTES), context.in_flight
+        if in_flight.held_bytes and in_flight.held_bytes + size_bytes > WAITING_MEMORY_SHARE * in_flight.bytes_max:
+            queue.count_refusal(flow)
+            raise overloaded()
+        held.change_body(size_bytes)
     admission = await queue.wait(flow, is_gone=lambda: request.transport is None, may_refuse=may_refuse)
     held.set_body(0)
     if admission is Admission.GONE:

@@ -192,7 +192,9 @@ class JoinedWrites:
         """
         quiet_turns = 0 if self._has_new_write else quiet_turns + 1
         self._has_new_write = False
-        if quiet_turns < quiet_turns_wanted and turns < TURNS_MAX:
+        # On an overloaded node writes never stop arriving, and twelve iterations would take a client's whole timeout.
+        turns_max = QUIET_TURNS if self._context.node.work_queue.is_in_use else TURNS_MAX
+        if quiet_turns < quiet_turns_wanted and turns < turns_max:
             asyncio.get_running_loop().call_soon(self._on_turn, turns + 1, quiet_turns_wanted, quiet_turns)
             return
         for joined in self._waiting:

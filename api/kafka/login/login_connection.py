@@ -12,10 +12,10 @@ from typing import Final
 
 from api.kafka import api_versions
 from api.kafka.context import ListenerContext
+from api.kafka.flow.overload import flow_of_login
 from api.kafka.lists.list_rule import DECODED_AT_ONCE
 from api.kafka.login.login import Login
 from broker.event_log import logger
-from runtime.background.work_queue import Flow
 from wire.connection import DecodeError, ServerConnection, read_request
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest
@@ -99,7 +99,7 @@ class LoginConnection(asyncio.Protocol):
                 while self.login.proof is None:
                     frame = await self._next_frame()
                     if (queue := self.listener.context.node.work_queue).must_wait():
-                        await queue.wait(Flow("Kafka logins", self.login.address))
+                        await queue.wait(flow_of_login(frame, self.login.address, has_header=not self._has_bare_tokens))
                     self.transport.writelines(await self._respond(frame))
                     if self.login.has_failed:
                         self.transport.close()

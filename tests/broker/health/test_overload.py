@@ -13,17 +13,21 @@ class Seconds:
     def __init__(self):
         self.watch, self.now_s = OverloadWatch(2), 0.0
 
-    def pass_(self, count, *, wait_s=0.0, refusals=0, cpu_s=None):
+    def pass_(self, count, *, wait_s=0.0, refusals=0, cpu_s=None, busy_share=1.0):
         """Return the findings after `count` seconds of this load."""
         for _ in range(count):
             usage, self.now_s = QueueUsage(), self.now_s + 1
             usage.wait_s_max, usage.refusals, usage.cpu_s = wait_s, refusals, cpu_s or {LOADER: 0.9}
-            self.watch.on_usage(usage, self.now_s)
+            self.watch.on_usage(usage, self.now_s, busy_share=busy_share)
         return self.watch.findings(self.now_s)
 
 
 def test_a_short_burst_is_not_reported():
     assert [] == Seconds().pass_(2, wait_s=1.5, refusals=3)
+
+
+def test_refusals_at_an_idle_core_are_no_overload():
+    assert [] == Seconds().pass_(100, refusals=3, busy_share=0.1)
 
 
 def test_a_bulk_load_with_short_waits_stays_a_notice():
