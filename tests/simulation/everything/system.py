@@ -26,7 +26,7 @@ from kraft import threaded_quorum
 from kraft.files.disk import PosixDisk
 from kraft.peers.transport import PeerTransport
 from kraft.threaded_quorum import ThreadedQuorum, settle
-from kraft_log.core import blocking_runtime
+from kraft_log.core import async_runtime, blocking_runtime
 from tests.simulation.everything.programs import RUNNING, ProgramSocket, current_program
 from tests.simulation.virtual_loop import MACHINE_EPOCH_MS, VirtualLoop, current_process
 
@@ -55,6 +55,9 @@ class _Connector(aiohttp.BaseConnector):
 
     When the process is killed, it and its connections count as closed, since aiohttp would warn of them otherwise.
     """
+
+    latest = None
+    """Simulated sockets can't be half closed, so a worker that stops gets no connection on which to end its poll."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**{name: value for name, value in options.items() if name not in _TCP_OPTIONS})
@@ -141,6 +144,7 @@ def simulated_system(loop: VirtualLoop, seed: int, store_at: Callable[[str], Any
             (socket, "create_connection", _connect),
             (blocking_runtime, "_is_closed_by_peer", lambda used: used.sock is None or used.sock.is_closed_by_peer),
             (aiohttp, "TCPConnector", _Connector),
+            (async_runtime, "_NotingConnector", _Connector),
             (opening, "FolderStore", lambda path: store_at(str(path))),
             # The metadata directories are real ones. No power cut reaches them, so a sync would only cost time.
             (os, "fsync", lambda _descriptor: None),
