@@ -95,6 +95,7 @@ def group(name, clients, cluster, topics, request):
 
 
 @pytest.mark.feature("consumer protocol")
+@pytest.mark.suite("clients")
 def test_members_come_go_and_die_and_so_does_their_coordinator(group, whole_again):
     group.join()
     group.join()

@@ -152,6 +152,7 @@ def wait_for_coordinator(node, unused_id):
 
 @pytest.mark.feature("killed {role}")
 @pytest.mark.parametrize("role", ["coordinator", "leader"])
+@pytest.mark.suite("clients")
 def test_open_transactions_outlive_a_node(name, setup, cluster, role, whole_again, record_property):
     with contextlib.ExitStack() as last, contextlib.ExitStack() as first:
         for scenario in (fencing, offsets, abort, commit):
@@ -169,6 +170,7 @@ def test_open_transactions_outlive_a_node(name, setup, cluster, role, whole_agai
 
 
 @pytest.mark.feature("series")
+@pytest.mark.suite("clients")
 def test_a_series_is_exact_although_a_node_is_killed(name, setup, clients, cluster, whole_again, record_property):
     """The node is coordinator and leader at once, and fails at any step of a transaction."""
     setup.leaders[0] = setup.coordinator

@@ -93,7 +93,7 @@ def test_s9_a_request_for_a_follower_s_former_process_does_not_put_it_in_sync(se
     assert checked(seed, LATE_JOINS).faults["late join"]
 
 
-@each_seed(few(range(2)), many(range(2, 8)))
+@each_seed(few(range(1)), many(range(1, 8)))
 def test_s13_nodes_with_memory_for_few_producers_write_no_retry_twice(seed: int) -> None:
     outcomes = checked(seed, FEW_PRODUCERS).outcomes
     assert outcomes["new producer refused"]
