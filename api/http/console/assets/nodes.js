@@ -62,15 +62,15 @@ function openList(root, route) {
     label: "Nodes",
     onOpen: (one) => route.go(nodeAddress(one.broker_id)),
     columns: [
-      { title: "Node", cell: (one) => [element("a", { href: nodeAddress(one.broker_id) }, `node ${one.broker_id}`), " ", stateBadge(one)], order: (one) => one.broker_id, width: "min(195px, 46vw)" },
+      { title: "Node", cell: (one) => [element("a", { href: nodeAddress(one.broker_id) }, `node ${one.broker_id}`), " ", stateBadge(one)], order: (one) => one.broker_id, width: "min(175px, 46vw)" },
       { title: "Role", cell: (one) => one.role, order: (one) => one.role, width: "min(100px, 22vw)", hint: "Every node is a broker. Voters elect one of them as the controller" },
-      { title: "Version", cell: (one) => one.version, isWide: true, width: "95px", order: (one) => one.version },
+      { title: "Version", cell: (one) => one.version, isWide: true, width: "85px", order: (one) => one.version },
       { title: "Address", cell: (one) => [`${one.host}:${one.port} `, one.rack && badge(one.rack)], isWide: true },
-      { title: "Leads", cell: (one) => count(one.leaders_count), isNumber: true, isWide: true, width: "80px", order: (one) => one.leaders_count, hint: "The number of partitions that this node leads" },
+      { title: "Leads", cell: (one) => count(one.leaders_count), isNumber: true, isWide: true, width: "65px", order: (one) => one.leaders_count, hint: "The number of partitions that this node leads" },
       { title: "Replicas", cell: (one) => count(one.replicas_count), isNumber: true, isWide: true, width: "85px", order: (one) => one.replicas_count },
       { title: "Out of sync", cell: behindCell, isNumber: true, isWide: true, width: "100px", order: (one) => one.out_of_sync_replicas_count, hint: "Replicas that are not in sync" },
-      { title: "Core", cell: busyCell, isWide: true, width: "150px", order: (one) => one.busy ?? -1, hint: BUSY_HINT },
-      { title: "Disk", cell: (one) => diskCell(one.directories), width: "min(210px, 30vw)", hint: "Space used, over all log directories" },
+      { title: "Busy", cell: busyCell, isNumber: true, isWide: true, width: "65px", order: (one) => one.busy ?? -1, hint: BUSY_HINT },
+      { title: "Disk", cell: (one) => diskCell(one.directories), width: "min(200px, 30vw)", hint: "Space used, over all log directories" },
     ],
   });
 
@@ -111,7 +111,7 @@ function openNode(root, route, id) {
     const node = (await readNodes(signal)).nodes.find((one) => String(one.broker_id) === id);
     if (!node) throw new RequestError(404, { message: `The cluster has no node ${id}.` });
     const facts = [["State", stateBadge(node)], ["Role", node.role], ["Version", node.version], ["Rack", node.rack ?? "–"]];
-    show(figures, tiles([...facts, ["Core busy", node.busy === null ? "–" : `${Math.round(node.busy)}%`, BUSY_HINT], ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Out of sync", behindCell(node), "Replicas that are not in sync"]]));
+    show(figures, tiles([...facts, ["Busy", busyCell(node), BUSY_HINT], ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Out of sync", behindCell(node), "Replicas that are not in sync"]]));
     const listeners = [...Object.entries(node.listeners), ["HTTP", node.http], ["Peers", node.peer]];
     show(addresses, listeners.map(([name, at]) => [element("dt", {}, name), element("dd", { class: "mono" }, `${at.host}:${at.port}`)]));
     disks.setRows(node.directories ?? []);
@@ -151,7 +151,7 @@ function behindCell({ out_of_sync_replicas_count: behind }) {
 }
 
 function busyCell({ busy }) {
-  return busy === null ? "–" : meter(busy / 100, `${Math.round(busy)}% busy`);
+  return busy === null ? "–" : element("span", { class: busy > 90 ? "bad-text" : busy > 60 && "warning-text" }, `${Math.round(busy)}%`);
 }
 
 function diskCell(directories) {
