@@ -23,6 +23,7 @@ from tests.simulation.kinds import (
     EVERYTHING,
     FEW_PRODUCERS,
     FLAPPING,
+    FLOODS,
     GROUPS,
     LATE_JOINS,
     MIRRORS,
@@ -86,6 +87,11 @@ def test_wall_clocks_decide_nothing_about_brokers_and_leaders(seed: int) -> None
 @each_seed(few(range(2)), many(range(2, 12)))
 def test_slow_disks_are_left_out_and_lose_nothing_when_other_faults_come(seed: int) -> None:
     assert checked(seed, SLOW_DISKS).faults["lasting slow disk"]
+
+
+@each_seed(few(range(2)), many(range(2, 8)))
+def test_l9_a_flood_moves_nothing_and_a_node_that_freezes_in_it_is_fenced(seed: int) -> None:
+    assert checked(seed, FLOODS).faults["flood"]
 
 
 @each_seed(few(range(2)), many(range(2, 4)))
