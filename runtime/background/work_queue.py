@@ -240,6 +240,10 @@ class WorkQueue:
             if self._measured_cpu_s - self._first_cpu_s <= 2 * ALLOWANCE_S_MAX:
                 return
 
+    def paused_count(self, flow: Flow) -> int:
+        """Return how many requests of this flow's kind have paused, and wait in the queue."""
+        return len(self._kind_of(flow).paused)
+
     def count_refusal(self, flow: Flow) -> None:
         """Count a request that was refused because the node is overloaded, here or by another limit."""
         self.refusals_count += 1

@@ -10,6 +10,7 @@ import pytest
 from api.http.consumers import instances
 from api.http.reads import answer_records
 from api.http.routes import STAGES
+from api.http.routing import overload
 from api.http.routing.context import CONTEXT
 from api.http.routing.overload import URGENT_ROUTES
 from api.http.shares import acquire
@@ -269,3 +270,15 @@ async def test_a_job_whose_worker_leaves_while_its_response_waits_is_given_back(
     await until(lambda: api.cluster.members[1].http.connections < connections)
     may_continue.set()
     assert [1] == [job["delivery_count"] for job in (await api(*request, json=wanted)).body["records"]]
+
+
+async def test_a_large_read_is_refused_while_many_others_wait_to_be_built_but_a_small_one_is_not(api, monkeypatch):
+    monkeypatch.setattr(answer_records, "QUEUED_FROM_BYTES", -1)
+    monkeypatch.setattr(overload, "LARGE_READS_MAX", 1)
+    await api.produce("t", 0, "a" * 100_000)
+    with held(node_of(api).work_queue, is_crowded=False) as hold:
+        first = asyncio.create_task(api.fetch())
+        await until(lambda: hold.waiting_count)
+        monkeypatch.setattr(node_of(api).work_queue, "must_wait", lambda: False)  # as if they had begun together
+        assert (429, 200) == ((await api.fetch()).status, (await api.fetch(query="offset=1")).status)
+    assert 200 == (await first).status

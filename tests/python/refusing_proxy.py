@@ -8,7 +8,7 @@ import time
 
 from tests.python.both_clients import LossyProxy
 
-MESSAGE = "this node is overloaded, and has not begun the request: retry after the time in Retry-After"
+MESSAGE = "this node is overloaded, and the request has changed nothing: retry after the time in Retry-After"
 BODY = json.dumps({"error_code": 42901, "message": MESSAGE}).encode()
 REFUSAL = (
     b"HTTP/1.1 429 Too Many Requests\r\nRetry-After: 1\r\nContent-Type: application/json\r\n"

@@ -22,7 +22,6 @@ from api.http.access.quotas import READS
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField, TimestampField
-from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import JSON, MSGPACK, negotiate
 from api.http.protocol.replies import body_reply
 from api.http.reads.answer_records import AnswerRecords
@@ -36,6 +35,7 @@ from api.http.reads.record_shapes import JsonShape, PackedShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
+from api.http.routing.overload import reserve_large_read
 from api.http.routing.path_templates import PARTITION
 from api.http.routing.paths import ABOUT_TOPIC_ID, check_partition, find_partition, topic_id_header
 from api.http.routing.route import SecondCopy
@@ -154,7 +154,7 @@ async def post_consume(
         with context.interruptions.interruptible(client_rights()):
             fetched = await _fetch_all(context, positions, limits, left, timeout_ms=query.timeout)
         _raise_client_error(fetched)
-        request_bytes().reserve_answer(sum(len(b.data) for b in fetched.values() if isinstance(b, Batches)))
+        reserve_large_read(request, sum(len(b.data) for b in fetched.values() if isinstance(b, Batches)))
         decoder = RecordDecoder(context.node.schemas) if query.format == "schema" else None
         taken = AnswerRecords(
             context.in_flight, max_records=limits.max_records, max_bytes=limits.max_bytes, decoder=decoder

@@ -13,7 +13,6 @@ from api.http.access.needs import READ_TOPIC
 from api.http.access.quotas import READS
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import TimestampField
-from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import JSON, MSGPACK, NDJSON, RECORD_BATCH, negotiate
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import body_reply
@@ -26,6 +25,7 @@ from api.http.reads.record_shapes import JsonShape, PackedShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
+from api.http.routing.overload import reserve_large_read
 from api.http.routing.path_templates import PARTITION
 from api.http.routing.paths import (
     ABOUT_TOPIC_ID,
@@ -108,7 +108,7 @@ async def get_records(
     if query.redirect:
         redirect_to_leader(context, request, topic, partition)
     batches = await fetch_batches(context, topic, partition, wanted, may_forward=not is_forwarded(request))
-    request_bytes().reserve_answer(len(batches.data))
+    reserve_large_read(request, len(batches.data))
     if media_type == RECORD_BATCH:
         headers = batches.headers(context, batches.next_offset) | topic_id_header(topic)
         return body_reply(bytes(batches.data), content_type=RECORD_BATCH, headers=headers)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from api.http.protocol.errors import THROTTLED, ApiError
 from api.http.protocol.in_flight import request_bytes
+from api.http.protocol.sending import LARGE_BYTES
 from api.http.routing.context import context_of
 from api.http.routing.route import route_of
 from runtime.background.work_queue import PROGRAM_LENGTH_MAX, URGENT_SHARES, Admission, Flow
@@ -28,6 +29,7 @@ A worker lists the clusters before it sends an acknowledgement to a node that it
 """
 READ_AHEAD_BYTES: Final = 512 * 1024
 """About how much of a body aiohttp reads before a handler asks for it."""
+LARGE_READS_MAX: Final = 32
 WAITING_MEMORY_SHARE: Final = 0.75
 """The part of `queued.max.request.bytes` up to which bodies may wait. The rest is for urgent and begun requests."""
 
@@ -67,7 +69,21 @@ async def wait_for_admission(request: web.Request, *, is_forwarded: bool) -> Non
         raise overloaded()
 
 
+def reserve_large_read(request: web.Request, size_bytes: int) -> None:
+    """Count the fetched batches of a read that changes nothing. Raise 429 if too many others wait to become responses.
+
+    Reads that are forwarded cost this node little until their batches arrive, so the queue may have let in hundreds.
+    """
+    queue = context_of(request).node.work_queue
+    if size_bytes > LARGE_BYTES and queue.is_in_use and queue.paused_count(flow := flow_of(request)) >= LARGE_READS_MAX:
+        queue.count_refusal(flow)
+        raise overloaded()
+    request_bytes().reserve_answer(size_bytes)
+
+
 def overloaded() -> ApiError:
     return ApiError(
-        429, THROTTLED, "this node is overloaded, and has not begun the request: retry after the time in Retry-After"
+        429,
+        THROTTLED,
+        "this node is overloaded, and the request has changed nothing: retry after the time in Retry-After",
     )

@@ -52,7 +52,7 @@ def observe(target: Target, nodes: list[Node], flood_end_s: float) -> Observatio
     """Watch from now until the cluster is back to normal after the flood, or `RECOVERY_S_MAX` has passed."""
 
     async def run() -> Observations:
-        with Network(target) as network:
+        with Network(target, is_other_program=True) as network:
             return await Bystanders(network, nodes).watch(flood_end_s)
 
     return asyncio.run(run())

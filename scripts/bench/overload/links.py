@@ -57,7 +57,8 @@ class Response(NamedTuple):
 class Network:
     """The open links of one event loop. Create it within that loop. The end of its `with` block closes all links."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: Target, *, is_other_program: bool = False) -> None:
+        """`is_other_program` gives its TLS hello another size than the flood's, as a kubelet's has."""
         resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
         self.target = target
         self.loop = asyncio.get_running_loop()
@@ -67,6 +68,8 @@ class Network:
             self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             self.tls.check_hostname, self.tls.verify_mode = False, ssl.CERT_NONE
             self.tls.set_ecdh_curve("X25519")  # with the default groups, a ClientHello has taken 20 times as long
+            if is_other_program:
+                self.tls.set_alpn_protocols(["http/1.1", "a" * 200, "b" * 200])  # OpenSSL pads a hello to 512 bytes
         self._epoll = select.epoll()
         self._links: dict[int, Link] = {}
 
