@@ -53,7 +53,7 @@ from api.http.routing.route import READING_METHODS, route_of
 from api.http.routing.without_metadata import doubt_absence, doubt_login
 from api.http.schemas.foreign_registry import RegistryOverHttp
 from api.http.streams.events import HEADERS, LAST_EVENT_ID, try_again_event
-from api.http.streams.search import SEARCH_SLOTS, SearchSlots
+from api.http.streams.search import SEARCHES, Searches
 from api.http.streams.tails import TAILS, Tails
 from api.http.writes.joined_writes import JOINED_WRITES, JoinedWrites
 from broker.errors import OutcomeUnknownError
@@ -87,7 +87,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
     joined_writes = app[JOINED_WRITES] = JoinedWrites(context)
     serve_calls(context, instances)
     app[TAILS] = Tails(context)
-    app[SEARCH_SLOTS] = SearchSlots(node.work_queue)
+    app[SEARCHES] = Searches(node.work_queue, node.counts)
     app[GROUP_SERIES] = GroupSeries(context)
     app[LAG_HISTORY] = LagHistory(context)
     foreign_registry = node.schemas.foreign = RegistryOverHttp(settings.schema_registry_url)

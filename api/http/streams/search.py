@@ -4,7 +4,8 @@ Uncompressed batches hold keys and values as they are. So one scan of the bytes 
 needs to be parsed. Compressed batches are decompressed first, and large batches in a thread.
 
 At most `AT_ONCE` of a node's searches work through a backlog at a time, so that they come to an end. A further search
-waits a moment, and is then refused. Searches work in short steps, because they last long.
+waits a moment, and is then refused. Searches last long, so they work in short steps, and rest between them while other
+clients send requests.
 """
 
 from __future__ import annotations
@@ -32,13 +33,21 @@ if TYPE_CHECKING:
 
     from api.http.reads.leader_reads import Batches
     from api.http.streams.record_filter import RecordFilter
+    from broker.metrics import BrokerCounts
     from wire.records import Record
 
-AT_ONCE: Final = 8
+AT_ONCE: Final = 4
 SLICE_BYTES: Final = 128 * 1024
 """How much a search reads and scans between two pauses. A request that arrives meanwhile waits for that."""
 STEP_S: Final = 0.00025
 """How long a search works on single batches and records between two pauses."""
+REST_S: Final = 0.002
+"""While other clients send requests, all searches together do one step in this time.
+
+Yielding for one iteration of the loop would not be enough, because a write takes a dozen iterations.
+"""
+QUIET_S: Final = 0.02
+"""Searches stop resting when no request has come for this long."""
 RECORDS_AT_ONCE: Final = 20
 RECORD_BYTES_AT_ONCE: Final = 4096
 THREAD_BYTES_MIN: Final = 16 * 1024
@@ -51,14 +60,16 @@ HEADER_WORK_BYTES: Final = 16
 _COUNTS: Final = struct.Struct(">qi11xi30xi")
 
 
-class SearchSlots:
-    """Limits how many searches of one node work through a backlog."""
+class Searches:
+    """Limits how many searches of one node work through a backlog, and how much they delay other requests."""
 
-    def __init__(self, queue: WorkQueue) -> None:
-        self._queue = queue
+    def __init__(self, queue: WorkQueue, counts: BrokerCounts) -> None:
+        self._queue, self._counts = queue, counts
+        self._requests_count = 0
+        self._quiet_from_s = self._next_step_s = 0.0
         self._free = asyncio.Semaphore(AT_ONCE)
 
-    async def take(self, request: web.Request) -> Callable[[], None]:
+    async def take_slot(self, request: web.Request) -> Callable[[], None]:
         """Wait for a slot, and return the function that frees it, which may be called often. Raise 429 without one."""
         try:
             async with asyncio.timeout(LATE_S):
@@ -69,31 +80,41 @@ class SearchSlots:
             raise ApiError(429, THROTTLED, message) from None
         return cache(self._free.release)
 
+    async def pause(self) -> Pace:
+        """Pause between two steps of a search, and return the `Pace` of the next step."""
+        now_s = asyncio.get_running_loop().time()
+        if (requests_count := self._counts.client_requests) != self._requests_count:
+            self._requests_count, self._quiet_from_s = requests_count, now_s + QUIET_S
+        if now_s < self._quiet_from_s and not self._queue.is_in_use:  # else the queue divides the core
+            self._next_step_s = max(self._next_step_s, now_s) + REST_S
+            await asyncio.sleep(self._next_step_s - now_s)
+        else:
+            await pause()
+        return Pace(STEP_S)
 
-SEARCH_SLOTS: Final = web.AppKey("search_slots", SearchSlots)
+
+SEARCHES: Final = web.AppKey("searches", Searches)
 
 
-async def matches_in(batches: Batches, wanted: RecordFilter) -> tuple[RecordRuns, int]:
+async def matches_in(batches: Batches, wanted: RecordFilter, searches: Searches) -> tuple[RecordRuns, int]:
     """Parse the batches, and return the matching records and the next offset."""
     runs, following = records_in(batches, max_records=MAX_INT64)
-    return await select(runs, wanted), following
+    return await select(runs, wanted, searches), following
 
 
-async def select(runs: RecordRuns, wanted: RecordFilter) -> RecordRuns:
+async def select(runs: RecordRuns, wanted: RecordFilter, searches: Searches) -> RecordRuns:
     """Return the records in `runs` that match."""
-    pace = Pace(STEP_S)
-    return [(kind, await _select(records, wanted, pace)) for kind, records in runs]
-
-
-async def _select(records: list[Record], wanted: RecordFilter, pace: Pace) -> list[Record]:
-    found: list[Record] = []
-    for some, size_bytes in _portions(records):
-        await pace.pause_if_due()
-        if size_bytes >= THREAD_RECORD_BYTES_MIN:
-            found += await asyncio.to_thread(list, filter(wanted.matches, some))
-        else:
-            found += filter(wanted.matches, some)
-    return found
+    pace, selected = Pace(STEP_S), []
+    for kind, records in runs:
+        found: list[Record] = []
+        for some, size_bytes in _portions(records):
+            pace = await searches.pause() if pace.is_due else pace
+            if size_bytes >= THREAD_RECORD_BYTES_MIN:
+                found += await asyncio.to_thread(list, filter(wanted.matches, some))
+            else:
+                found += filter(wanted.matches, some)
+        selected.append((kind, found))
+    return selected
 
 
 def _portions(records: list[Record]) -> Iterator[tuple[list[Record], int]]:
@@ -121,15 +142,15 @@ def count_records(batches: Batches) -> int:
     return count
 
 
-async def batches_to_parse(data: bytes | memoryview, wanted: RecordFilter) -> list[RecordBatch]:
+async def batches_to_parse(data: bytes | memoryview, wanted: RecordFilter, searches: Searches) -> list[RecordBatch]:
     """Return the batches in `data` that may have a matching record."""
-    await pause()  # other requests run between the read and the scan
+    pace = await searches.pause()  # other requests run between the read and the scan
     stored = bytes(data)
     if not has_compressed_batch(stored) and not wanted.may_match(stored):
         return []
-    found, pace = [], Pace(STEP_S)
+    found = []
     for batch in iterate_batches(stored):
-        await pace.pause_if_due()
+        pace = await searches.pause() if pace.is_due else pace
         if await _may_match(batch, wanted):
             found.append(batch)
     return found

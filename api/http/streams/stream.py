@@ -41,7 +41,7 @@ from api.http.streams.events import LAST_EVENT_ID
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
 from api.http.streams.reader import Gap, Piece, StreamReader
 from api.http.streams.record_filter import RecordFilter, SearchQuery
-from api.http.streams.search import SEARCH_SLOTS, SLICE_BYTES, batches_to_parse, count_records, matches_in, select
+from api.http.streams.search import SEARCHES, SLICE_BYTES, batches_to_parse, count_records, matches_in, select
 from api.http.streams.tails import PIECE_BYTES, TAILS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
@@ -157,7 +157,7 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
     answer = web.StreamResponse(headers={"Content-Type": media_type, **events.HEADERS, **topic_id_header(topic)})
     # A stream can be interrupted at any point, so its connection can't be used for another request.
     answer.force_close()
-    free_slot = await request.app[SEARCH_SLOTS].take(request) if query.is_search else lambda: None
+    free_slot = await request.app[SEARCHES].take_slot(request) if query.is_search else lambda: None
     try:
         await answer.prepare(request)
         if request.method != "HEAD":
@@ -198,6 +198,7 @@ class RecordStream:
         """`on_wait` is called before each wait for new records, for a slow client or for the client's quota."""
         self._on_wait = on_wait
         self._request = request
+        self._searches = request.app[SEARCHES]
         self._answer = answer
         self._reader = reader
         self._topic = topic
@@ -296,7 +297,7 @@ class RecordStream:
             elif self._options.decoder is not None:
                 runs, following = await self._new_answer(MAX_INT32).parse(batches)
             else:
-                runs, following = await matches_in(batches, wanted)
+                runs, following = await matches_in(batches, wanted, self._searches)
         except ApiError as error:
             if (gap := self._reader.on_error(at, error)) is not None:
                 await self._send_gap(gap)
@@ -306,7 +307,7 @@ class RecordStream:
         else:
             async with aclosing(self._options.decoder.decode_all(self._topic.name, runs)) as portions:
                 async for some in portions:
-                    await self._send_runs(at, some if wanted is None else await select(some, wanted))
+                    await self._send_runs(at, some if wanted is None else await select(some, wanted, self._searches))
         self._reader.offsets[at] = following
 
     async def _send_runs(self, at: int, runs: RecordRuns) -> None:
@@ -360,7 +361,7 @@ class RecordStream:
         self._charged_bytes = len(batches.data)
         self._searched_records += count_records(batches)
         check_connected(self._request)
-        hits = await batches_to_parse(batches.data, self._options.wanted)
+        hits = await batches_to_parse(batches.data, self._options.wanted, self._searches)
         check_connected(self._request)
         for batch in hits:
             # A large batch takes several rounds. The search can't leave the rest to its next read, as a stream without

@@ -2,12 +2,16 @@
 
 import json
 import random
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from api.http.protocol.errors import ApiError
-from api.http.streams import conditions
+from api.http.streams import conditions, search
 from api.http.streams.record_filter import RecordFilter, SearchQuery
+from broker.metrics import BrokerCounts
+from runtime.background.work_queue import WorkQueue
 from wire.record_batch import build_batch, iterate_batches
 
 SCHEMA_ID = b"\0\0\0\0\x07"
@@ -182,3 +186,19 @@ def test_records_of_internal_topics_are_searched_as_they_are_shown():
     batch = bytes(build_batch([(None, b"\0\1", (), 1)]))
     assert wanted.may_match(batch)
     assert wanted.matches(next(iterate_batches(batch)).records()[0])
+
+
+async def test_searches_rest_only_while_other_clients_send_requests(monkeypatch):
+    rests, counts = [], BrokerCounts()
+    searches = search.Searches(WorkQueue(), counts)
+    monkeypatch.setattr(
+        search, "asyncio", SimpleNamespace(get_running_loop=lambda: clock, sleep=AsyncMock(side_effect=rests.append))
+    )
+    clock = SimpleNamespace(time=lambda: 5.0)
+    await searches.pause()
+    counts.http_requests += 1
+    await searches.pause()
+    await searches.pause()
+    clock.time = lambda: 5.0 + search.QUIET_S
+    await searches.pause()
+    assert [search.REST_S, 2 * search.REST_S] == pytest.approx(rests)
