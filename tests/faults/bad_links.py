@@ -46,16 +46,26 @@ def wait_until_named(node: Node) -> None:
     Deadline(WRITES_WITHIN_S).wait_until(lambda: "large packets" in health_text(node), "health names the link (L7)")
 
 
-def flap(field: Battlefield, victim: Node, topic: str, chance: random.Random) -> None:
-    """Cut the victim off again and again. In the end it must not be in sync while it is back."""
+def flap(field: Battlefield, victim: Node, topic: str, chance: random.Random, history: list[Operation]) -> None:
+    """Cut the victim off again and again. In the end it must not be in sync while it is back.
+
+    An absence counts only if it makes a write wait, so each partition gets a write during each absence.
+    """
+    other = next(node for node in field.nodes if node is not victim)
     for _ in range(FLAPS):
+        led = [row for row in _partitions(other, topic) if row["leader_id"] != victim.node_id]
         try:
             partial_cuts.cut_off(field, victim, chance, rejects=False)
-            time.sleep(FLAP_S)  # sleeps: this is the fault
+            ends_s = time.monotonic() + FLAP_S
+            for partition in (row["partition_id"] for row in led):
+                with other.client() as client:
+                    values = (f"{partition}/flap-{len(history)}",)
+                    history.append(client.send_batch(topic, partition, values, timeout_ms=100)[0])
+            time.sleep(max(0.0, ends_s - time.monotonic()))  # sleeps: this is the fault
         finally:
             field.network.heal()
         time.sleep(FLAP_S)  # sleeps: this is the fault
-    for row in _partitions(next(node for node in field.nodes if node is not victim), topic):
+    for row in _partitions(other, topic):
         in_sync_ids = row["in_sync_replica_ids"]
         assert victim.node_id not in in_sync_ids or len(in_sync_ids) < 3, f"L1: a node that flaps is in sync: {row}"
 

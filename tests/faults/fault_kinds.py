@@ -245,7 +245,7 @@ def wrong_mtu(strike: Strike) -> Iterator[None]:
 @contextlib.contextmanager
 def flapping_link(strike: Strike) -> Iterator[None]:
     """The victim's links are 4 s off and 4 s on, five times; it must stay out of the in-sync replicas (L1)."""
-    bad_links.flap(strike.field, strike.victim, strike.topic, strike.chance)
+    bad_links.flap(strike.field, strike.victim, strike.topic, strike.chance, strike.history)
     yield
 
 
