@@ -196,12 +196,28 @@ def test_the_retries_of_an_idempotent_producer_are_recognised_and_a_gap_is_refus
         released.produce("orders", order(released, 1))
 
 
+def committed_offset(consumer: Consumer, partition: TopicPartition) -> TopicPartition:
+    """After a start, groups move to their preferred coordinators, and librdkafka does not retry this call then."""
+    found = []
+
+    def ask() -> list[TopicPartition]:
+        try:
+            found.extend(consumer.committed([partition], timeout=30))
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.NOT_COORDINATOR:
+                raise
+        return found
+
+    wait_until(ask, "the group's coordinator responds")
+    return found[0]
+
+
 def assert_transactions_are_whole(released: Released) -> None:
     """Readers of committed records get just these, and the group has the offset of the last commit."""
     written = released.manifest["transactions"]
     settings = {"group.id": written["group"], "enable.auto.commit": False, "enable.partition.eof": True}
     with contextlib.closing(Consumer(released.client | settings)) as consumer:
-        (committed,) = consumer.committed([TopicPartition("orders", 0)], timeout=30)
+        committed = committed_offset(consumer, TopicPartition("orders", 0))
         consumer.assign([TopicPartition(written["topic"], partition, 0) for partition in (0, 1)])
         values, ends = [], 0
         while ends < 2:
