@@ -47,6 +47,10 @@ def node_of(api, node_id=1):
     return api.cluster.members[node_id].node
 
 
+def client_tasks():
+    return [task for task in CLIENT_TASKS if task.get_loop() is asyncio.get_running_loop()]
+
+
 async def late(api, *request, **options):
     """Return the response to a request that has waited for too long."""
     with held(node_of(api).work_queue) as hold:
@@ -71,7 +75,7 @@ async def test_a_late_write_is_refused_and_not_written(api):
     metrics = (await api("GET", "/metrics")).body.decode()
     assert "\nkraft_overload_refusals_total 1\n" in metrics
     assert "\nkraft_work_queue_wait_seconds_count 1\n" in metrics
-    assert not CLIENT_TASKS
+    assert not client_tasks()
 
 
 async def test_a_write_whose_client_has_given_up_is_dropped(api):
@@ -83,7 +87,7 @@ async def test_a_write_whose_client_has_given_up_is_dropped(api):
         await until(lambda: api.cluster.members[1].http.connections < connections)
         hold.pass_time(1)
         await hold.serve_all()
-    await until(lambda: not CLIENT_TASKS)
+    await until(lambda: not client_tasks())
     assert [] == await api.values()
 
 

@@ -176,7 +176,7 @@ async def test_endless_requests_make_way_for_new_ones(core):
     for task in endless:
         task.cancel()
     await asyncio.wait(endless)
-    assert not client_tasks.CLIENT_TASKS
+    assert client_tasks.CLIENT_TASKS.keys().isdisjoint(endless)
 
 
 async def test_tasks_that_a_request_starts_do_not_wait(core):

@@ -16,6 +16,8 @@ from collections.abc import Callable, Iterator
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, TypeVar
 
+from runtime.background.client_tasks import CLIENT_TASKS
+
 CURRENT_PROCESS: ContextVar["OsProcess | None"] = ContextVar("CURRENT_PROCESS", default=None)
 MACHINE_EPOCH_MS = 1_700_000_000_000
 LATE_S = 1e-8
@@ -229,6 +231,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
             task._log_destroy_pending = False
             with contextlib.suppress(BaseException):
                 task.get_coro().close()  # type: ignore[union-attr] # a coroutine, since nothing else is run here
+        for task in [task for task in CLIENT_TASKS if task.get_loop() is self]:
+            del CLIENT_TASKS[task]  # the callback that would remove it never runs
         self._unfinished.clear()
         self._ready.clear()
         self._scheduled.clear()
