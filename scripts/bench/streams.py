@@ -1,7 +1,7 @@
 """Streams of records: a search without a hit, its end, what searches add to a produce, and the memory of open streams.
 
 Writes `--records` records of 100 bytes, searches all of them, then measures single produces with acks=all in turns of
-`--seconds`: alone; beside two searches on the same node; beside four; and beside two that must look
+`--seconds`: alone; beside two searches on the same node; beside eight; and beside two that must look
 at each record, since each batch has their text.
 """
 
@@ -97,7 +97,7 @@ def produce_beside_searches(node: Node, seconds: float, rounds: int) -> list[dic
     kinds = {
         "alone": [],
         "two searches": [NOT_THERE] * 2,
-        "four searches": [NOT_THERE] * 4,
+        "eight searches": [NOT_THERE] * 8,
         "two searches of each record": [NEARLY_THERE] * 2,
     }
     taken_ms: dict[str, list[float]] = {kind: [] for kind in kinds}

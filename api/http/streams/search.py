@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from broker.metrics import BrokerCounts
     from wire.records import Record
 
-AT_ONCE: Final = 4
+AT_ONCE: Final = 8
 SLICE_BYTES: Final = 128 * 1024
 """How much a search reads and scans between two pauses. A request that arrives meanwhile waits for that."""
 STEP_S: Final = 0.00025
@@ -65,12 +65,13 @@ class Searches:
 
     def __init__(self, queue: WorkQueue, counts: BrokerCounts) -> None:
         self._queue, self._counts = queue, counts
-        self._requests_count = 0
+        self._requests_count = self._waiting_count = 0
         self._quiet_from_s = self._next_step_s = 0.0
         self._free = asyncio.Semaphore(AT_ONCE)
 
     async def take_slot(self, request: web.Request) -> Callable[[], None]:
         """Wait for a slot, and return the function that frees it, which may be called often. Raise 429 without one."""
+        self._waiting_count += 1
         try:
             async with asyncio.timeout(LATE_S):
                 await self._free.acquire()
@@ -78,6 +79,8 @@ class Searches:
             self._queue.count_refusal(flow_of(request))
             message = f"this node runs {AT_ONCE} other searches, which is its limit: retry later, or ask another node"
             raise ApiError(429, THROTTLED, message) from None
+        finally:
+            self._waiting_count -= 1
         return cache(self._free.release)
 
     async def pause(self) -> Pace:
@@ -85,7 +88,8 @@ class Searches:
         now_s = asyncio.get_running_loop().time()
         if (requests_count := self._counts.client_requests) != self._requests_count:
             self._requests_count, self._quiet_from_s = requests_count, now_s + QUIET_S
-        if now_s < self._quiet_from_s and not self._queue.is_in_use:  # else the queue divides the core
+        # A rest would waste the core while searches wait for a slot, or while the queue divides the core anyway.
+        if now_s < self._quiet_from_s and not (self._waiting_count or self._queue.is_in_use):
             self._next_step_s = max(self._next_step_s, now_s) + REST_S
             await asyncio.sleep(self._next_step_s - now_s)
         else:

@@ -84,11 +84,12 @@ class Searches(Flood):
         with self._http_link(number) as link:
             while True:
                 await pace.wait()
-                if response := await self._attempt(link, request):
-                    if b'"finished"' in response.body:
-                        self.tally.useful += 1
-                    else:
-                        await self._fail(response.body[-250:])
+                while not (response := await self._attempt(link, request)):
+                    pass  # without a retry, the nodes would be idle between the bursts
+                if b'"finished"' in response.body:
+                    self.tally.useful += 1
+                else:
+                    await self._fail(response.body[-250:])
 
 
 class Logins(Flood):
