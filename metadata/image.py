@@ -32,7 +32,9 @@ CONTINUITY_METADATA_VERSION = 7
 """From this version on every node runs release 0.5.0 or a later one, and reads what that release stores and sends."""
 LONGEVITY_METADATA_VERSION = 8
 """From this version on every node runs release 0.6.0 or a later one, and reads what that release stores and sends."""
-LATEST_METADATA_VERSION = 8
+METADATA_V9 = 9
+"""From this version on every node runs release 0.7.0 or a later one, and reads what that release stores and sends."""
+LATEST_METADATA_VERSION = 9
 LATEST_TRANSACTION_VERSION = 2
 SESSION_TIMEOUT_MS = 3_000
 """The default session timeout of a cluster that this release forms. It spans six heartbeats and a quorum election."""

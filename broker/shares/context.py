@@ -7,7 +7,12 @@ from broker.calls.messages import Answer, BrokerCall
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
 from broker.node_context import NodeContext
-from metadata.image import CONTINUITY_METADATA_VERSION, LONGEVITY_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
+from metadata.image import (
+    CONTINUITY_METADATA_VERSION,
+    LONGEVITY_METADATA_VERSION,
+    METADATA_V9,
+    SAFEGUARDS_METADATA_VERSION,
+)
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -40,6 +45,11 @@ class ShareContext:
     def has_version_8(self) -> bool:
         """Whether all nodes can store the changes of a queue's state."""
         return self.node.image.cluster_metadata_version >= LONGEVITY_METADATA_VERSION
+
+    @property
+    def has_version_9(self) -> bool:
+        """Whether all nodes know the calls and the fields that metadata version 9 adds."""
+        return self.node.image.cluster_metadata_version >= METADATA_V9
 
     def settings_of_group(self, group_id: str, presets: Presets | None) -> ShareSettings:
         """Return the settings in force. The thousands of queues of a large group ask in a row, and share one result."""
