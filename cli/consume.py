@@ -13,6 +13,7 @@ from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
 from cli.records.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
 from cli.records.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template
+from cli.terminal.durations import Duration
 from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
 from cli.terminal.invocation import FORMATS, Invocation, command, current
 from cli.terminal.offsets import END, START, Span, parse_span
@@ -61,9 +62,9 @@ GROUP_WAITING_AFTER_S: Final = 2.0
 @click.option(
     "--rebalance-timeout",
     "rebalance_timeout_s",
-    type=click.IntRange(1, 3600),
-    metavar="SECONDS",
-    help="With -g, how long a rebalance waits for this member while its output is blocked.  [default: 300]",
+    type=Duration(seconds_min=1, seconds_max=3600),
+    metavar="DURATION",
+    help="With -g, how long a rebalance waits for this member while its output is blocked.  [default: 5m]",
 )
 @click.option(
     "--isolation",
@@ -103,7 +104,7 @@ def consume(
     follow: bool,
     partitions_text: str | None,
     group_id: str | None,
-    rebalance_timeout_s: int | None,
+    rebalance_timeout_s: float | None,
     isolation: str,
     decode: bool,
     json_values: bool,

@@ -15,13 +15,13 @@ from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
 from cli.client.schedule_owners import warn_of_stranded_schedules
 from cli.records.scheduling import ask_once, entry_of, parse_header, time_options, timing_of, with_distance
+from cli.terminal.durations import Duration
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, json_text, print_document, print_rows, size
-from cli.terminal.setting_units import parse_seconds
 from kraft_log.api_types import ScheduleData, TopicScheduleCounts
 from kraft_log.core.session import CALLS
 
@@ -56,7 +56,7 @@ def _checked_id(schedule_id: str) -> str:
     help="The schedule's id. It replaces the topic's pending schedule with that id. A recurring schedule needs one.",
 )
 @time_options
-@click.option("--every", type=parse_seconds, metavar="DURATION", help="Repeat at this interval, such as 1h30m.")
+@click.option("--every", type=Duration(), metavar="DURATION", help="Repeat at this interval, such as 1h30m.")
 @click.option("--cron", metavar="LINE", help="Repeat by this cron expression, such as '0 3 * * *' or @daily.")
 @click.option("--timezone", metavar="ZONE", help="The time zone of --cron, such as Europe/Berlin or UTC.")
 @click.option("-k", "--key", metavar="KEY", help="The record's key.")

@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from broker.configuration.config_file import Setting, read_config_file, refuse
+from broker.configuration.config_file import Setting, read_config_file, refuse, shown
 from broker.configuration.config_keys import (
     KAFKA_ONLY_KEYS,
     KAFKA_ONLY_PREFIXES,
@@ -30,7 +30,7 @@ from broker.configuration.host_placeholders import with_host_name
 from broker.configuration.kafka_defaults import adapt_kafka_defaults
 from broker.configuration.listener_keys import LISTENER_KEYS, is_path, is_secret, listener_key
 from broker.configuration.node_config import NodeConfig, PeerTlsFiles, TlsFiles
-from broker.configuration.units import without_unit
+from broker.configuration.units import AmbiguousUnitError, without_unit
 from kraft_log.core.access.properties import unescaped
 
 __all__ = ["ConfigError", "Listener", "NodeConfig", "PeerTlsFiles", "TlsFiles", "load_config"]
@@ -58,7 +58,7 @@ def load_config(
         elif is_jaas(setting.key) and "user_" in setting.value:
             jaas.append(setting)
         elif _is_known(setting, warnings):
-            settings[setting.key] = _without_unit(setting)
+            settings[setting.key] = _without_unit(setting, unmet)
     settings = with_valid_values(adapt_kafka_defaults(settings, warnings), unmet)
     values, topic_defaults = _parse(settings)
     config = assemble(values, topic_defaults, settings, warnings)
@@ -115,9 +115,13 @@ def _with_paths_from(folder: Path, setting: Setting) -> Setting:
     return setting._replace(value=",".join(os.path.normpath(folder / path) for path in paths))
 
 
-def _without_unit(setting: Setting) -> Setting:
+def _without_unit(setting: Setting, unmet: list[str]) -> Setting:
+    """Convert the value's unit. The unit `M` is only noted in `unmet`, because a node that has it must still start."""
     try:
         return setting._replace(value=without_unit(setting.key, setting.value))
+    except AmbiguousUnitError as error:
+        unmet.append(f"{shown(setting)} counts as minutes, not months: write m for minutes or d for days")
+        return setting._replace(value=str(error.minutes_ms))
     except ValueError as error:
         raise refuse(setting, f"expected {error}") from None
 

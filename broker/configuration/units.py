@@ -15,6 +15,16 @@ _UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400
 _PLAIN: Final = re.compile(r"[+-]?\d*")
 
 
+class AmbiguousUnitError(ValueError):
+    """A duration has the unit `M`, which many read as months. `minutes_ms` is its value if `M` means minutes."""
+
+    def __init__(self, minutes_ms: int) -> None:
+        super().__init__(
+            "m for minutes or d for days, such as 180d for six months, because M could mean minutes or months"
+        )
+        self.minutes_ms = minutes_ms
+
+
 def without_unit(key: str, value: str) -> str:
     """Return the value with its unit converted: to milliseconds for a key `*.ms`, and to bytes for `*.bytes`.
 
@@ -22,7 +32,7 @@ def without_unit(key: str, value: str) -> str:
     """
     if _PLAIN.fullmatch(value) or not key.endswith((".ms", ".bytes")):
         return value
-    return str(_milliseconds(value) if key.endswith(".ms") else _size(value))
+    return str(parse_milliseconds(value) if key.endswith(".ms") else _size(value))
 
 
 def parse_bytes_per_s(text: str) -> int:
@@ -33,13 +43,16 @@ def parse_bytes_per_s(text: str) -> int:
     return number
 
 
-def _milliseconds(text: str) -> int:
+def parse_milliseconds(text: str) -> int:
     """Add up the parts of a duration such as `1h30m`. Their units must fall, because `1m1h` is probably a mistake."""
     parts = list(_DURATION.finditer(text))
     units_ms = [_UNIT_MS[part["unit"].lower()] for part in parts]
-    if "".join(part[0] for part in parts) != text or units_ms != sorted(set(units_ms), reverse=True):
+    if not parts or "".join(part[0] for part in parts) != text or units_ms != sorted(set(units_ms), reverse=True):
         raise ValueError("milliseconds, or a time such as 90s, 30m, 12h or 7d")
-    return round(sum(float(part["number"]) * unit_ms for part, unit_ms in zip(parts, units_ms, strict=True)))
+    total_ms = round(sum(float(part["number"]) * unit_ms for part, unit_ms in zip(parts, units_ms, strict=True)))
+    if any(part["unit"] == "M" for part in parts):
+        raise AmbiguousUnitError(total_ms)
+    return total_ms
 
 
 def _size(text: str) -> int:

@@ -20,7 +20,6 @@ from archive.store import (
     StoreError,
 )
 from archive.store_url import FolderUrl, S3Url, parse_store_url
-from broker.configuration.units import without_unit
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.offsets import parse_moment_ms
@@ -53,16 +52,6 @@ def open_store(url: FolderUrl | S3Url) -> Store:
     return opening.open_store(url, patience=Patience(PATIENCE_MINUTES * 60, on_delay))
 
 
-def duration_ms(text: str) -> int:
-    """Parse a duration with a unit, such as `30d`, into milliseconds. Only 0 needs no unit."""
-    try:
-        if text == "0" or text[-1:].isalpha():
-            return int(without_unit(".ms", text))
-    except ValueError:
-        pass
-    raise click.BadParameter(f"{text} is not a duration with a unit, such as 90s, 26h or 30d.")
-
-
 class CheckpointChoice(NamedTuple):
     """The value of `--checkpoint`: a checkpoint's number or a time. Both fields are None if the option is not given."""
 
@@ -73,7 +62,10 @@ class CheckpointChoice(NamedTuple):
 def checkpoint_choice(text: str) -> CheckpointChoice:
     if text.isdecimal() and len(text) <= 10:
         return CheckpointChoice(number=int(text))
-    time_ms = parse_moment_ms(text.removeprefix("@"), time.time_ns() // 1_000_000)
+    try:
+        time_ms = parse_moment_ms(text.removeprefix("@"), time.time_ns() // 1_000_000)
+    except ValueError as error:
+        raise click.BadParameter(f"{text}: {error}.") from None
     if time_ms is None:
         raise click.BadParameter(f"{text} is neither a number nor a time, such as 2026-01-31T03:00:00Z or -2d.")
     return CheckpointChoice(time_ms=time_ms)

@@ -11,18 +11,19 @@ from archive.checkpoints import GapCause, checkpoint_key
 from archive.completeness import UPGRADE_ADVICE, has_older_writer, is_complete, lack_lines, state_unknown_to_writer
 from archive.store_url import FolderUrl, S3Url
 from cli.client.http_client import HttpClient
-from cli.copying.arguments import duration_ms, open_store, run_with_store, store_url, topic_pattern
+from cli.copying.arguments import open_store, run_with_store, store_url, topic_pattern
 from cli.copying.backup_run import BackupChoices, copy_cluster, prepare, publish
 from cli.copying.checkpoint_history import check_age
 from cli.copying.checkpoint_texts import checkpoint_facts, contents_text, lines_text, names_text, size_of
 from cli.copying.cluster_state import read_cluster_state
 from cli.copying.pruning import Deletion, Keep, Pruning, plan_deletion
 from cli.copying.store_checkpoint import back_up_to_store
+from cli.terminal.durations import Duration
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, duration, print_document, size
 
-WAIT_MS: Final = 30_000
+WAIT_S: Final = 30.0
 
 
 def _keep(text: str) -> Keep:
@@ -30,9 +31,11 @@ def _keep(text: str) -> Keep:
         if int(text) < 1:
             raise click.BadParameter("at least 1 checkpoint must be kept.")
         return Keep(complete_count=int(text))
-    if text.lower().endswith("m"):  # six months must not be taken for six minutes
+    if re.fullmatch(r"[\d.]+\s*m", text):  # six months must not be taken for six minutes
         raise click.BadParameter(f"{text} could be minutes or months: write days, hours or seconds, such as 180d.")
-    return Keep(age_ms=duration_ms(text))
+    if not text[-1:].isalpha():  # a number counts checkpoints here, and must never be taken for seconds
+        raise click.BadParameter(f"{text} is neither a number of checkpoints nor an age such as 30d.")
+    return Keep(age_ms=round(Duration(seconds_min=0).convert(text, None, None) * 1000))
 
 
 @command()
@@ -52,14 +55,14 @@ def _keep(text: str) -> Keep:
 )
 @click.option("--dry-run", is_flag=True, help="Only show what --keep would delete.")
 @click.option(
-    *("--wait", "wait_ms"),
-    type=duration_ms,
-    metavar="TIME",
+    *("--wait", "wait_s"),
+    type=Duration(seconds_min=0),
+    metavar="DURATION",
     help="How long to wait for open transactions to end.  [default: 30s]",
 )
 @click.option(
-    *("--check-age", "age_ms_max"),
-    type=duration_ms,
+    *("--check-age", "age_s_max"),
+    type=Duration(seconds_min=0),
     metavar="AGE",
     help="Make no backup, but check that the newest complete checkpoint is at most AGE old, such as 26h, and that "
     "the bucket has not archived its files. This needs no cluster.",
@@ -88,8 +91,8 @@ def backup(
     pattern: re.Pattern[str] | None,
     keep: Keep | None,
     dry_run: bool,
-    wait_ms: int | None,
-    age_ms_max: int | None,
+    wait_s: float | None,
+    age_s_max: float | None,
     checks_cluster: bool,
     takes_over: bool,
     leaves_out_hidden: bool,
@@ -114,31 +117,31 @@ def backup(
     """  # noqa: D301 - click's mark for "keep these lines"
     if dry_run and keep is None:
         raise click.UsageError("--dry-run shows what --keep would delete; `kraft restore URL --dry-run` checks files.")
-    if checks_cluster and age_ms_max is None:
+    if checks_cluster and age_s_max is None:
         raise click.UsageError("--check-cluster needs --check-age; a backup always checks whose URL it writes to.")
     if leaves_out_hidden and pattern is None:
         raise click.UsageError("--leave-out-hidden needs --topics; a backup of the whole cluster leaves nothing out.")
     choices = BackupChoices(pattern, takes_over=takes_over, leaves_out_hidden=leaves_out_hidden)
     if url is None:
-        given = {"--topics": pattern, "--keep": keep, "--wait": wait_ms, "--check-age": age_ms_max}
+        given = {"--topics": pattern, "--keep": keep, "--wait": wait_s, "--check-age": age_s_max}
         given["--take-over"] = takes_over or None
         if options := [name for name, value in given.items() if value is not None]:
             raise click.UsageError(
                 f"{options[0]} needs a URL: the cluster manages the checkpoints in its own remote storage."
             )
         back_up_to_store(HttpClient.of(current()))
-    elif age_ms_max is not None:
-        if keep is not None or wait_ms is not None:
+    elif age_s_max is not None:
+        if keep is not None or wait_s is not None:
             raise click.UsageError("--check-age makes no backup, so it can't be combined with --keep or --wait.")
         if takes_over or leaves_out_hidden:
             raise click.UsageError(
                 "--check-age makes no backup, so it can't be combined with --take-over or --leave-out-hidden."
             )
-        run_with_store(_check_age(url, pattern, age_ms_max, checks_cluster=checks_cluster))
+        run_with_store(_check_age(url, pattern, round(age_s_max * 1000), checks_cluster=checks_cluster))
     elif dry_run and keep is not None:
         run_with_store(_show_deletion(url, choices, keep))
     else:
-        run_with_store(_back_up(url, choices, keep, wait_s=(WAIT_MS if wait_ms is None else wait_ms) / 1000))
+        run_with_store(_back_up(url, choices, keep, wait_s=WAIT_S if wait_s is None else wait_s))
 
 
 async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | None, *, wait_s: float) -> None:

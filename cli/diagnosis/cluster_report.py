@@ -125,7 +125,9 @@ def _node_findings(node_id: int, server: Server) -> Iterator[Finding]:
     values = {(name, path): float(value) for name, path, value in samples}
     for (name, path), free in values.items():
         if name == "kraft_setting_not_enforced":
-            yield Finding("settings", f"{path} is set, but the node does not enforce it", NOT_ENFORCED, node_id)
+            yield Finding(
+                "settings", f"{path} is set, but the node does not enforce it as written", NOT_ENFORCED, node_id
+            )
         elif name == "kraft_log_directory_free_bytes":
             total = values["kraft_log_directory_size_bytes", path]
             reserved = int(configs.get("log.dir.reserved.bytes") or RESERVED_BYTES)

@@ -24,7 +24,7 @@ REDRAW_S: Final = 1.0
     "interval_s",
     type=interval,
     default=str(USUAL_S),
-    metavar="SECONDS",
+    metavar="DURATION",
     help=f"The time between two updates.  [default: {USUAL_S:g}]",
 )
 @click.option(

@@ -16,10 +16,10 @@ from cli.client.hidden_replicas import count_hidden_replicas
 from cli.client.http_client import HttpClient
 from cli.partitions.disk_space import fits, read_spaces
 from cli.partitions.partition_move import run_moves, throttle_option
+from cli.terminal.durations import Duration
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_document, size, table_lines
-from cli.terminal.setting_units import parse_seconds
 from kraft_log.api_types import BrokerData, PartitionData
 from metadata.balance_plan import TOLERANCE, BalancePlan, BrokerSpace, PartitionLoad, plan_balance
 from metadata.broker_settings import DISK_PERCENT_MAX
@@ -34,7 +34,7 @@ T = TypeVar("T")
 @command()
 @click.option(
     *("--sample", "sample_s"),
-    type=parse_seconds,
+    type=Duration(seconds_min=0),
     default="30s",
     show_default=True,
     metavar="DURATION",

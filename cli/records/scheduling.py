@@ -9,8 +9,8 @@ import click
 
 from cli.client.command_session import CommandSession, run_or_fail
 from cli.client.http_client import HttpClient
+from cli.terminal.durations import Duration
 from cli.terminal.rendering import age
-from cli.terminal.setting_units import parse_seconds
 from kraft_log.core import write_rules
 from kraft_log.core.calls import Call, T
 
@@ -34,7 +34,7 @@ def time_options(function: Command) -> Command:
     delay_help = "Deliver each record after this delay, such as 90s, 10m or 7d."
     at_help = "Deliver each record at this time, such as 2030-01-04T09:00+01:00."
     function = click.option("--at", type=parse_time, metavar="TIME", help=at_help)(function)
-    return click.option("--delay", type=parse_seconds, metavar="DURATION", help=delay_help)(function)
+    return click.option("--delay", type=Duration(seconds_min=0), metavar="DURATION", help=delay_help)(function)
 
 
 def timing_of(delay_s: float | None, at: dt.datetime | None) -> dict[str, Any]:

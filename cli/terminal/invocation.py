@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import click
 
+from cli.terminal.durations import Duration
 from cli.terminal.failure import Failure
 from cli.terminal.help_text import Context
 from cli.terminal.output import finish_despite_failure
@@ -18,6 +19,8 @@ from cli.terminal.output import finish_despite_failure
 FORMATS: Final = ("text", "wide", "json", "ndjson")
 CONTEXT_SETTINGS: Final[dict[str, Any]] = {"help_option_names": ["-h", "--help"], "max_content_width": 110}
 DEFAULT_DATA_DIRECTORY: Final = "kraft-data"
+seconds: Final = Duration()
+"""The type of an option that takes any duration above 0."""
 
 
 @dataclass(slots=True)
@@ -91,17 +94,6 @@ def _store(context: click.Context, parameter: click.Parameter, value: Any) -> No
     setattr(root.obj, name, value)
 
 
-def seconds(text: str) -> float:
-    """Parse a number of seconds above 0."""
-    try:
-        number = float(text)
-    except ValueError:
-        number = 0.0
-    if not 0 < number < 1e9:
-        raise click.BadParameter(f"{text} is not a number of seconds above 0.")
-    return number
-
-
 def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
     """Create the shared options; each command needs its own objects."""
     return [
@@ -126,8 +118,8 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
         click.Option(
             ["--timeout", "timeout_s"],
             type=seconds,
-            metavar="SECONDS",
-            help="Give up after this long.",
+            metavar="DURATION",
+            help="Give up after this long, in seconds or such as 5m.",
             expose_value=False,
             callback=_store,
         ),

@@ -9,7 +9,7 @@ import datetime as dt
 import re
 from typing import Final, NamedTuple
 
-from broker.configuration.units import without_unit
+from broker.configuration.units import AmbiguousUnitError, parse_milliseconds
 
 _SECONDS_MAX: Final = 100_000_000_000  # a larger number is milliseconds: as seconds it would be the year 5138
 
@@ -82,7 +82,7 @@ def _parse_times(text: str, now_ms: int) -> Span:
 def parse_moment_ms(text: str, now_ms: int) -> int | None:
     """Parse a time in any form that `-o` accepts after `@`.
 
-    Return milliseconds since 1970, or None if it is no time.
+    Return milliseconds since 1970, or None if it is no time. Raise ValueError for the unit `M`.
     """
     point = _parse_time(text, now_ms)
     return point.value if point is not None and point.kind == "timestamp" else None
@@ -95,9 +95,11 @@ def _parse_time(text: str, now_ms: int) -> Point | None:
         number = int(text)
         return Point("timestamp", number if number >= _SECONDS_MAX else number * 1000)
     try:
-        if text.startswith("-") and text[-1].islower():
-            return Point("timestamp", now_ms - int(without_unit(".ms", text[1:])))
+        if text.startswith("-") and text[-1].isalpha():
+            return Point("timestamp", now_ms - parse_milliseconds(text[1:]))
         moment = dt.datetime.fromisoformat(text)
+    except AmbiguousUnitError as error:
+        raise ValueError(f"expected {error}") from None
     except ValueError:
         return None
     return Point("timestamp", int((moment if moment.tzinfo else moment.astimezone()).timestamp() * 1000))

@@ -5,8 +5,6 @@ whether its value is a number, and the end of its name says in which unit. Value
 unchanged. So are the values of unknown settings, which the cluster refuses while suggesting a similar name.
 """
 
-from contextlib import suppress
-
 import click
 
 from broker.configuration.units import without_unit
@@ -22,14 +20,6 @@ def parse_setting(text: str) -> str:
     except ValueError as error:
         raise click.BadParameter(f"{text}: expected {error}.") from None
     return text if plain == value else f"{key}={plain}"
-
-
-def parse_seconds(text: str) -> float:
-    """Convert a duration with a unit, such as `90s` or `7d`, to seconds."""
-    with suppress(ValueError):
-        if text[-1:].isalpha():
-            return int(without_unit(".ms", text)) / 1000
-    raise click.BadParameter(f"{text}: expected a time with a unit, such as 90s, 30m, 12h or 7d.")
 
 
 def _without_units(key: str, value: str) -> str:

@@ -1,4 +1,4 @@
-"""The option `--watch [SECONDS]`, which prints a report repeatedly. On a terminal, each report replaces the last."""
+"""The option `--watch [DURATION]`, which prints a report repeatedly. On a terminal, each report replaces the last."""
 
 import contextlib
 import io
@@ -9,28 +9,23 @@ from typing import Final
 
 import click
 
+from cli.terminal.durations import Duration, is_duration
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.invocation import KraftCommand, seconds
+from cli.terminal.invocation import KraftCommand
 from cli.terminal.screen import Screen, can_redraw
 
 USUAL_S: Final = 2.0
 SHORTEST_S: Final = 0.5
 OPTION: Final = "--watch"
-
-
-def interval(text: str) -> float:
-    """Parse the time between two reports."""
-    if (found := seconds(text)) < SHORTEST_S:
-        raise click.BadParameter(f"{text} is too short: at least {SHORTEST_S:g} seconds.")
-    return found
-
+interval: Final = Duration(seconds_min=SHORTEST_S)
+"""The type of an option that takes the time between two reports."""
 
 watch_option: Final = click.option(
     OPTION,
     "watch_s",
     type=interval,
-    metavar="[SECONDS]",
-    help=f"Refresh the output until you press q, every {USUAL_S:g} s unless you give SECONDS.",
+    metavar="[DURATION]",
+    help=f"Refresh the output until you press q, every {USUAL_S:g} s unless you give DURATION.",
 )
 
 
@@ -38,23 +33,16 @@ class WatchableCommand(KraftCommand):
     """A command that has `watch_option`, and that accepts `--watch` without a value even in front of an argument."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Insert the default interval if no number follows `--watch`.
+        """Insert the default interval if no duration follows `--watch`.
 
         So `--watch billing` is parsed as `--watch=2 billing`.
         """
         end = args.index("--") if "--" in args else len(args)
         for index in range(end):
             following = args[index + 1 : min(index + 2, end)]
-            if args[index] == OPTION and not (following and _is_number(following[0])):
+            if args[index] == OPTION and not (following and is_duration(following[0])):
                 args = [*args[:index], f"{OPTION}={USUAL_S:g}", *args[index + 1 :]]
         return super().parse_args(ctx, args)
-
-
-def _is_number(text: str) -> bool:
-    with contextlib.suppress(ValueError):
-        float(text)
-        return True
-    return False
 
 
 def watch(interval_s: float | None, report: Callable[[], None]) -> None:

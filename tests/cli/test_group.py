@@ -274,7 +274,7 @@ def test_options_that_contradict_a_group_are_refused(cluster):
     for arguments, said in (
         (["-p", "0"], "the group assigns partitions"),
         (["-o", "47"], "kraft group seek"),
-        (["--rebalance-timeout", "0"], "1<=x<=3600"),
+        (["--rebalance-timeout", "0"], "at least 1 s"),
         (["-o", "start", "--from-beginning"], "can't be combined"),
     ):
         code, message = refusal(cluster, "consume", "t", "-g", "g", *arguments)

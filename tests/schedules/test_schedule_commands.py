@@ -30,9 +30,8 @@ async def test_a_schedule_is_created_listed_described_and_cancelled(site, kraft)
     ("options", "words"),
     [
         ((), "Say when"),
-        (("--delay", "10"), "with a unit"),
-        (("--delay", "30m1h"), "with a unit"),
-        (("--delay", "1h,30m"), "with a unit"),
+        (("--delay", "30m1h"), "a time such as"),
+        (("--delay", "1h,30m"), "a time such as"),
         (("--at", "2030-01-04T09:00"), "has no time zone"),
         (("--every", "1h"), "needs --id"),
         (("--delay", "1h", "--at", "2030-01-04T09:00Z"), "use one of them"),
