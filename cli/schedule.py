@@ -55,6 +55,11 @@ def _checked_id(schedule_id: str) -> str:
     metavar="ID",
     help="The schedule's id. It replaces the topic's pending schedule with that id. A recurring schedule needs one.",
 )
+@click.option(
+    "--deduplication-id",
+    metavar="TEXT",
+    help="Store nothing if TOPIC got this text within ten minutes, or if that schedule is still pending.",
+)
 @time_options
 @click.option("--every", type=Duration(), metavar="DURATION", help="Repeat at this interval, such as 1h30m.")
 @click.option("--cron", metavar="LINE", help="Repeat by this cron expression, such as '0 3 * * *' or @daily.")
@@ -70,6 +75,7 @@ def create(
     topic: str,
     value: str,
     schedule_id: str | None,
+    deduplication_id: str | None,
     delay: float | None,
     at: dt.datetime | None,
     every: float | None,
@@ -85,6 +91,7 @@ def create(
     \b
       kraft schedule create carts remind --id cart-17 --delay 2h
       kraft schedule create mails hello --at 2030-01-04T09:00+01:00
+      kraft schedule create orders ship --deduplication-id order-17 --delay 0s
       kraft schedule create pings ping --id ping --every 10s
       kraft schedule create reports run --id run --cron '0 3 * * *' --timezone UTC
 
@@ -93,11 +100,14 @@ def create(
     """  # noqa: D301 - click's mark for "keep these lines"
     if (delay, at, every, cron) == (None, None, None, None):
         raise click.UsageError("Say when to write the record: --delay, --at, --every or --cron.")
+    if deduplication_id is not None and (schedule_id, every, cron) != (None, None, None):
+        raise click.UsageError("--deduplication-id does not go with --id, --every or --cron: leave it out.")
     if schedule_id is None and (every, cron) != (None, None):
         raise click.UsageError("A recurring schedule needs --id, so that a retry does not create a second schedule.")
     invocation, key_bytes = current(), None if key is None else os.fsencode(key)
     entry = entry_of(key_bytes, os.fsencode(value), [*map(parse_header, headers)], partition, schema=schema)
     given = {"id": schedule_id, "every_s": every, "cron": cron, "timezone": timezone}
+    given["deduplication_id"] = deduplication_id
     entry |= timing_of(delay, at) | {name: content for name, content in given.items() if content is not None}
     receipt = ask_once(HttpClient.of(invocation), CALLS.create_schedule(topic, {}), entry)
     for warning in receipt.get("warnings", ()):
@@ -108,6 +118,8 @@ def create(
     action = "Replaced schedule" if receipt["is_replacement"] else "Scheduled"
     when = "It is due" if (every, cron) == (None, None) else "It is next due"
     text = f"{action} {printable(receipt['id'])} in {topic}. {when} at {with_distance(receipt['due'])}."
+    if receipt.get("is_duplicate"):  # nodes before release 0.7.0 lack the field
+        text = f"Stored nothing: this is a duplicate of {receipt['id']}, due at {with_distance(receipt['due'])}."
     print_document(
         invocation, {"topic_name": topic, **receipt}, [text, *(f"Then at {time}." for time in _later_times(receipt))]
     )

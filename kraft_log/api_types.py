@@ -749,6 +749,12 @@ class NewSchedule(TypedDict):
 
     A repeating schedule needs an id. For any other schedule the node generates one.
     """
+    deduplication_id: NotRequired[str | None]
+    """Store nothing if this topic got the same text within ten minutes, or if that schedule is still pending.
+
+    The record, the time and the user do not matter. It has up to 200 characters, and does not go with `id`,
+    `every_s` or `cron`. Cancelling the pending schedule frees it.
+    """
     delay_s: NotRequired[float | None]
     """The seconds from now until the record is written, or is first written."""
     at: NotRequired[str | None]
@@ -767,7 +773,7 @@ class NewSchedule(TypedDict):
 
 
 class ScheduleReceipt(TypedDict):
-    """Says that a schedule is stored on all in-sync replicas of its coordinator."""
+    """Says that a schedule is stored on all in-sync replicas of its coordinator, or is a duplicate."""
 
     id: str
     due: str
@@ -776,6 +782,8 @@ class ScheduleReceipt(TypedDict):
     """Whether the topic had a pending schedule with this id, which will not write its record any more."""
     missed_count: int
     """How many records a repeating schedule has skipped, if it was declared again unchanged. Otherwise 0."""
+    is_duplicate: bool
+    """Whether nothing was stored because of `deduplication_id`. `id` and `due` are then those of the first schedule."""
     next_times: NotRequired[list[str]]
     """The next three times of a repeating schedule, beginning with `due`."""
     cron: NotRequired[str]

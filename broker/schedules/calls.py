@@ -16,6 +16,7 @@ from wire.errors import InvalidRecord
 
 ANSWER_S: Final = 4.0
 """The time within which a handler answers one of these calls."""
+DUPLICATE: Final = -1
 
 
 class Send(Protocol):
@@ -29,9 +30,15 @@ class Stored(Struct, frozen=True, array_like=True):
     due_ms: int
     is_replacement: bool
     missed_count: int
+    """Or `DUPLICATE`. An array omits no field, so a new field would be sent before metadata version 9 too."""
+
+    @property
+    def is_duplicate(self) -> bool:
+        """Whether nothing was stored, and `due_ms` is the time of the earlier schedule."""
+        return self.missed_count == DUPLICATE
 
 
-class StoreSchedules(BrokerCall[list[Stored]], frozen=True):
+class StoreSchedules(BrokerCall[list[Stored]], frozen=True, omit_defaults=True):
     """Creates or replaces schedules of one topic, all of them or none. The coordinator computes their `due_ms`."""
 
     shard: int
@@ -39,6 +46,8 @@ class StoreSchedules(BrokerCall[list[Stored]], frozen=True):
     schedules: list[Schedule]
     request: bytes
     """The digest of the client's request. A call with a known digest changes nothing, and gets the first answer."""
+    deduplicated_ids: list[str] = []
+    """The ids that are derived from a deduplication id. Only these may occur twice (metadata version 9)."""
 
 
 class CancelSchedule(BrokerCall[bool], frozen=True):

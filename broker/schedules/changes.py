@@ -3,11 +3,15 @@
 Each request of a client is stored with a *receipt*, in the same batch. A retry finds the receipt and gets the first
 answer, even if the schedule has been delivered, cancelled or replaced since (D4). Every answer rests on a committed
 record, so a coordinator that was replaced without knowing it confirms nothing (S23).
+
+A schedule with a deduplication id gets a receipt of its own, which outlasts its delivery (D6). Its id is derived from
+the deduplication id, so all requests with that id come to the same coordinator, and wait for each other there.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from itertools import starmap
 from typing import Final, TypeVar
 from uuid import UUID
 
@@ -18,13 +22,29 @@ from broker.coordination.effects import LogRecord
 from broker.coordination.shard import not_coordinator
 from broker.errors import OutcomeUnknownError
 from broker.schedules import core
-from broker.schedules.calls import ANSWER_S, CancelSchedule, RestoreSchedules, Stored, StoreSchedules, TransferSchedules
+from broker.schedules.calls import (
+    ANSWER_S,
+    DUPLICATE,
+    CancelSchedule,
+    RestoreSchedules,
+    Stored,
+    StoreSchedules,
+    TransferSchedules,
+)
 from broker.schedules.local_times import by_own_rules, local_time, stores_local_times
 from broker.schedules.log_reading import RecordReader
-from broker.schedules.records import RECEIPTS, digest_of, encode_value, entry_key, schedule_record
+from broker.schedules.records import (
+    RECEIPTS,
+    deduplication_receipt,
+    digest_of,
+    encode_value,
+    entry_key,
+    schedule_record,
+)
 from broker.schedules.shard import ScheduleShard
 from broker.schedules.timing import declared_time
 from broker.steps import Pace
+from metadata.deciding.clock_comparison import APART_MS_MAX
 from wire.errors import ErrorCode, RefusedError
 
 RECEIPT_MS: Final = 600_000
@@ -35,16 +55,29 @@ EXPIRY_STEP_MS: Final = 10_000
 T = TypeVar("T")
 Decision = Callable[[], Awaitable[tuple[list[LogRecord], T]]]
 """Returns the records to write and the answer. It is called while the schedules are held."""
+Holds = dict[UUID, list[bytes]]
+"""The entries that a change holds, by topic id. A change that writes receipts names `RECEIPTS`, so that their expiry is
+planned. It holds those of deduplication ids, because the removal of an expired receipt could delete its successor."""
 
 
 async def store(shard: ScheduleShard, call: StoreSchedules) -> list[Stored]:
     digests = [digest_of(schedule.schedule_id) for schedule in call.schedules]
+    receipts = {one: deduplication_receipt(call.topic_id, one) for one in call.deduplicated_ids}
 
     async def decide() -> tuple[list[LogRecord], list[Stored]]:
         records, answers, reader, pace = [], [], RecordReader(shard.replica), Pace()
         now_ms = shard.present().latest_ms
+        new_receipts: dict[bytes, int] = {}
         for digest, schedule in zip(digests, call.schedules, strict=True):
+            await pace.pause_if_due()
             entry, before = shard.core.entry(call.topic_id, digest), None
+            if (receipt := receipts.get(schedule.schedule_id)) is not None:
+                first_ms = (
+                    entry.time_ms if entry else new_receipts.get(receipt) or _remembered_time(shard, receipt, reader)
+                )
+                if first_ms is not None:
+                    answers.append(Stored(first_ms, is_replacement=False, missed_count=DUPLICATE))
+                    continue
             if entry is not None and schedule.timing.repeats:
                 with suppress(RefusedError):  # a schedule whose record is damaged can still be replaced
                     before = by_own_rules(reader.read(entry.offset, Schedule))
@@ -56,21 +89,50 @@ async def store(shard: ScheduleShard, call: StoreSchedules) -> list[Stored]:
                 stored = replace(stored, due_local=kept or local_time(stored.timing, stored.due_ms))
             records.append(schedule_record(call.topic_id, digest, stored))
             answers.append(Stored(stored.due_ms, entry is not None, stored.missed_count))
-            await pace.pause_if_due()
-        _check_space(shard, sum(not answer.is_replacement for answer in answers))
+            if receipt is not None:
+                new_receipts[receipt] = stored.due_ms
+                records.append(_receipt_record(receipt, stored.due_ms, now_ms))
+        added_count = sum(not (answer.is_replacement or answer.is_duplicate) for answer in answers)
+        _check_space(shard, added_count, receipts_count=len(new_receipts))
         return records, answers
 
-    return await _change_once(shard, call, digests, decide, list[Stored])
+    return await _change_once(
+        shard, call, {call.topic_id: digests, RECEIPTS: [*receipts.values()]}, decide, list[Stored]
+    )
+
+
+def _remembered_time(shard: ScheduleShard, digest: bytes, reader: RecordReader) -> int | None:
+    """Return the schedule's time in the receipt of a deduplication id, or None if there is no valid receipt.
+
+    An expired receipt is still there for a moment after an outage. A receipt from before the clock went back would
+    drop jobs for as long as the clock was ahead, so it does not count either.
+    """
+    receipt, present = shard.core.entry(RECEIPTS, digest), shard.present()
+    if receipt is None or not present.earliest_ms < receipt.time_ms <= _expiry_ms(present.latest_ms + APART_MS_MAX):
+        return None
+    return reader.read(receipt.offset, int)
+
+
+def _expiry_ms(now_ms: int) -> int:
+    return ((now_ms + RECEIPT_MS) // EXPIRY_STEP_MS + 1) * EXPIRY_STEP_MS
+
+
+def _receipt_record(digest: bytes, content: object, now_ms: int) -> LogRecord:
+    return LogRecord(entry_key(RECEIPTS, digest), encode_value(_expiry_ms(now_ms), content))
 
 
 async def cancel(shard: ScheduleShard, call: CancelSchedule) -> bool:
-    digest = digest_of(call.schedule_id)
+    digest, receipt = digest_of(call.schedule_id), deduplication_receipt(call.topic_id, call.schedule_id)
 
     async def decide() -> tuple[list[LogRecord], bool]:
-        is_pending = shard.core.entry(call.topic_id, digest) is not None
-        return [LogRecord(entry_key(call.topic_id, digest), None)] if is_pending else [], is_pending
+        if shard.core.entry(call.topic_id, digest) is None:
+            return [], False  # a record that was written keeps its deduplication id
+        records = [LogRecord(entry_key(call.topic_id, digest), None)]
+        if shard.core.entry(RECEIPTS, receipt) is not None:
+            records.append(LogRecord(entry_key(RECEIPTS, receipt), None))
+        return records, True
 
-    return await _change_once(shard, call, [digest], decide, bool)
+    return await _change_once(shard, call, {call.topic_id: [digest], RECEIPTS: [receipt]}, decide, bool)
 
 
 async def restore(shard: ScheduleShard, call: RestoreSchedules) -> int:
@@ -87,8 +149,8 @@ async def restore(shard: ScheduleShard, call: RestoreSchedules) -> int:
             await shard.confirm()
         return records, len(records)
 
-    await _wait_until_free(shard, call.topic_id, list(by_digest))
-    return await _change(shard, call.topic_id, list(by_digest), decide)
+    await _wait_until_free(shard, call.topic_id, holds := {call.topic_id: list(by_digest)})
+    return await _change(shard, holds, decide)
 
 
 async def transfer(shard: ScheduleShard, call: TransferSchedules) -> int:
@@ -107,15 +169,21 @@ async def transfer(shard: ScheduleShard, call: TransferSchedules) -> int:
             await shard.confirm()
         return records, len(records)
 
-    await _wait_until_free(shard, call.topic_id, digests)
-    return await _change(shard, call.topic_id, digests, decide)
+    await _wait_until_free(shard, call.topic_id, holds := {call.topic_id: digests})
+    return await _change(shard, holds, decide)
 
 
-def _check_space(shard: ScheduleShard, added_count: int) -> None:
+def _check_space(shard: ScheduleShard, added_count: int, *, receipts_count: int = 0) -> None:
     if added_count and shard.core.count + added_count > core.SCHEDULES_MAX:
         reason = (
             f"{shard.replica.name} has reached its limit of {core.SCHEDULES_MAX:,} pending schedules: "
             "cancel some, or wait until they are due"
+        )
+        raise RefusedError(ErrorCode.POLICY_VIOLATION, reason)
+    if receipts_count and len(shard.core.timetable(RECEIPTS)) + receipts_count > core.SCHEDULES_MAX:
+        reason = (
+            f"{shard.replica.name} has reached its limit of {core.SCHEDULES_MAX:,} deduplication ids and requests "
+            "in ten minutes: wait until the oldest have expired"
         )
         raise RefusedError(ErrorCode.POLICY_VIOLATION, reason)
 
@@ -123,30 +191,29 @@ def _check_space(shard: ScheduleShard, added_count: int) -> None:
 async def _change_once(
     shard: ScheduleShard,
     call: StoreSchedules | CancelSchedule,
-    digests: list[bytes],
+    holds: Holds,
     decide: Decision[T],
     answer_type: type[T],
 ) -> T:
     """Make a change and store its receipt, or return the answer in the receipt if the request is a repetition."""
     # A first attempt that is still under way holds the same schedules, so its receipt is there after the wait.
     if shard.core.entry(RECEIPTS, call.request) is None:
-        await _wait_until_free(shard, call.topic_id, digests)
+        await _wait_until_free(shard, call.topic_id, holds)
     if (receipt := shard.core.entry(RECEIPTS, call.request)) is not None:
         return RecordReader(shard.replica).read(receipt.offset, answer_type)
 
     async def decide_with_receipt() -> tuple[list[LogRecord], T]:
         records, answer = await decide()
-        expiry_ms = ((shard.present().latest_ms + RECEIPT_MS) // EXPIRY_STEP_MS + 1) * EXPIRY_STEP_MS
-        return [*records, LogRecord(entry_key(RECEIPTS, call.request), encode_value(expiry_ms, answer))], answer
+        return [*records, _receipt_record(call.request, answer, shard.present().latest_ms)], answer
 
-    return await _change(shard, call.topic_id, digests, decide_with_receipt)
+    return await _change(shard, holds, decide_with_receipt)
 
 
-async def _wait_until_free(shard: ScheduleShard, topic_id: UUID, digests: list[bytes]) -> None:
+async def _wait_until_free(shard: ScheduleShard, topic_id: UUID, holds: Holds) -> None:
     """Return when no schedule is being changed or delivered (D3). Raises a RefusedError that clients retry."""
     loop = shard.node.loop
     deadline_s = loop.time() + ANSWER_S / 2
-    while shard.leads and shard.core.is_any_held(topic_id, digests):
+    while shard.leads and any(starmap(shard.core.is_any_held, holds.items())):
         if loop.time() >= deadline_s:
             reason = shard.core.timetable(topic_id).stall or f"writes to {shard.replica.name} are slow"
             raise RefusedError(
@@ -161,7 +228,7 @@ async def _wait_until_free(shard: ScheduleShard, topic_id: UUID, digests: list[b
         raise RefusedError(ErrorCode.COORDINATOR_NOT_AVAILABLE, reason)
 
 
-async def _change(shard: ScheduleShard, topic_id: UUID, digests: list[bytes], decide: Decision[T]) -> T:
+async def _change(shard: ScheduleShard, holds: Holds, decide: Decision[T]) -> T:
     """Hold the schedules, decide, and write. The work goes on in its own task if the caller gives up."""
 
     async def work() -> T:
@@ -171,10 +238,11 @@ async def _change(shard: ScheduleShard, topic_id: UUID, digests: list[bytes], de
                 await shard.write(records)
             return answer
         finally:
-            shard.core.plan(RECEIPTS)
-            shard.release(topic_id, digests)
+            for topic_id, digests in holds.items():
+                shard.release(topic_id, digests)
 
-    shard.core.hold(topic_id, digests)
+    for topic_id, digests in holds.items():
+        shard.core.hold(topic_id, digests)
     task = shard.tasks.start(work(), "change of schedules", may_raise=(RefusedError, OutcomeUnknownError))
     await asyncio.wait([task], timeout=ANSWER_S / 2)
     if task.cancelled() or not task.done():

@@ -7,6 +7,7 @@ then MessagePack. The time stands in front so that a new coordinator can order t
 |---|---|---|---|
 | schedule | the digest of its id | when it is due | a `Schedule` |
 | receipt | the digest of a request | when it expires | the request's answer |
+| receipt of a deduplication id | the digest of a topic and a schedule's id | when it expires | the schedule's time |
 | intent | the number of a partition | the time of its batch | an `Intent` |
 """
 
@@ -61,6 +62,16 @@ class Intent(Struct, frozen=True, omit_defaults=True):
 def digest_of(*parts: str) -> bytes:
     """Return the digest by which a schedule or a request is known. It has a fixed size, unlike an id."""
     return blake2b(msgpack.encode(parts), digest_size=DIGEST_BYTES).digest()
+
+
+def deduplicated_id(deduplication_id: str) -> str:
+    """Return the schedule's id for a deduplication id. Backups keep such ids, so this function must never change."""
+    return digest_of("deduplication id", deduplication_id).hex()
+
+
+def deduplication_receipt(topic_id: UUID, schedule_id: str) -> bytes:
+    """Return the digest of the receipt which says that a topic has lately got a schedule with this deduplicated id."""
+    return digest_of("deduplication receipt", topic_id.hex, schedule_id)
 
 
 def entry_key(topic_id: UUID, digest: bytes) -> bytes:

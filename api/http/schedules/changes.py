@@ -33,8 +33,8 @@ from api.http.writes.schema_encoding import encode_records
 from archive.schedules import TIME_MS_MAX, Schedule, Timing
 from broker.schedules.calls import Stored
 from broker.schedules.cron_lines import standard_line, warnings_for
-from broker.schedules.records import digest_of
-from broker.schedules.timing import next_times
+from broker.schedules.records import deduplicated_id, digest_of
+from broker.schedules.timing import ID_CHARACTERS_MAX, next_times
 from broker.steps import collect, in_thread_if
 from metadata.image import Topic
 
@@ -62,6 +62,12 @@ class NewSchedule(Struct, forbid_unknown_fields=True, omit_defaults=True, kw_onl
     """The schedule's id within its topic, which replaces a pending schedule with that id.
 
     A repeating schedule needs an id. For any other schedule the node generates one.
+    """
+    deduplication_id: str | None = None
+    """Store nothing if this topic got the same text within ten minutes, or if that schedule is still pending.
+
+    The record, the time and the user do not matter. It has up to 200 characters, and does not go with `id`, `every_s`
+    or `cron`. Cancelling the pending schedule frees it.
     """
     delay_s: float | None = None
     """The seconds from now until the record is written, or is first written."""
@@ -96,7 +102,7 @@ class _ParsedSchedules(Struct, forbid_unknown_fields=True):
 
 
 class ScheduleReceipt(Answer):
-    """Says that a schedule is stored on all in-sync replicas of its coordinator."""
+    """Says that a schedule is stored on all in-sync replicas of its coordinator, or is a duplicate."""
 
     id: str
     due: str
@@ -105,6 +111,8 @@ class ScheduleReceipt(Answer):
     """Whether the topic had a pending schedule with this id, which will not write its record any more."""
     missed_count: int
     """How many records a repeating schedule has skipped, if it was declared again unchanged. Otherwise 0."""
+    is_duplicate: bool
+    """Whether nothing was stored because of `deduplication_id`. `id` and `due` are then those of the first schedule."""
     next_times: list[str] | UnsetType = UNSET
     """The next three times of a repeating schedule, beginning with `due`."""
     cron: str | UnsetType = UNSET
@@ -173,9 +181,6 @@ async def post_schedules(request: web.Request, context: Context, topic: Topic) -
     entries = (await json_guard.decode_records(_many_decoder, body, stored=STORED)).entries
     if not 0 < len(entries) <= ENTRIES_MAX:
         raise ApiError(422, BATCH, f"entries has {len(entries)} items: send 1 to {ENTRIES_MAX} in one request")
-    for schedule_id, count in Counter(entry.id for entry in entries if entry.id is not None).most_common(1):
-        if count > 1:
-            raise ApiError(422, BATCH, f"the id {schedule_id!r} is given to two entries: each needs its own")
     return ScheduleReceipts(data=await _store(request, topic, body, entries))
 
 
@@ -203,14 +208,19 @@ async def _store(
         raise errors[min(errors)]
     body_digest = await in_thread_if(len(body) > LONG_BODY_BYTES, lambda: blake2b(body).hexdigest())
     digest = _request_digest(request, topic, "store", body_digest)
+    deduplicated_ids: set[str] = set()
 
     def schedule_of(index: int, entry: _ParsedSchedule) -> Schedule:
         timing = _timing_of(entry)
-        if entry.id is None and timing.repeats:
+        schedule_id = entry.id
+        if entry.deduplication_id is not None:
+            _check_deduplication(entry.deduplication_id, is_allowed=entry.id is None and not timing.repeats)
+            deduplicated_ids.add(schedule_id := deduplicated_id(entry.deduplication_id))
+        elif entry.id is None and timing.repeats:
             raise bad_request("a repeating schedule needs an id, so that declaring it again creates no duplicate")
         return Schedule(
             # A repetition of the request must give the same ids, because an id decides which coordinator is asked.
-            schedule_id=digest_of(digest.hex(), str(index)).hex() if entry.id is None else entry.id,
+            schedule_id=digest_of(digest.hex(), str(index)).hex() if schedule_id is None else schedule_id,
             due_ms=0,
             timing=timing,
             owner=(identity.principal, identity.host),
@@ -221,8 +231,22 @@ async def _store(
         )
 
     schedules = await collect(schedule_of(index, entry) for index, entry in enumerate(entries))
-    stored = await node.coordinators.schedules.client.store(topic, schedules, digest)
+    ids = Counter([*deduplicated_ids, *(entry.id for entry in entries if entry.id is not None)])
+    for schedule_id, count in ids.most_common(1):
+        if count > 1:
+            raise ApiError(422, BATCH, f"the id {schedule_id!r} is given to two entries: each needs its own")
+    stored = await node.coordinators.schedules.client.store(topic, schedules, digest, frozenset(deduplicated_ids))
     return await collect(_receipt_of(schedule, state) for schedule, state in zip(schedules, stored, strict=True))
+
+
+def _check_deduplication(text: str, *, is_allowed: bool) -> None:
+    if not is_allowed:
+        raise bad_request(
+            "deduplication_id does not go with id, every_s or cron: leave it out, because an id already replaces the "
+            "pending schedule"
+        )
+    if not 0 < len(text) <= ID_CHARACTERS_MAX:
+        raise bad_request(f"deduplication_id has 1 to {ID_CHARACTERS_MAX} characters, not {len(text)}")
 
 
 def _receipt_of(schedule: Schedule, state: Stored) -> ScheduleReceipt:
@@ -232,7 +256,8 @@ def _receipt_of(schedule: Schedule, state: Stored) -> ScheduleReceipt:
         id=schedule.schedule_id,
         due=times[0],
         is_replacement=state.is_replacement,
-        missed_count=state.missed_count,
+        missed_count=0 if state.is_duplicate else state.missed_count,
+        is_duplicate=state.is_duplicate,
         next_times=times if timing.repeats else UNSET,
         cron=timing.cron or UNSET,
         warnings=warnings_for(timing.cron) if timing.cron else UNSET,

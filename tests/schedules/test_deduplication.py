@@ -1,0 +1,198 @@
+"""A deduplication id stores one schedule, whoever sends it and wherever (D6)."""
+
+import asyncio
+from unittest.mock import patch
+from uuid import UUID
+
+import pytest
+from msgspec import msgpack
+
+from broker.schedules import client, core, host
+from broker.schedules.calls import Stored, StoreSchedules
+from broker.schedules.deliveries import Deliveries
+from broker.schedules.records import RECEIPTS, deduplicated_id
+from metadata.access.acls import Operation, ResourceType
+from metadata.access.scram import credentials_of
+from metadata.image import LATEST_METADATA_VERSION
+from metadata.requests import AlterUserRequest
+from tests.api.http.logins import basic
+from tests.api.kafka.rights import CLOSED, allow, set_acls
+from tests.schedules.sites import HOUR_S, SchedulingSite, scheduling_site, text
+from tests.waiting import until
+
+
+async def is_duplicate(site, value="v", name="t", *, delay_s=0, **more):
+    return (await site.schedule(value, name, deduplication_id="order-17", delay_s=delay_s, **more))["is_duplicate"]
+
+
+@pytest.mark.long
+async def test_d6_deduplication_id_lasts_ten_minutes_from_its_first_use(site):
+    key = {"Idempotency-Key": "1"}
+    first = await site.schedule("first", deduplication_id="order-17", delay_s=0, by=key)
+    assert ["first"] == await site.delivered()
+    assert first == await site.schedule("first", deduplication_id="order-17", delay_s=0, by=key)
+    assert not await site.cancel(first["id"])
+    site.move_time(590)
+    assert first | {"is_duplicate": True} == await site.schedule("second", deduplication_id="order-17", delay_s=9)
+    site.move_time(21)
+    assert [False, True] == [await is_duplicate(site, "third"), await is_duplicate(site, "fourth")]
+    assert ["first", "third"] == await site.delivered()
+
+
+def test_deduplicated_id_and_older_messages_stay_the_same():
+    assert "ac2caa56c6c132e19c53226f9f8a41dc" == deduplicated_id("order-17")
+    assert [5, False, 0] == msgpack.decode(msgpack.encode(Stored(5, is_replacement=False, missed_count=0)))
+    call = StoreSchedules(0, UUID(int=1), [], b"", [])
+    assert b"deduplicated_ids" not in msgpack.encode(call)
+
+
+@pytest.mark.long
+async def test_d6_pending_schedule_is_a_duplicate_until_it_is_cancelled(site):
+    key = {"Idempotency-Key": "1"}
+    assert not await is_duplicate(site, "first", delay_s=HOUR_S, by=key)
+    assert await site.cancel(deduplicated_id("order-17"))
+    assert not await is_duplicate(site, "first", delay_s=HOUR_S, by=key)  # a retry, which stores nothing (D4)
+    assert not await is_duplicate(site, "second", delay_s=HOUR_S)
+    site.move_time(HOUR_S / 2)
+    assert await is_duplicate(site, "third")
+    site.move_time(HOUR_S)
+    assert ["second"] == await site.delivered()
+
+
+@pytest.mark.long
+async def test_d6_batch_stores_the_first_entry_of_each_deduplication_id(site):
+    entries = [{"deduplication_id": str(at % 20), "value": text(f"{at:02}"), "delay_s": 0} for at in range(40)]
+    entries.append({"value": text("plain"), "delay_s": 0})
+    receipts = (await site.http("POST", "/topics/t/schedules:batch", json={"entries": entries}))["data"]
+    assert [False] * 20 + [True] * 20 + [False] == [receipt["is_duplicate"] for receipt in receipts]
+    assert [*(f"{at:02}" for at in range(20)), "plain"] == await site.delivered()
+    clash = [entries[0], {"id": receipts[0]["id"], "delay_s": 0}]
+    await site.http("POST", "/topics/t/schedules:batch", json={"entries": clash}, status=422)
+
+
+@pytest.mark.long
+async def test_deduplication_id_belongs_to_one_topic_and_not_to_its_successor(site):
+    await site.create("u")
+    assert [False, False] == [await is_duplicate(site), await is_duplicate(site, name="u")]
+    await site.http("DELETE", "/topics/t")
+    await site.create("t")
+    assert not await is_duplicate(site)
+
+
+@pytest.mark.long
+async def test_d6_removal_of_an_expired_receipt_spares_its_successor(site):
+    await is_duplicate(site, "first")
+    await site.delivered()
+    remove, may_remove = Deliveries._write_surely, asyncio.Event()
+
+    async def remove_late(deliveries, records):
+        await may_remove.wait()
+        await remove(deliveries, records)
+
+    with patch.object(Deliveries, "_write_surely", remove_late):
+        site.move_time(HOUR_S)
+        await until(lambda: any(one.timetables[RECEIPTS].held for one in site.cores() if RECEIPTS in one.timetables))
+        second = asyncio.create_task(is_duplicate(site, "second"))
+        await asyncio.wait([second], timeout=0.3)  # it must wait for the removal
+        may_remove.set()
+        assert not await second
+    await site.delivered()
+    assert await is_duplicate(site, "third")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("back_s", "expected"), [(100, True), (HOUR_S, False)])
+async def test_deduplication_id_is_forgotten_only_if_the_clock_goes_far_back(site, back_s, expected):
+    site.move_time(back_s)
+    await is_duplicate(site)
+    await site.delivered()
+    site.move_time(-back_s)
+    assert expected == await is_duplicate(site)
+
+
+@pytest.mark.long
+async def test_deduplication_id_is_refused_where_it_cannot_work(site, monkeypatch):
+    for fields in ({"id": "a", "delay_s": 1}, {"every_s": 5}, {"cron": "* * * * *"}):
+        assert "does not go with" in (await site.schedule(deduplication_id="a", status=400, **fields))["message"]
+    for useless in ("", "x" * 201):
+        assert "1 to 200" in (await site.schedule(deduplication_id=useless, delay_s=0, status=400))["message"]
+    with monkeypatch.context() as earlier:
+        earlier.setattr(client, "METADATA_V9", LATEST_METADATA_VERSION + 1)
+        assert "cluster upgrade" in (await site.schedule(deduplication_id="a", delay_s=0, status=400))["message"]
+    monkeypatch.setattr(core, "SCHEDULES_MAX", 1)
+    monkeypatch.setattr(client, "_shard_of", lambda *_: 0)
+    await is_duplicate(site)
+    await site.delivered()
+    assert await is_duplicate(site)
+    entry = {"deduplication_id": "another", "delay_s": 0}
+    assert "deduplication ids and requests" in (await site.schedule(status=400, **entry))["message"]
+
+
+@pytest.mark.long
+async def test_d6_another_user_neither_sees_nor_replaces_the_first_record(tmp_path):
+    async with scheduling_site(tmp_path, settings=CLOSED) as site:
+        for user in ("root", "alice"):
+            request = AlterUserRequest(name=user, credentials=credentials_of(user, salt=b"salt"))
+            await site.node.admin(request, timeout_s=30)
+        site.login, fields = basic("root"), {"deduplication_id": "a", "delay_s": HOUR_S}
+        await site.create("t")
+        first = await site.schedule("secret", **fields)
+        await set_acls(site.node, allow("alice", Operation.DESCRIBE, ResourceType.TOPIC, "t"))
+        await site.schedule("other", by=basic("alice"), status=403, **fields)
+        await set_acls(site.node, allow("alice", Operation.WRITE, ResourceType.TOPIC, "t"))
+        assert first | {"is_duplicate": True} == await site.schedule("other", by=basic("alice"), **fields)
+        kept = await site.http("GET", f"/topics/t/schedules/{first['id']}")
+        assert ("User:root", "secret") == (kept["owner"], kept["value"]["data"])
+
+
+@pytest.mark.long
+async def test_d6_deduplication_id_outlives_compaction_and_a_restart(tmp_path, monkeypatch):
+    monkeypatch.setattr(host, "CONFIGS", host.CONFIGS | {"segment.bytes": 1024, "min.cleanable.dirty.ratio": 0})
+    async with scheduling_site(tmp_path, settings=("log.cleaner.backoff.ms=20",)) as site:
+        await site.create("t")
+        await is_duplicate(site)
+        await site.delivered()
+        entries = [{"id": str(at), "delay_s": HOUR_S} for at in range(60)]
+        for _ in range(8):
+            await site.http("POST", "/topics/t/schedules:batch", json={"entries": entries})
+        await until(lambda: all(site.replica("__schedules", at).log.may_have_holes for at in range(6)))
+        await site.cluster.members[1].stop()
+        await site.start_again()
+        assert await is_duplicate(site)
+
+
+@pytest.mark.long
+async def test_d6_restored_pending_schedule_keeps_its_deduplication_id(source, target, kraft, folder):
+    original, restored = SchedulingSite(source.cluster), SchedulingSite(target.cluster)
+    await original.create("t")
+    await is_duplicate(original, delay_s=HOUR_S)
+    await kraft(original, "backup", folder)
+    await kraft(restored, "restore", folder)
+    assert await is_duplicate(restored)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_d6_simultaneous_calls_at_three_nodes_store_one_job_also_for_the_next_coordinator(tmp_path):
+    async with scheduling_site(tmp_path, 3, ("default.replication.factor=3",)) as site:
+        await site.create("t")
+
+        async def stored_count(nodes):
+            bodies = [{"deduplication_id": str(at), "value": text(f"{at:02}"), "delay_s": 0} for at in range(24)]
+            calls = [site.http("POST", "/topics/t/schedules", json=body, node=at) for body in bodies for at in nodes]
+            return sum(not receipt["is_duplicate"] for receipt in await asyncio.gather(*calls))
+
+        await site.cancel("creates the coordinators")
+        assert 24 == await stored_count([1, 2, 3])
+        await site.delivered()
+        await site.cluster.members[3].stop()
+        assert 0 == await stored_count([1, 2])
+        assert [f"{at:02}" for at in range(24)] == await site.delivered()
+
+
+@pytest.mark.long
+async def test_command_says_that_a_schedule_is_a_duplicate(site, kraft):
+    words = ("schedule", "create", "t", "v", "--deduplication-id", "a", "--delay", "0s")
+    assert (await kraft(site, *words)).out.startswith("Scheduled ")
+    assert (await kraft(site, *words)).out.startswith("Stored nothing: this is a duplicate of ")
+    assert "does not go with --id" in (await kraft(site, *words, "--id", "b", code=2)).err
