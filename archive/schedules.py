@@ -49,6 +49,8 @@ class Schedule(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """How many times of a repeating schedule were left out so far, because a later time was already due."""
     due_local: Annotated[dt.datetime, Meta(tz=False)] | None = None
     """The local date and time of a cron line that `due_ms` stands for (metadata version 8)."""
+    last_run_ms: Milliseconds | None = None
+    """When a repeating schedule's last record was written, which is that record's timestamp (metadata version 9)."""
 
     @property
     def size_bytes(self) -> int:

@@ -130,6 +130,11 @@ def _later_times(answer: Mapping[str, Any]) -> list[str]:
     return [*map(with_distance, answer.get("next_times", ())[1:])]
 
 
+def _last_run(row: Mapping[str, Any]) -> str | None:
+    """Return the time of the last run. Nodes before release 0.7.0 do not name it."""
+    return with_distance(row["last_run"]) if row.get("last_run") else None
+
+
 def _repetition(row: Mapping[str, Any]) -> str | None:
     if row["cron"] is not None:
         return f"{row['cron']} {row['timezone'] or ''}".rstrip()
@@ -143,6 +148,7 @@ _COLUMNS: Final[Columns[ScheduleData]] = (
     Column("ID", lambda row: row["id"]),
     Column("DUE", lambda row: with_distance(row["due"])),
     Column("REPEATS", _repetition),
+    Column("LAST RUN", _last_run, spare=2),
     Column("SIZE", lambda row: size(row["size_bytes"]), spare=1),
     Column("MISSED", lambda row: row["missed_count"], wide=True),
     Column("OWNER", lambda row: row["owner"], wide=True),
@@ -218,6 +224,7 @@ def describe(*, topic: str, schedule_id: str) -> None:
         "Topic": topic,
         "Due": with_distance(found["due"]),
         "Then": ", ".join(_later_times(found)) or None,
+        "Last run": _last_run(found),
         "Obstacle": found["obstacle"],
         "Repeats": _repetition(found),
         "Missed": count(found["missed_count"], "time") if found["missed_count"] else None,

@@ -1887,6 +1887,8 @@ class ScheduleWithRecord(TypedDict):
     id: str
     due: str
     """The schedule's next time, as RFC 3339 text in UTC."""
+    last_run: str | None
+    """When a repeating schedule last wrote its record, as RFC 3339 text in UTC, or null if no run is known."""
     every_s: float | None
     cron: str | None
     timezone: str | None
@@ -2335,6 +2337,8 @@ class ScheduleData(TypedDict):
     id: str
     due: str
     """The schedule's next time, as RFC 3339 text in UTC."""
+    last_run: str | None
+    """When a repeating schedule last wrote its record, as RFC 3339 text in UTC, or null if no run is known."""
     every_s: float | None
     cron: str | None
     timezone: str | None

@@ -202,6 +202,11 @@ class Condition(Enum):
     )
     QUEUE_PAUSED = ("notice", "A queue is paused.", "guides/queues.md#pause-a-queue")
     SCHEDULES_OVERDUE = ("warning", "Scheduled records are late.", "guides/schedules.md#when-a-record-is-overdue")
+    SCHEDULES_AHEAD = (
+        "warning",
+        "A schedule's last run is in the future.",
+        "guides/schedules.md#when-a-clock-has-gone-back",
+    )
     WEBHOOKS_REFUSED = ("notice", "A topic has refused webhooks.", "guides/webhooks.md#refused-webhooks")
 
     # Remote storage.

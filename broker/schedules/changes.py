@@ -44,7 +44,6 @@ from broker.schedules.records import (
 from broker.schedules.shard import ScheduleShard
 from broker.schedules.timing import declared_time
 from broker.steps import Pace
-from metadata.deciding.clock_comparison import APART_MS_MAX
 from wire.errors import ErrorCode, RefusedError
 
 RECEIPT_MS: Final = 600_000
@@ -66,7 +65,7 @@ async def store(shard: ScheduleShard, call: StoreSchedules) -> list[Stored]:
 
     async def decide() -> tuple[list[LogRecord], list[Stored]]:
         records, answers, reader, pace = [], [], RecordReader(shard.replica), Pace()
-        now_ms = shard.present().latest_ms
+        present = shard.present()
         new_receipts: dict[bytes, int] = {}
         for digest, schedule in zip(digests, call.schedules, strict=True):
             await pace.pause_if_due()
@@ -81,9 +80,12 @@ async def store(shard: ScheduleShard, call: StoreSchedules) -> list[Stored]:
             if entry is not None and schedule.timing.repeats:
                 with suppress(RefusedError):  # a schedule whose record is damaged can still be replaced
                     before = by_own_rules(reader.read(entry.offset, Schedule))
-            stored = replace(schedule, due_ms=declared_time(schedule.timing, before, now_ms))
-            if before is not None and before.due_ms == stored.due_ms:
-                stored = replace(stored, missed_count=before.missed_count)
+            if before is not None and (before.last_run_ms or 0) > present.future_ms:
+                before = None  # the clock has gone back, so the schedule starts from the present (D2)
+            stored = replace(schedule, due_ms=declared_time(schedule.timing, before, present.latest_ms))
+            if before is not None:
+                missed_count = before.missed_count if before.due_ms == stored.due_ms else 0
+                stored = replace(stored, missed_count=missed_count, last_run_ms=before.last_run_ms)
             if stores_local_times(shard.node.image):
                 kept = before.due_local if before is not None and before.timing == stored.timing else None
                 stored = replace(stored, due_local=kept or local_time(stored.timing, stored.due_ms))
@@ -91,7 +93,7 @@ async def store(shard: ScheduleShard, call: StoreSchedules) -> list[Stored]:
             answers.append(Stored(stored.due_ms, entry is not None, stored.missed_count))
             if receipt is not None:
                 new_receipts[receipt] = stored.due_ms
-                records.append(_receipt_record(receipt, stored.due_ms, now_ms))
+                records.append(_receipt_record(receipt, stored.due_ms, present.latest_ms))
         added_count = sum(not (answer.is_replacement or answer.is_duplicate) for answer in answers)
         _check_space(shard, added_count, receipts_count=len(new_receipts))
         return records, answers
@@ -108,7 +110,7 @@ def _remembered_time(shard: ScheduleShard, digest: bytes, reader: RecordReader) 
     drop jobs for as long as the clock was ahead, so it does not count either.
     """
     receipt, present = shard.core.entry(RECEIPTS, digest), shard.present()
-    if receipt is None or not present.earliest_ms < receipt.time_ms <= _expiry_ms(present.latest_ms + APART_MS_MAX):
+    if receipt is None or not present.earliest_ms < receipt.time_ms <= _expiry_ms(present.future_ms):
         return None
     return reader.read(receipt.offset, int)
 

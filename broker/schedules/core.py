@@ -5,13 +5,13 @@ same state. A change or a delivery *holds* its schedules from its decision until
 decision is made on the schedule's latest state, and a cancel never overtakes a delivery (D3).
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 from uuid import UUID
 
 from broker.coordination.deadlines import Deadlines
 from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
-from broker.schedules.records import ENTRY, NAME_AT, RECEIPTS, due_time_in
+from broker.schedules.records import ENTRY, NAME_AT, RECEIPTS, due_time_in, last_run_in
 from broker.schedules.stretches import OffsetCensus
 from broker.schedules.timetable import Entry, Timetable
 from wire.errors import ErrorCode
@@ -31,6 +31,10 @@ class ScheduleCore:
         self.count = 0
         """The number of pending schedules."""
         self.census = OffsetCensus()
+        self.last_runs: dict[UUID, Timetable] = {}
+        """For each topic, its repeating schedules in the order of their last runs."""
+        self.latest_run_ms = 0
+        """No last run is later than this time."""
 
     def expire(self, now: Now) -> None:
         """Do nothing, because `Deliveries` watches `wake_times` by the majority's clock."""
@@ -59,6 +63,17 @@ class ScheduleCore:
         if value is not None:
             self.count += 1
             self.census.add(offset)
+        if value is not None and (run_ms := last_run_in(value)) is not None:
+            self.last_runs.setdefault(topic_id, Timetable()).put(Entry(digest, run_ms, offset))
+            self.latest_run_ms = max(self.latest_run_ms, run_ms)
+        elif (runs := self.last_runs.get(topic_id)) is not None and runs.remove(digest) and not runs:
+            del self.last_runs[topic_id]
+
+    def runs_after(self, time_ms: int) -> Iterator[tuple[UUID, Iterator[Entry]]]:
+        """Yield topics, each with its schedules whose last run is after `time_ms`, which may be none."""
+        if self.latest_run_ms > time_ms:  # every heartbeat asks
+            for topic_id, runs in self.last_runs.items():
+                yield topic_id, runs.entries_after(Entry(b"", time_ms + 1, 0).position)
 
     def write(self, call: Call[ErrorCode], records: list[LogRecord], end_offset: Callable[[], int]) -> None:
         """Write the records as one batch. Answer NONE when they are committed, or an error if the log refuses them.

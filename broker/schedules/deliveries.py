@@ -49,7 +49,7 @@ from broker.schedules.timetable import WHOLE_TOPIC, Cause
 from broker.schedules.timing import Occurrence, occurrence
 from broker.steps import Pace
 from metadata.access.acls import Operation, ResourceType
-from metadata.image import Topic
+from metadata.image import METADATA_V9, Topic
 from metadata.topic_configs import MIRROR_SOURCE
 from runtime.background.backoff import Backoff, wait_for_event
 from wire.errors import ErrorCode, InvalidRecord, RefusedError
@@ -109,7 +109,7 @@ class Deliveries:
 
     def start(self) -> None:
         """Hold the schedules of inherited intents before any request can change them, and begin to deliver."""
-        for intent in self._shard.inherited:
+        for intent, batch_ms in self._shard.inherited:
             # After damage to the log, an intent may have outlived some of its schedules.
             pending = [
                 (digest, when)
@@ -118,7 +118,7 @@ class Deliveries:
             ]
             self._core.hold(intent.topic_id, [digest for digest, _ in pending])
             self._busy.add((intent.topic_id, intent.partition))
-            self._shard.tasks.start(self._resume(replace(intent, occurrences=pending)), "inherited delivery")
+            self._shard.tasks.start(self._resume(replace(intent, occurrences=pending), batch_ms), "inherited delivery")
         self._shard.inherited.clear()
         for topic_id in self._core.timetables:
             self._core.wake_times.set(topic_id, 0)
@@ -289,7 +289,7 @@ class Deliveries:
                 self._producer_id = None
         except OutcomeUnknownError as unknown:
             failure = None if await self._was_written(intent) else unknown.message
-        await self._settle(intent, [] if invalid or failure is not None else some)
+        await self._settle(intent, [] if invalid or failure is not None else some, now_ms)
         if failure is not None:
             await self._postpone(topic_id, some, failure)
         # The valid records of a refused batch stay due, so the next round writes them without the invalid ones.
@@ -300,7 +300,7 @@ class Deliveries:
             self._postpone_one(topic_id, some[index].digest, reason, Cause.RECORD)
             await pace.pause_if_due()
 
-    async def _resume(self, intent: Intent) -> None:
+    async def _resume(self, intent: Intent, batch_ms: int) -> None:
         """Finish a delivery that an earlier coordinator has begun."""
         written, reader, pace = [], RecordReader(self._shard.replica), Pace()
         for digest, when in intent.occurrences if await self._was_written(intent) else ():
@@ -309,7 +309,7 @@ class Deliveries:
             with suppress(RefusedError):  # the next round reports a damaged record
                 written.append(_Due(digest, reader.read(entry.offset, Schedule), when))
             await pace.pause_if_due()
-        await self._settle(intent, written)
+        await self._settle(intent, written, batch_ms)
         self._end(intent.topic_id, intent.partition, [digest for digest, _ in intent.occurrences])
 
     async def _was_written(self, intent: Intent) -> bool:
@@ -330,16 +330,18 @@ class Deliveries:
             offset = use.search_offset
         return False
 
-    async def _settle(self, intent: Intent, written: list[_Due]) -> None:
+    async def _settle(self, intent: Intent, written: list[_Due], batch_ms: int) -> None:
         """Commit the end of an intent, and the end or the next time of each schedule whose record was written."""
         self._core.timetable(intent.topic_id).on_written(due.digest for due in written)
-        records = []
+        records, run_ms = [], batch_ms if self._node.image.cluster_metadata_version >= METADATA_V9 else None
         for digest, schedule, when in written:
             if when.next_ms is None:
                 records.append(LogRecord(entry_key(intent.topic_id, digest), None))
             else:
                 local, missed_count = intent.next_local_times.get(digest), schedule.missed_count + when.missed_count
-                moved = replace(schedule, due_ms=when.next_ms, due_local=local, missed_count=missed_count)
+                moved = replace(
+                    schedule, due_ms=when.next_ms, due_local=local, missed_count=missed_count, last_run_ms=run_ms
+                )
                 records.append(schedule_record(intent.topic_id, digest, moved))
         await self._write_surely([*records, LogRecord(intent_key(intent), None)])
         self._around.counts["delivered"] += len(written)

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from broker.calls.broker_calls import BrokerCalls
     from broker.calls.messages import Answer, BrokerCall
     from broker.controller.producer_ids import ProducerIds
+    from broker.health.conditions import Finding
     from broker.node_context import NodeContext
     from broker.replication.replica import Replica
     from broker.schedules.calls import TopicSchedules
@@ -159,6 +160,14 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
 
         shards = self.loaded_shards()
         return merge_summaries(one for shard in shards for one in summaries(shard, only_overdue=only_overdue))
+
+    def findings(self) -> list[Finding]:
+        """Return what health says about the schedules at this node's coordinators whose last run is in the future."""
+        if not self._shards:
+            return []
+        from broker.schedules.views import future_run_findings  # noqa: PLC0415 - see the module's docstring
+
+        return list(future_run_findings(self.loaded_shards()))
 
     def hurry(self, until_ms: int, running: Collection[int]) -> bool:
         """Wake the deliveries after a test has moved the clock. Return whether they have caught up with `until_ms`.

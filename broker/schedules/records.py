@@ -20,7 +20,7 @@ from uuid import UUID
 from msgspec import DecodeError as MessagePackError
 from msgspec import Struct, msgpack
 
-from archive.schedules import Schedule
+from archive.schedules import Milliseconds, Schedule
 from broker.coordination.effects import LogRecord
 from broker.schedules.calls import Ticket
 from broker.schedules.local_times import by_own_rules
@@ -57,6 +57,12 @@ class Intent(Struct, frozen=True, omit_defaults=True):
     next_local_times: dict[bytes, dt.datetime] = {}
     """The local time of each `next_ms` of a cron line by digest, because a successor may have other time zone rules
     (metadata version 8)."""
+
+
+class _LastRun(Struct, gc=False):
+    """The one field of a `Schedule` that `last_run_in` decodes."""
+
+    last_run_ms: Milliseconds | None = None
 
 
 def digest_of(*parts: str) -> bytes:
@@ -104,6 +110,14 @@ def due_time_in(value: bytes) -> int:
         with suppress(DecodeError):  # the delivery reports a damaged record
             return by_own_rules(content_in(value, Schedule)).due_ms
     return time_ms
+
+
+def last_run_in(value: bytes) -> int | None:
+    """Return the time of the last run in a schedule's value, or None if it has none."""
+    if b"last_run_ms" in value:  # most schedules do not repeat, and need not be decoded
+        with suppress(DecodeError):  # the delivery reports a damaged record
+            return content_in(value, _LastRun).last_run_ms
+    return None
 
 
 def content_in(value: bytes, kind: type[T]) -> T:

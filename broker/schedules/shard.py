@@ -20,7 +20,7 @@ from broker.replication.replica import Replica
 from broker.schedules.calls import ANSWER_S
 from broker.schedules.core import ScheduleCore
 from broker.schedules.log_events import EVENTS
-from broker.schedules.records import ENTRY, RECEIPTS, Intent, content_in
+from broker.schedules.records import ENTRY, RECEIPTS, Intent, content_in, time_in
 from broker.schedules.timetable import Cause
 from metadata.deciding.clock_comparison import APART_MS_MAX
 from metadata.delta import Delta
@@ -37,6 +37,11 @@ class Present(NamedTuple):
 
     earliest_ms: int
     latest_ms: int
+
+    @property
+    def future_ms(self) -> int:
+        """A later time than this can't have passed by any correct clock. A stored one shows that clocks went back."""
+        return self.latest_ms + APART_MS_MAX
 
 
 def present_at(node: NodeContext) -> Present | None:
@@ -64,8 +69,8 @@ class ScheduleShard(Shard[ScheduleCore]):
         self.node = node
         self.tasks = node.tasks.child()
         """The tasks that hold schedules. They are cancelled when the leader epoch ends."""
-        self.inherited: list[Intent] = []
-        """The deliveries that earlier coordinators have begun and not finished."""
+        self.inherited: list[tuple[Intent, int]] = []
+        """The deliveries that earlier coordinators have begun and not finished, each with the time of its batch."""
         self.releases = Alarm()
         self.topic_changes: dict[UUID, asyncio.Event] = {}
         """For each read-only topic whose deliveries wait, the event that is set when it changes or is deleted."""
@@ -91,7 +96,7 @@ class ScheduleShard(Shard[ScheduleCore]):
         return intents
 
     def _load_record(self, key: bytes, value: bytes, now: Now) -> None:  # noqa: ARG002 - an intent names its partition
-        self.inherited.append(content_in(value, Intent))
+        self.inherited.append((content_in(value, Intent), time_in(value)))
 
     def _on_loaded(self) -> None:
         self._on_start(self)

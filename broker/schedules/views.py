@@ -6,6 +6,8 @@ final for a client and for a backup (S23).
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import islice
 from typing import Final
 from uuid import UUID
 
@@ -15,6 +17,7 @@ from msgspec.structs import replace
 from archive.schedule_pages import PAGE_SCHEDULES_MAX, page_of
 from archive.schedules import Schedule, ScheduleExport
 from broker.coordination.shard import not_coordinator
+from broker.health.conditions import Condition, Finding
 from broker.schedules.calls import (
     ExportSchedules,
     ExportStretch,
@@ -35,11 +38,14 @@ from broker.steps import Pace
 from logstore.log_answers import DamagedRangeError
 from metadata.integers import MAX_INT64
 from metadata.topic_names import SCHEDULE_SHARDS
+from wire.errors import RefusedError
 from wire.record_batch import iterate_batches
 
 OVERDUE_MS: Final = 10_000
 """A schedule counts as overdue this long after its time. That is longer than a failover takes."""
 EXPORT_BYTES: Final = 512 * 1024
+NAMED_MAX: Final = 3
+"""How many topics, and how many schedules of each, a node names in health."""
 
 
 async def get(shard: ScheduleShard, call: GetSchedule) -> Pending | None:
@@ -82,6 +88,28 @@ def summaries(shard: ScheduleShard, *, only_overdue: bool = False) -> Iterator[T
         else:
             reason = UNCERTAIN_TIME if present is None else overdue.reason
             yield TopicSchedules(topic_id, len(timetable), overdue.due_ms, overdue.schedules_count, reason)
+
+
+def future_run_findings(shards: Iterable[ScheduleShard]) -> Iterator[Finding]:
+    """Yield a finding for each topic with schedules that are silent because the clock has gone back (D2)."""
+    found: defaultdict[str, list[tuple[ScheduleShard, Entry]]] = defaultdict(list)
+    for shard in shards:
+        if (present := present_at(shard.node)) is not None:
+            for topic_id, entries in shard.core.runs_after(present.future_ms):
+                if (topic := shard.node.image.topics.get(topic_id)) is not None:
+                    for entry in islice(entries, NAMED_MAX + 1):
+                        found[topic.name].append((shard, entry))
+    for name in sorted(found)[:NAMED_MAX]:
+        ids = []
+        for shard, entry in found[name][:NAMED_MAX]:
+            with suppress(RefusedError):  # other conditions report a damaged log
+                ids.append(repr(RecordReader(shard.replica).read(entry.offset, Schedule).schedule_id[:60]))
+        named = ", ".join(sorted(ids) + ["..."] * (len(found[name]) > len(ids)))
+        yield Finding(
+            Condition.SCHEDULES_AHEAD,
+            f"schedules of topic {name} have their last run in the future, because a clock has gone back ({named}): "
+            f"declare them again to start them from the present; see `kraft schedule list {name}`",
+        )
 
 
 async def stretches(shard: ScheduleShard, _: ListStretches) -> Stretches:

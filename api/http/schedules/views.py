@@ -47,6 +47,8 @@ class ScheduleData(Resource, tag="KraftSchedule"):
     id: str
     due: str
     """The schedule's next time, as RFC 3339 text in UTC."""
+    last_run: str | None
+    """When a repeating schedule last wrote its record, as RFC 3339 text in UTC, or null if no run is known."""
     every_s: float | None
     cron: str | None
     timezone: str | None
@@ -157,6 +159,7 @@ def _fields_of(links: Links, topic: Topic, pending: Pending) -> dict[str, Any]:
         "topic_name": topic.name,
         "id": schedule.schedule_id,
         "due": date_time(schedule.due_ms),
+        "last_run": None if schedule.last_run_ms is None else date_time(schedule.last_run_ms),
         "every_s": None if timing.every_ms is None else timing.every_ms / 1000,
         "cron": timing.cron,
         "timezone": timing.timezone,
