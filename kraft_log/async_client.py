@@ -35,7 +35,7 @@ if TYPE_CHECKING:
         Sequence,
     )
 
-    from kraft_log.core.reader import Start
+    from kraft_log.core.reader import OtherPartitions, Start
     from kraft_log.core.worker import Stop
     from kraft_log.records import Job, Receipt, Record
 
@@ -160,6 +160,7 @@ class AsyncClient(BaseClient):
         topic: str,
         *,
         start: Start = "earliest",
+        other_partitions: OtherPartitions | None = None,
         partition: int | None = None,
         follow: bool = False,
         schema: bool = False,
@@ -168,7 +169,8 @@ class AsyncClient(BaseClient):
 
         The iterator stops at the topic's current end. With `follow`, it keeps waiting for new records.
         """
-        return _Items(Reader(self._parts.lasting_session(), topic, start, partition, follow=follow, schema=schema))
+        session = self._parts.lasting_session()
+        return _Items(Reader(session, topic, start, partition, others=other_partitions, follow=follow, schema=schema))
 
     def consume(
         self,

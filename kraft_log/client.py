@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-    from kraft_log.core.reader import Start
+    from kraft_log.core.reader import OtherPartitions, Start
     from kraft_log.core.worker import Stop
     from kraft_log.records import Job, Receipt, Record
 
@@ -166,6 +166,7 @@ class Client(BaseClient):
         topic: str,
         *,
         start: Start = "earliest",
+        other_partitions: OtherPartitions | None = None,
         partition: int | None = None,
         follow: bool = False,
         schema: bool = False,
@@ -181,10 +182,14 @@ class Client(BaseClient):
         read. The start and the end are looked up when you ask for the first record. With `schema`, a key or value that
         was encoded with a schema arrives as JSON.
 
+        The partitions that `{partition: offset}` omits start at `other_partitions`, which is `"earliest"` or
+        `"latest"`. With `"skip"` they are left out. Without the argument they are left out too, with a warning.
+
         While you work on a page of records, a node already prepares the next page. That request is cancelled when you
         drop the iterator, as `break` does, or close the client.
         """
-        return _Items(Reader(self._parts.lasting_session(), topic, start, partition, follow=follow, schema=schema))
+        session = self._parts.lasting_session()
+        return _Items(Reader(session, topic, start, partition, others=other_partitions, follow=follow, schema=schema))
 
     def consume(
         self,

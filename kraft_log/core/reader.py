@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import math
+import warnings
 from collections import deque
 from collections.abc import Mapping
 from itertools import chain
@@ -25,6 +26,7 @@ from kraft_log._clock import monotonic
 from kraft_log.core.calls import JSON, MSGPACK
 from kraft_log.core.error_codes import OFFSET_OUT_OF_RANGE, PARTITION_NOT_FOUND, RETRIABLE, TOPIC_NOT_FOUND
 from kraft_log.core.retries import PAUSE_S
+from kraft_log.core.rows import application_level
 from kraft_log.core.session import CALLS, TOPIC_AGE_S
 from kraft_log.errors import Refused, Unavailable
 from kraft_log.records import Header, Record
@@ -39,6 +41,7 @@ if TYPE_CHECKING:
     from kraft_log.core.session import Session
 
 Start: TypeAlias = 'Literal["earliest", "latest"] | int | dt.datetime | Mapping[int, int]'
+OtherPartitions: TypeAlias = Literal["earliest", "latest", "skip"]
 
 PAGE_BYTES: Final = 2**20
 PAGE_RECORDS: Final = 10_000
@@ -157,7 +160,15 @@ class Reader:
     """The request for the next page, if it has been sent."""
 
     def __init__(
-        self, session: Session, topic: str, start: Start, partition: int | None, *, follow: bool, schema: bool
+        self,
+        session: Session,
+        topic: str,
+        start: Start,
+        partition: int | None,
+        *,
+        others: OtherPartitions | None,
+        follow: bool,
+        schema: bool,
     ) -> None:
         if (
             start not in ("earliest", "latest")
@@ -165,9 +176,15 @@ class Reader:
             and not hasattr(start, "timestamp")
         ):
             raise ValueError(f"start must be 'earliest', 'latest', a datetime, an offset or offsets, not {start!r}")
+        if others not in (None, "earliest", "latest", "skip"):
+            raise ValueError(f"other_partitions must be 'earliest', 'latest' or 'skip', not {others!r}")
+        if others is not None and not isinstance(start, Mapping):
+            raise ValueError(f"other_partitions needs start={{partition: offset}}, not start={start!r}")
         self._session = session
         self._topic = topic
         self._start = start
+        self._others = others
+        self._warns_of_others = others is None and partition is None and isinstance(start, int | Mapping)
         self._only = partition
         self._follows = follow
         self._schema = schema
@@ -253,7 +270,11 @@ class Reader:
 
     @property
     def _reads_all(self) -> bool:
-        return self._only is None and not isinstance(self._start, int | Mapping)
+        return self._only is None and (self._others_start is not None or not isinstance(self._start, int | Mapping))
+
+    @property
+    def _others_start(self) -> Literal["earliest", "latest"] | None:
+        return None if self._others == "skip" else self._others
 
     async def _read_page(self) -> list[Record] | None:
         if not self._has_begun:
@@ -279,8 +300,35 @@ class Reader:
             return []
 
     async def _begin(self) -> None:
-        """Find the start and the end of each partition, with a read that asks for only one record."""
-        start = self._start
+        """Find the start and the end of each partition that is to be read."""
+        self._topic_id, self._positions, self._ends, self._unread = None, {}, {}, set()
+        if self._others_start is not None:
+            await self._begin_at(self._others_start)
+        if self._start or self._others_start is None:
+            topic_id = self._topic_id
+            await self._begin_at(self._start)
+            self._topic_id = topic_id or self._topic_id  # if they differ, the first page finds the topic recreated
+        if self._warns_of_others:
+            self._session.forget_size(self._topic)
+            await self._warn_of_others()
+        if not self._follows:
+            self._behind.extend(partition for partition, end in self._ends.items() if self._positions[partition] < end)
+        self._has_begun = True
+
+    async def _warn_of_others(self) -> None:
+        """Warn once if the topic has partitions that `start` does not name, because their records are left out."""
+        size = await self._session.size(self._topic)
+        if omitted := [str(partition) for partition in range(size) if partition not in self._positions]:
+            warnings.warn(
+                f"read leaves out these partitions of topic {self._topic}, because start has no offset for them: "
+                f"{', '.join(omitted)}. With start={{partition: offset}}, pass other_partitions='earliest' to read "
+                "them too, or other_partitions='skip' to leave them out without this warning.",
+                stacklevel=application_level(),
+            )
+            self._warns_of_others = False
+
+    async def _begin_at(self, start: Start) -> None:
+        """Set the positions and the ends of the partitions that `start` covers, with a read of only one record."""
         request: ConsumeRequest = {"max_poll_records": 1, "fetch_max_bytes": 1}
         if start == "earliest":
             request["from_beginning"] = True
@@ -291,7 +339,7 @@ class Reader:
                 raise ValueError("an offset belongs to one partition: name it, or give start={partition: offset}")
             request["offsets"] = [{"partition_id": self._only or 0, "offset": start}]
         elif isinstance(start, Mapping):
-            raise ValueError("start names no partition")
+            raise ValueError("start names no partition: pass other_partitions='earliest' to read all of them")
         elif not isinstance(start, str):
             request["timestamp"] = max(0, round(start.timestamp() * 1000))
         while not self._are_readable(parts := await self._locate(request)):
@@ -299,10 +347,7 @@ class Reader:
         for part in parts:
             self._positions[part.partition_id] = part.records[0].offset if part.records else part.next_offset
             self._ends[part.partition_id] = part.last_stable_offset
-        self._unread = set(self._positions) if start == "earliest" else set()
-        if not self._follows:
-            self._behind.extend(partition for partition, end in self._ends.items() if self._positions[partition] < end)
-        self._has_begun = True
+            (self._unread.add if start == "earliest" else self._unread.discard)(part.partition_id)
 
     async def _locate(self, request: ConsumeRequest) -> list[_Partition]:
         """Make the first read, and then ask only for the offsets of each partition that it has failed to read.
@@ -352,12 +397,14 @@ class Reader:
     async def _read_new(self) -> list[Record]:
         """Wait for the next records of any partition. This is how a reader with `follow` reads.
 
-        Partitions that were added to the topic are read too, unless the caller has named the partitions to read.
+        Partitions that were added to the topic are read too, unless the caller reads only some partitions.
         """
         if self._reads_all:
             for partition in range(len(self._positions), await self._session.size(self._topic)):
                 self._positions[partition] = 0
                 self._unread.add(partition)
+        elif self._warns_of_others:
+            await self._warn_of_others()
         was_early = self._early is not None
         parts = self._parse_partitions(await self._request_page())
         if was_early and any(part.error_code is not None for part in parts):

@@ -249,3 +249,34 @@ def test_a_node_encodes_and_decodes_by_the_topics_schema(kraft, topic):
     jobs = []
     kraft.work(topic, lambda job: jobs.append(job.json()["id"]), group=f"{topic}-queue", drain=True, schema=True)
     assert [1, 2, 3] == jobs
+
+
+def test_a_read_from_offsets_reads_the_other_partitions_or_warns_of_them(kraft, kraft_cluster):
+    topic = kraft_cluster.create_topic(partitions=3)
+    kraft.send_many(topic, [Message(text, partition=int(text[0])) for text in ("0a", "0b", "2a")])
+
+    def read(start, **more):
+        return sorted(values(kraft.read(topic, start=start, **more)))
+
+    assert ["0b", "2a"] == read({0: 1}, other_partitions="earliest")
+    assert ["0a", "0b", "2a"] == read({}, other_partitions="earliest")
+    assert ["0b"] == read({0: 1}, other_partitions="latest") == read({0: 1}, other_partitions="skip")
+    assert ["0b"] == read({0: 1}, partition=0) == read({0: 1, 1: 0, 2: 1})
+    with pytest.warns(UserWarning, match="no offset for them: 1, 2"):
+        assert ["0b"] == read({0: 1})
+    for start, others in (({}, "skip"), ("latest", "earliest"), ({0: 1}, "first")):
+        with pytest.raises(ValueError, match="other_partitions"):
+            read(start, other_partitions=others)
+
+
+def test_a_following_read_from_offsets_notices_added_partitions(kraft_client, topic, monkeypatch):
+    monkeypatch.setattr("kraft_log.core.session.TOPIC_AGE_S", 0)
+    kraft_client.send(topic, "a")
+    whole, part = (kraft_client.read(topic, start={0: 0}, other_partitions=to, follow=True) for to in ("latest", None))
+    assert "a" == next(whole).text == next(part).text
+    kraft_client.api.update_partition_count(topic, {"partitions_count": 2})
+    kraft_client.send(topic, "added", partition=1)
+    assert "added" == next(whole).text
+    kraft_client.send(topic, "b", partition=0)
+    with pytest.warns(UserWarning, match="no offset for them: 1"):
+        assert "b" == next(part).text
