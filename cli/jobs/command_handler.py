@@ -25,8 +25,8 @@ from kraft_log.records import Job
 
 REJECT_CODE: Final = 65
 """The exit code with which a command rejects its job. It is EX_DATAERR of sysexits.h."""
-TERMINATED_CODES: Final = (-signal.SIGTERM, 128 + signal.SIGTERM)
-"""How a command ends of SIGTERM: by the signal itself, or with the exit code that shells and Java use for it."""
+TERMINATED_CODES: Final = (-signal.SIGTERM, 128 + signal.SIGTERM, -signal.SIGHUP, 128 + signal.SIGHUP)
+"""How a command ends of SIGTERM or SIGHUP: by the signal itself, or with the exit code of shells and Java."""
 VARIABLE_BYTES_MAX: Final = 120 * 1024
 """A longer environment variable is left out, because Linux starts no process that has a variable of 128 KiB."""
 

@@ -40,7 +40,7 @@ from kraft_log.records import Job
 
 SIZE_BYTES: Final = 4
 READ_BYTES: Final = 2**16
-STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 WAKE_S: Final = 1.0
 """How often the main thread wakes, because only then does it handle a signal that another thread has received."""
 LEFTOVERS_S: Final = 0.05
@@ -80,7 +80,7 @@ class JobEnded(Message):
 
 
 class Signalled(Message):
-    """The process has got SIGTERM or SIGINT, and asks to be ended when its jobs have finished."""
+    """The process has got one of the `STOP_SIGNALS`, and asks to be ended when its jobs have finished."""
 
 
 _decode: Final = msgspec.msgpack.Decoder(StartJob | InterruptJob | Ready | Unusable | JobEnded | Signalled).decode
@@ -288,8 +288,13 @@ def _has_children() -> bool:
     return True
 
 
+def stop_signals() -> list[signal.Signals]:
+    """Return the signals that stop this process. SIGHUP is left out if it is ignored, as under `nohup`, or handled."""
+    return [number for number in STOP_SIGNALS if number != signal.SIGHUP or signal.getsignal(number) == signal.SIG_DFL]
+
+
 def _handle_signals(on_signal: Callable[[], object]) -> None:
-    """Call `on_signal` at SIGTERM and SIGINT, but only in this process.
+    """Call `on_signal` at each of the `stop_signals`, but only in this process.
 
     A child that a job forks gets the former handlers back. Otherwise it would survive SIGTERM, and a
     `multiprocessing.Pool` would wait for it for ever. The signals are blocked during the fork, because a signal that
@@ -313,8 +318,8 @@ def _handle_signals(on_signal: Callable[[], object]) -> None:
                 signal.signal(number, former or signal.SIG_DFL)
         after_fork()
 
-    formers = {number: signal.signal(number, handler) for number in STOP_SIGNALS}
-    for number in STOP_SIGNALS:
+    formers = {number: signal.signal(number, handler) for number in stop_signals()}
+    for number in formers:
         # A job in the main thread may be in a library that does not repeat an interrupted system call.
         signal.siginterrupt(number, False)  # noqa: FBT003 - the function takes no keyword
     os.register_at_fork(before=before_fork, after_in_parent=after_fork, after_in_child=after_fork_in_child)

@@ -26,7 +26,7 @@ SHELL: Final = "/bin/sh"
 GRACE_S: Final = 3.0
 """How long a job has to end by itself, after SIGTERM or a cancellation, before its processes are killed."""
 _GUARD: Final = """
-trap '' TERM INT
+trap '' TERM INT HUP
 while read -r line; do runs=$line; done
 [ -z "$runs" ] || "$@" $runs || for run in $runs; do kill -s KILL -- "-${run%:*}"; done 2>/dev/null
 """

@@ -13,6 +13,7 @@ from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
 from cli.jobs.command_handler import CommandHandler
+from cli.jobs.first_process import fork_if_first_process
 from cli.jobs.function_process import Call, keep_process
 from cli.jobs.worker_pool import WorkerPool
 from cli.jobs.worker_sessions import access_of
@@ -128,8 +129,8 @@ def work(
     A new group begins with the oldest record. kraft group config changes that and the delays. A job runs again if its
     worker dies. If the cluster becomes unavailable, the worker waits for it, up to --timeout if given.
 
-    SIGTERM or Ctrl-C lets the running jobs finish. Another signal, at least 1 s later, kills them and returns them to
-    the queue. When a command fails or is killed, all processes that it has started are killed too.
+    SIGTERM, SIGHUP or Ctrl-C lets the running jobs finish. Another signal, at least 1 s later, kills them and returns
+    them to the queue. When a command fails or is killed, all processes that it has started are killed too.
 
     With --call, a Python process imports the module from the working directory, and calls the function with each
     kraft_log.Job. The function may be blocking or async. If it returns, the job is done. If it raises kraft_log.Reject,
@@ -154,6 +155,7 @@ def work(
         raise click.UsageError("-g is empty: name the group.")
     if arguments and shutil.which(arguments[0]) is None:
         raise Failure(f"{arguments[0]}: there is no such command, or it is not executable", ExitCode.NOT_FOUND)
+    fork_if_first_process()
     client = HttpClient.of(invocation)
     add_nodes(invocation, client, brokers := list_brokers(client))
     client.close()  # it has reported a wrong address or login with advice, and the workers have their own connections

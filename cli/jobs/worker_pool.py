@@ -14,6 +14,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from cli.client.http_client import RequestFailure
+from cli.jobs.closed_output import OutputCheck
+from cli.jobs.function_host import stop_signals
 from cli.jobs.guarded_processes import GuardedProcesses
 from cli.jobs.worker_sessions import ClusterAccess, WorkerSession
 from cli.terminal.failure import ExitCode, Failure
@@ -78,6 +80,7 @@ class WorkerPool:
     def work(self, handler: Handler, *stops: threading.Event, slots_count: Callable[[], int] | None = None) -> None:
         """Run a worker in the calling thread, until the queue is drained, the pool stops or one of `stops` is set."""
         session, stop = WorkerSession(self._access), _Either(self.stop, *stops)
+        handler = OutputCheck(handler, self.fail)
         with self._lock:
             worker = Worker(session, self._order, handler, stop, advises=not self._has_advised, slots_count=slots_count)
             self._workers.add(worker)
@@ -150,7 +153,7 @@ class WorkerPool:
                 self._signals.append(number)
                 self.wake()
 
-        usual = {number: signal.signal(number, on_signal) for number in (signal.SIGTERM, signal.SIGINT)}
+        usual = {number: signal.signal(number, on_signal) for number in stop_signals()}
         log.addHandler(notices := _Notices(self._invocation))
         try:
             yield

@@ -5,6 +5,8 @@ import json
 import os
 import signal
 import socket
+import subprocess
+from pathlib import Path
 
 import pytest
 import pytest_asyncio
@@ -17,7 +19,7 @@ from kraft_log.core.blocking_runtime import run
 from kraft_log.core.session import CALLS
 from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import group_cluster
-from tests.cli.jobs.workers import KRAFT, ended, is_running, lines, said, worker_of
+from tests.cli.jobs.workers import KINDS, KRAFT, ended, is_running, lines, said, worker_of
 from tests.waiting import until
 from wire.record_batch import build_batch
 
@@ -143,3 +145,78 @@ async def test_a_worker_goes_on_at_an_advertised_address_that_answers(nodes):
         session = WorkerSession(access._replace(advertised=[node]))
         assert (await asyncio.to_thread(run, session.ask(CALLS.list_clusters(), patient=True)))["data"]
         run(session.runtime.close())
+
+
+@pytest.fixture
+def closed_pipe():
+    reading, writing = os.pipe()
+    os.close(reading)
+    yield writing
+    os.close(writing)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_a_job_that_fails_at_a_closed_output_is_given_back_and_stops_the_worker(nodes, tmp_path, closed_pipe):
+    queue = await HttpQueue(nodes).create("silent", "loud", "next", share_delivery_count_limit=1)
+    script = 'job=$(cat); echo $job >> log; [ $job = silent ] || echo "$job"'
+    async with worker(queue, tmp_path, script, stdout=closed_pipe) as process:
+        assert "output is closed" in await ended(process, 1)
+    assert ["silent", "loud"] == lines(tmp_path / "log")
+    await queue.described(lag=2, dead_count=0)
+    assert [("loud", 1)] == deliveries(await queue.acquire(1))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("stream", ["stdout", "stderr"])
+async def test_a_function_that_prints_to_a_closed_output_keeps_its_delivery(nodes, tmp_path, closed_pipe, stream):
+    queue = await HttpQueue(nodes).create("loud", share_delivery_count_limit=1)
+    (tmp_path / "loud.py").write_text(f"import sys\ndef run(job): print(job.text, file=sys.{stream}, flush=True)")
+    launcher = ["sh", "-c", 'exec "$@" 2>&1 >/dev/null', "sh"] if stream == "stderr" else []
+    async with worker_of(queue, ["--call", "loud:run"], tmp_path, launcher=launcher, stdout=closed_pipe) as process:
+        await ended(process, 1)
+    assert [("loud", 1)] == deliveries(await queue.acquire())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["command", "call"])
+async def test_sighup_lets_the_running_job_finish(nodes, tmp_path, kind):
+    queue = await HttpQueue(nodes).create("hold", "fine")
+    async with worker_of(queue, KINDS[kind], tmp_path, launcher=["env", "--default-signal=HUP"]) as process:
+        await until(lambda: lines(tmp_path / "log"))
+        process.send_signal(signal.SIGHUP)
+        await said(process, "waiting for 1 running job")
+        (tmp_path / "go").touch()
+        await ended(process)
+    assert ["begin hold 1", "done hold 1"] == lines(tmp_path / "log")
+
+
+@pytest.mark.long
+async def test_a_worker_under_nohup_ignores_sighup(nodes, tmp_path):
+    queue = await HttpQueue(nodes).create("hangs up", "next")
+    script = "cat >> done; echo >> done; kill -s HUP $PPID; sleep 0.3"
+    async with worker(queue, tmp_path, script, launcher=["nohup"], stdout=subprocess.DEVNULL, drain=True) as process:
+        await ended(process)
+    assert ["hangs up", "next"] == lines(tmp_path / "done")
+
+
+def children_of(pid):
+    tasks = Path(f"/proc/{pid}/task").iterdir()
+    return [int(child) for task in tasks for child in (task / "children").read_text().split()]
+
+
+@pytest.mark.long
+async def test_a_containers_first_process_reaps_orphans_and_passes_signals_on(nodes, tmp_path):
+    launcher = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    if (await asyncio.to_thread(subprocess.run, ["env", *launcher, "true"], check=False)).returncode:
+        pytest.skip("it needs a user who may make namespaces with unshare")
+    queue = await HttpQueue(nodes).create("job")
+    # The orphan writes its pid as the container sees it, and a zombie still has its folder in /proc.
+    script = f"(true & echo $! > orphan); while [ -e /proc/$(cat orphan) ]; do sleep 0.05; done; {HOLD}"
+    async with worker(queue, tmp_path, script, launcher=launcher) as process:
+        await until(lambda: lines(tmp_path / "pids"))
+        os.kill(children_of(process.pid)[0], signal.SIGTERM)
+        await said(process, "waiting for 1 running job")
+        (tmp_path / "go").touch()
+        await ended(process)
+    assert ["job"] == lines(tmp_path / "done")

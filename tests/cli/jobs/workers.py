@@ -37,7 +37,7 @@ def worker_of(queue, kind, folder, **options):
 
 
 @contextlib.asynccontextmanager
-async def work(name, servers, kind, folder, **options):
+async def work(name, servers, kind, folder, *, launcher=(), stdout=None, **options):
     """Run a worker for the topic and group `name`. The options are those of `Client.work`."""
     shutil.copy(Path(__file__).with_name("sample_jobs.py"), folder)
     if isinstance(kind, str):
@@ -48,7 +48,12 @@ async def work(name, servers, kind, folder, **options):
         arguments += [*(word for key, value in options.items() for word in (OPTIONS[key], str(value))), *kind]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("KRAFT_")}
     process = await asyncio.create_subprocess_exec(
-        *arguments, cwd=folder, env=environment | {"KRAFT_PASSWORD": PASSWORD}, stderr=asyncio.subprocess.PIPE
+        *launcher,
+        *arguments,
+        cwd=folder,
+        env=environment | {"KRAFT_PASSWORD": PASSWORD},
+        stdout=stdout,
+        stderr=asyncio.subprocess.PIPE,
     )
     (folder / "worker").write_text(str(process.pid))
     try:
