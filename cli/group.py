@@ -41,6 +41,8 @@ COMMANDS: Final = {
     "config": (f"{_HERE}:config", "Show or change a group's settings."),
     "seek": (f"{_HERE}:seek", "Reset the committed offsets of a group without members."),
     "jobs": ("cli.jobs.job_list:jobs", "List a queue's running and delayed jobs, or show one job."),
+    "run-now": ("cli.jobs.job_actions:run_now", "Make delayed jobs available now."),
+    "cancel": ("cli.jobs.job_actions:cancel", "Cancel a delayed or waiting job."),
     "pause": ("cli.jobs.pause:pause", "Pause a queue, so that it delivers no jobs."),
     "resume": ("cli.jobs.pause:resume", "Resume a paused queue."),
     "retry": ("cli.jobs.retry:retry", "Retry a queue's dead letters."),
@@ -172,6 +174,7 @@ _QUEUE_COLUMNS: Final[Columns[_Queue]] = (
     Column("START-OFFSET", lambda row: row["start_offset"], spare=2),
     Column("LAG", lambda row: row["lag"]),
     Column("WAITING", lambda row: row["waiting_count"]),
+    Column("BLOCKED", lambda row: row.get("blocked_count")),  # nodes of release 0.6.0 do not send it
     Column("ACQUIRED", lambda row: row["acquired_count"]),
     Column("DELAYED", lambda row: row["delayed_count"]),
     Column("DEAD", lambda row: row["dead_count"]),
@@ -279,7 +282,9 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
         if (offsets and queues) or (member_rows and workers):
             click.echo()
         _print_table(invocation, _WORKER_COLUMNS, workers, is_one_group=len(groups) == 1)
-        _print_table(invocation, _QUEUE_COLUMNS, queues, is_one_group=len(groups) == 1)
+        has_blocked = any(row.get("blocked_count") for row in queues)
+        columns = [column for column in _QUEUE_COLUMNS if has_blocked or column.heading != "BLOCKED"]
+        _print_table(invocation, columns, queues, is_one_group=len(groups) == 1)
     for failure in dict.fromkeys(row["copy_failure"] for row in queues if row["copy_failure"]):
         invocation.notice(f"Dead letters are waiting: {failure}")
 

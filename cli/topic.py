@@ -347,9 +347,33 @@ def add_partitions(*, name: str, partitions: int | None, added: int | None) -> N
         raise click.UsageError("Give either -p (the new total) or -n (the number to add).")
     if partitions is None:
         partitions = client.api.get_topic(name)["partitions_count"] + (added or 0)
+    if queues := _ordered_queues(client, name):
+        warning = (
+            f"Keys will move to other partitions, so unfinished jobs lose their order in {', '.join(queues)}. "
+            "To keep it, stop the producers and let those jobs finish first."
+        )
+        invocation.notice(f"Warning: {warning}")
+        if invocation.may_ask:
+            invocation.confirm("Add the partitions now?")
     found = client.api.update_partition_count(name, {"partitions_count": partitions})
     text = f"Topic {name} has {count(partitions or 0, 'partition')} now."
     print_document(invocation, without_links(found), [text])
+
+
+def _ordered_queues(client: HttpClient, topic: str) -> list[str]:
+    """Name the ordered queues that read the topic, as far as the client may see them."""
+    api = client.api.using(retry=False)
+    try:
+        ordered = [row["share_group_id"] for row in api.list_share_groups()["data"] if row.get("is_ordered")]
+        return [
+            f"queue '{printable(name)}'"
+            for name in ordered
+            if any(row["topic_name"] == topic for row in api.get_share_group(name)["partitions"])
+        ]
+    except Failure as failure:  # the check must not keep an operator from adding partitions
+        if failure.exit_code is ExitCode.UNAVAILABLE:
+            current().notice(f"Could not check whether an ordered queue reads the topic: {failure.message}")
+        return []
 
 
 def _start() -> tuple[Invocation, HttpClient]:

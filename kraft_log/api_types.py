@@ -336,6 +336,14 @@ class Cancellation(TypedDict):
     """True if the schedule was pending and will write no further record. False if it was delivered or never existed."""
 
 
+class ChosenJob(TypedDict):
+    topic_name: str
+    partition_id: int
+    offset: int
+    delivery_count: int
+    """The job's `delivery_count` in the list of jobs. A job that has another count by now is left alone."""
+
+
 class AclMetadata(TypedDict):
     self: str
     """The URL of the ACL list, with a filter that selects only this ACL."""
@@ -1346,13 +1354,15 @@ class ConsumerGroupData(TypedDict):
 class QueueCounts(TypedDict):
     """The numbers of a share group's jobs by state.
 
-    `lag`, its four parts and the three times are null while a partition's leader does not respond.
+    `lag`, its parts and the three times are null while a partition's leader does not respond.
     """
 
     lag: int | None
     """How many records are not finished: the sum of the waiting, acquired, delayed and dying jobs."""
     waiting_count: int | None
     """How many jobs wait for a worker. Transaction markers and compacted offsets count until the group reaches them."""
+    blocked_count: int | None
+    """How many of the waiting jobs wait for an earlier job with their key, as far as the queue has read them."""
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
@@ -1936,6 +1946,8 @@ class SharePartitionData(TypedDict):
     """How many records are not finished: the sum of the waiting, acquired, delayed and dying jobs."""
     waiting_count: int | None
     """How many jobs wait for a worker. Transaction markers and compacted offsets count until the group reaches them."""
+    blocked_count: int | None
+    """How many of the waiting jobs wait for an earlier job with their key, as far as the queue has read them."""
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
@@ -1987,12 +1999,15 @@ class ShareGroupData(TypedDict):
     """How many of its dead letters wait, in the topics that the client may describe."""
     is_paused: bool
     """Whether the group hands out no jobs, because it has `share.paused`."""
+    is_ordered: bool
+    """Whether the group has `share.order=key`."""
     coordinator_id: int
     consumers: Relationship
     """The link to the group's members."""
     configs: Relationship
     lag: int | None
     waiting_count: int | None
+    blocked_count: int | None
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
@@ -2427,12 +2442,17 @@ class JobData(TypedDict):
     """The last reason that a worker gave for a failure. Null if the client may not read the group's dead letters."""
     note: str | None
     """What the job waits for besides a free worker, or what its state means."""
+    blocked_by_offset: int | None
+    """For a job that waits for its key, the offset of the job with that key that must finish first."""
     dead_letter: DeadLetter | None
 
 
 class JobList(TypedDict):
     jobs: list[JobData]
-    """The running jobs with the longest first, the dying, the waiting, and the delayed jobs with the earliest first."""
+    """The running jobs with the longest first, the dying, the waiting, and the delayed jobs with the earliest first.
+
+    Jobs that wait for their key come last.
+    """
     total_count: int
     """How many jobs there would be without `limit`."""
     deliveries_max: int
@@ -2455,6 +2475,8 @@ class ShareGroupEntry(TypedDict):
     """How many of its dead letters wait, in the topics that the client may describe."""
     is_paused: bool
     """Whether the group hands out no jobs, because it has `share.paused`."""
+    is_ordered: bool
+    """Whether the group has `share.order=key`."""
     coordinator_id: int
     consumers: Relationship
     """The link to the group's members."""
@@ -3022,6 +3044,24 @@ class RetryResponse(TypedDict):
     """Whether the next dead letter's partition is at its limit of unfinished jobs. If so, wait for the workers."""
     dead_count: int
     """How many dead letters of the group still wait."""
+
+
+class RunNowRequest(TypedDict):
+    jobs: Sequence[ChosenJob]
+
+
+class SkippedJob(TypedDict):
+    topic_name: str
+    partition_id: int
+    offset: int
+    problem: str
+    """Why the job was left alone."""
+
+
+class RunNowResponse(TypedDict):
+    available_count: int
+    """How many delayed jobs this request has made available."""
+    skipped: list[SkippedJob]
 
 
 class NewSubscription(TypedDict):

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from metadata.image import LONGEVITY_METADATA_VERSION
+from metadata.image import LONGEVITY_METADATA_VERSION, METADATA_V9
 from metadata.integers import MAX_INT32
 from metadata.topic_configs import ConfigType, TopicConfig, unknown_config, validate_value
 from wire.errors import ErrorCode, RefusedError
@@ -32,12 +32,14 @@ SHARE_DELIVERY_LIMIT: Final = "share.delivery.count.limit"
 SHARE_HEARTBEAT_INTERVAL: Final = "share.heartbeat.interval.ms"
 SHARE_ISOLATION: Final = "share.isolation.level"
 SHARE_LOCKS_MAX: Final = "share.partition.max.record.locks"
+SHARE_ORDER: Final = "share.order"
 SHARE_PAUSED: Final = "share.paused"
 SHARE_RATE_LIMIT: Final = "share.rate.limit"
 SHARE_LOCK_DURATION: Final = "share.record.lock.duration.ms"
 SHARE_RENEW: Final = "share.renew.acknowledge.enable"
 SHARE_DELAYS: Final = "share.retry.delays.ms"
 SHARE_SESSION_TIMEOUT: Final = "share.session.timeout.ms"
+SHARE_URGENT_TOPICS: Final = "share.urgent.topics"
 
 DEAD_LETTER_PREFIX: Final = "dlq."
 SHARE_DELIVERIES_MAX: Final = 32_767
@@ -45,6 +47,7 @@ SHARE_UNFINISHED_MAX: Final = 10_000
 WAIT_MS_MAX: Final = 12 * 3_600_000
 """The longest time for which a share group locks a record, or delays its next delivery."""
 DELAYS_MAX: Final = 100
+URGENT_TOPICS_MAX: Final = 100
 RATE_COUNT_MAX: Final = 1_000_000
 _RATE_PERIODS_S: Final = {"s": 1, "min": 60, "h": 3_600}
 _TOPIC_NAME: Final = r"[a-zA-Z0-9._-]{1,249}"
@@ -111,9 +114,12 @@ _CONFIGS: Final = (
           "With `read_committed`, workers get no records of open or aborted transactions. With `read_uncommitted`, "
           "they get all records.",
           "read_committed read_uncommitted"),
+    replace(_text(SHARE_ORDER, ConfigType.STRING, "none",
+                  "With `key`, the jobs of each key run one at a time, in order. Kafka does not have this setting.",
+                  "none key"), metadata_version=METADATA_V9),
     _number(SHARE_LOCKS_MAX, 2_000, (1, SHARE_UNFINISHED_MAX),
-            "Maximum records of a partition that are locked, delayed or becoming dead letters at once. With 1, jobs "
-            "run in the partition's order."),
+            "Maximum records of a partition that are locked, delayed, blocked by their key or becoming dead letters at "
+            "once. With 1, jobs run in the partition's order."),
     replace(_text(SHARE_PAUSED, ConfigType.BOOLEAN, "false",
                   "Pause the queue: it delivers no jobs, but running jobs finish. Kafka does not have this setting."),
             metadata_version=LONGEVITY_METADATA_VERSION),
@@ -128,6 +134,9 @@ _CONFIGS: Final = (
                   "last delay repeats. Kafka does not have this setting."), lists_numbers=True),
     _number(SHARE_SESSION_TIMEOUT, 45_000, (TIME_MS_MIN, MAX_INT32),
             "Remove a member that sends no heartbeat for this long."),
+    replace(_text(SHARE_URGENT_TOPICS, ConfigType.STRING, "",
+                  "The topics whose jobs HTTP workers get first, separated by commas. Kafka does not have this "
+                  "setting."), metadata_version=METADATA_V9),
 )
 # fmt: on
 
@@ -161,6 +170,11 @@ def validate(name: str, text: str) -> str:
         ):
             return ",".join(str(int(part)) for part in parts)
         allowed = f"up to {DELAYS_MAX} whole numbers from 0 to {WAIT_MS_MAX} with commas, or empty"
+    elif name == SHARE_URGENT_TOPICS and value:
+        parts = [part.strip() for part in value.split(",")]
+        if len(parts) <= URGENT_TOPICS_MAX and all(re.fullmatch(_TOPIC_NAME, part) for part in parts):
+            return ",".join(parts)
+        allowed = f"up to {URGENT_TOPICS_MAX} names of topics with commas, or empty"
     elif name == SHARE_RATE_LIMIT and value:
         found = re.fullmatch(f"([0-9]{{1,7}}) ?/ ?({'|'.join(_RATE_PERIODS_S)}|m)", value)
         if found and 0 < int(found[1]) <= RATE_COUNT_MAX:
@@ -196,6 +210,16 @@ def parse_rate(value: str) -> float | None:
     """Convert a value of `share.rate.limit` to deliveries a second. Return None if there is no limit."""
     count, _, period = value.partition("/")
     return int(count) / _RATE_PERIODS_S[period] if value else None
+
+
+def is_ordered(own: Mapping[str, str]) -> bool:
+    """Return whether a group with these settings keeps the order of each key."""
+    return own.get(SHARE_ORDER) == "key"
+
+
+def urgent_topics(own: Mapping[str, str]) -> list[str]:
+    """Return the names of the urgent topics of a group with these settings."""
+    return names.split(",") if (names := own.get(SHARE_URGENT_TOPICS)) else []
 
 
 def is_paused(own: Mapping[str, str] | None) -> bool:

@@ -77,6 +77,7 @@ MODULES: Final = (
     "broker.replication.serving_epochs",
     "broker.replication.throttle",
     "broker.replication.write_admission",
+    "broker.shares.key_order",
     "logstore.append_rules",
     "logstore.files.checked_slices",
     "logstore.files.disk",
@@ -119,7 +120,10 @@ MODULES: Final = (
     "wire.record_prefixes",
     "wire.records",
 )
-"""What a produce, a fetch, a restore and a follower's round run through. Each further module makes the build slower."""
+"""What a produce, a fetch, a restore, a follower's round and each ordered job run through.
+
+Each further module makes the build slower.
+"""
 
 
 def requirements() -> list[str]:

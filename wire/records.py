@@ -496,6 +496,32 @@ def _parse_headers(data: bytes, position: int, end: int) -> tuple[Header, ...]:
     return tuple(headers)
 
 
+def key_hashes(data: bytes, positions: list[int]) -> list[int | None]:
+    """Return the hash of the key of each record that begins at one of `positions`, or None if it has no key.
+
+    Hashes are equal only within one process. Raise IndexError and RefusedError as `read_varint` does.
+    """
+    hashes: list[int | None] = []
+    for position in positions:
+        at = position
+        while data[at] > 0x7F:  # the record's length
+            at += 1
+        at += 2
+        while data[at] > 0x7F:  # its timestamp, after one byte of attributes
+            at += 1
+        at += 1
+        while data[at] > 0x7F:  # its offset
+            at += 1
+        size_bytes = data[at + 1]
+        if size_bytes < 0x80 and not size_bytes & 1:
+            size_bytes >>= 1
+            at += 2
+        else:
+            size_bytes, at = read_varint(data, at + 1)
+        hashes.append(None if size_bytes < 0 else hash(data[at : at + size_bytes]))
+    return hashes
+
+
 def read_varint(data: bytes, position: int, *, bytes_max: int = 5) -> tuple[int, int]:
     """Read a zigzag varint of at most `bytes_max` bytes. Return its value and the position after it.
 

@@ -67,16 +67,17 @@ def routes() -> list[Route]:
     from api.http.openapi import served_documents
     from api.http.schedules import changes, owners, views
     from api.http.schemas import registry_copies, registry_settings, subjects
-    from api.http.shares import acknowledge, acquire, dead_letters, jobs, restore, share_groups
+    from api.http.shares import acknowledge, acquire, dead_letters, job_actions, jobs, restore, share_groups
     from api.http.topics import topic_summaries
     from api.http.transactions import hanging_transactions, transactional_ids
 
     other_routes = routes_in(
-        acknowledge, acquire, dead_letters, jobs, restore, share_groups, access_control, acls, broker_versions,
-        log_directories, quotas, remote_storage, console_files, consumer_instances, instance_records, batches,
-        mirrored_groups, named_groups, state, consumer_groups, group_configs, group_lags, group_listing, group_offsets,
-        topic_lags, broker_rates, rack_reads, topic_rates, served_documents, changes, owners, views, registry_copies,
-        registry_settings, subjects, topic_summaries, hanging_transactions, transactional_ids, v2_topics, manual_pages,
+        acknowledge, acquire, dead_letters, job_actions, jobs, restore, share_groups, access_control, acls,
+        broker_versions, log_directories, quotas, remote_storage, console_files, consumer_instances, instance_records,
+        batches, mirrored_groups, named_groups, state, consumer_groups, group_configs, group_lags, group_listing,
+        group_offsets, topic_lags, broker_rates, rack_reads, topic_rates, served_documents, changes, owners, views,
+        registry_copies, registry_settings, subjects, topic_summaries, hanging_transactions, transactional_ids,
+        v2_topics, manual_pages,
     )  # fmt: skip
     return [*_state_and_record_routes(), *other_routes]
 

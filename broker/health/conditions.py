@@ -190,6 +190,11 @@ class Condition(Enum):
         "A queue can't write its dead letters.",
         "guides/dead-letters.md#when-a-dead-letter-cant-be-written",
     )
+    JOBS_BLOCKED = (
+        "warning",
+        "Jobs that wait for their key have filled a partition's limit for five minutes.",
+        "reference/queue-rules.md#when-blocked-jobs-fill-a-partition",
+    )
     JOBS_EXPIRED = (
         "notice",
         "Jobs were removed from the log before they were finished.",

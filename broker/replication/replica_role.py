@@ -63,6 +63,7 @@ class ReplicaRole:
         "_context",
         "_holders",
         "_leader",
+        "_led_since_epoch",
         "_suspicion",
         "awaits_store",
         "bytes_in",
@@ -117,6 +118,8 @@ class ReplicaRole:
         self.rack_bytes_out = 0
         """The part of `bytes_out` for consumers in this broker's rack, who stay here whichever replica leads."""
         self._leader: PartitionLeader | None = None
+        self._led_since_epoch = NO_EPOCH
+        """The first of the consecutive epochs in which this replica has led without a break."""
         self._holders: tuple[object, ...] = ()
         """The handovers that hold this leader's writes. Several can be under way at once."""
         self._suspicion = DiskSuspicion()
@@ -151,6 +154,13 @@ class ReplicaRole:
     def leader_epoch(self) -> int:
         """The leader epoch in which this broker leads the partition, or -1 if it does not lead."""
         return -1 if self._leader is None else self._leader.leader_epoch
+
+    def has_led_since(self, leader_epoch: int) -> bool:
+        """Return whether this replica has led without a break since that epoch, and its log has only grown."""
+        leader = self._leader
+        if leader is None:
+            return False
+        return leader.leader_epoch == leader_epoch or max(self._led_since_epoch, self.cut_epoch) <= leader_epoch
 
     @property
     def high_watermark(self) -> int:
@@ -303,6 +313,8 @@ class ReplicaRole:
         self.on_durable = None
         if leader is None:  # else only the epoch is new, and a handover may be under way
             self._holders = ()
+        if leader is None or state.leader_epoch != leader.leader_epoch + 1:  # another broker may have led in between
+            self._led_since_epoch = state.leader_epoch
         self._suspicion.clear()
         store = self._context.store
         self.awaits_store = store is not None and store.may_have_forgotten(log, state.leader_epoch)

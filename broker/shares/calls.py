@@ -126,6 +126,8 @@ class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
 
     A leader of release 0.3.0 does not send this field, and a coordinator of that release skips it.
     """
+    blocked_count: int = 0
+    """The number of records that wait for an earlier record with their key. Release 0.6.0 does not send it."""
 
 
 class InspectedShare(NamedTuple):
@@ -173,6 +175,11 @@ class AwaitJobs(BrokerCall[bool | int], frozen=True, array_like=True):
     max_records: int
     timeout_ms: int
     worker: WorkerName | None = None
+    counts_urgent: bool = False
+    """Whether to respond at once with the number of urgent partitions that have jobs, with or without permits.
+
+    It is True only for a group with `share.urgent.topics`, and so not before metadata version 9.
+    """
 
 
 class AcquiredJobs(Struct, frozen=True, array_like=True):
@@ -399,6 +406,7 @@ class JobReport(Struct, frozen=True, array_like=True):
     worker: str | None = None
     reason: str | None = None
     note: str | None = None
+    blocked_by_offset: int | None = None
 
 
 class JobListing(Struct, frozen=True, array_like=True):
@@ -422,3 +430,25 @@ class FindJob(BrokerCall[tuple[JobReport, int]], frozen=True, array_like=True):
     group_id: str
     partition: SharedPartition
     offset: int
+
+
+# ---- over the record link, from metadata version 9 on: an operator's actions on single jobs
+
+
+class RunJobsNow(BrokerCall[dict[int, str]], frozen=True, array_like=True):
+    """Ask a leader to end the delays of jobs. The response says, by offset, why it has left some of them alone."""
+
+    group_id: str
+    partition: SharedPartition
+    jobs: list[tuple[int, int]]
+    """The offset and the delivery count of each job."""
+
+
+class CancelJob(BrokerCall[str | None], frozen=True, array_like=True):
+    """Ask a leader to reject a job that has no lock. The response is None, or says why it has left the job alone."""
+
+    group_id: str
+    partition: SharedPartition
+    offset: int
+    delivery_count: int
+    operator: str

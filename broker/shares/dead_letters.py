@@ -39,6 +39,8 @@ MESSAGES: Final = {
     RecordState.REJECTED: "a worker has rejected the record",
     RecordState.EXHAUSTED: "the record has used up its deliveries",
 }
+CANCELLED_BY: Final = "cancelled by "
+"""The beginning of the reason of a job that an operator has cancelled."""
 _NUMBERS: Final = ("partition", "offset", "delivery.count")
 _NO_KEY_AND_VALUE: Final = varint(-1) * 2
 
@@ -84,13 +86,14 @@ def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies
         count, at = read_varint(fields, value_end)
     except IndexError:
         raise invalid("a record ends before its headers") from None
+    is_cancelled = state is RecordState.REJECTED and worker is None and (reason or "").startswith(CANCELLED_BY)
     added = {
         "topic": origin.topic,
         "partition": origin.partition,
         "offset": offset,
         "group": origin.group_id,
         "delivery.count": delivery_count,
-        "message": MESSAGES[state],
+        "message": "an operator has cancelled the job" if is_cancelled else MESSAGES[state],
     }
     optional = {"reason": reason, "worker": worker and worker[:REASON_LENGTH_MAX], "timestamp": failed_at_ms}
     added |= {name: value for name, value in optional.items() if value is not None}

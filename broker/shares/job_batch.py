@@ -9,13 +9,13 @@ from itertools import pairwise
 from typing import Final
 
 from wire.record_batch import CODEC_MASK, HEADER_BYTES, Buffer, RecordBatch, rebuild_batch
-from wire.records import RECORD_BYTES_MIN, invalid, read_varint
+from wire.records import RECORD_BYTES_MIN, invalid, key_hashes, read_varint
 
 _NOT_SEARCHED: Final[list[int]] = []
 
 
 class JobBatch:
-    __slots__ = ("_offsets", "_plain", "_positions", "end", "first", "header", "is_dense")
+    __slots__ = ("_keys", "_offsets", "_plain", "_positions", "end", "first", "header", "is_dense")
 
     def __init__(self, header: RecordBatch) -> None:
         self.header = header
@@ -28,6 +28,7 @@ class JobBatch:
         """The position of each record in `_plain`, followed by the end of the last record. `_search` fills it."""
         self._offsets = _NOT_SEARCHED
         """The offset of each record. `_search` fills it only if the batch is not dense."""
+        self._keys: list[int | None] | None = None
 
     @property
     def plain_bytes(self) -> int:
@@ -95,6 +96,17 @@ class JobBatch:
         header = self.header
         timestamp_ms = header.max_timestamp if header.is_log_append_time else header.base_timestamp + delta_ms
         return timestamp_ms, self._plain[at : positions[index + 1]]
+
+    def keys(self, first: int, end: int) -> list[int | None]:
+        """Return the hash of the key of each of the records [first, end), or None for a record without a key."""
+        if self._keys is None:
+            positions = self._search()
+            try:
+                self._keys = key_hashes(self._plain, positions[:-1])
+            except IndexError:
+                raise invalid("the records end inside a record") from None
+        index = self._index_of(first)
+        return self._keys[index : index + end - first]
 
     def _is_sent_as_stored(self, first: int, end: int, *, is_plain: bool) -> bool:
         return first == self.first and end == self.end and not (is_plain and self.header.attributes & CODEC_MASK)

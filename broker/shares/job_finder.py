@@ -4,6 +4,8 @@ On the way it finishes the offsets that have no record for workers, and counts t
 
 Invariants: an answer has no more records than its budget allows. A record at its last delivery is alone in its answer,
 unless it is known to be harmless. So a job that crashes its worker takes no other jobs with it to the dead letters.
+In an ordered queue, nothing is delivered while the key of an unfinished job is unknown (Q9). That one rule covers a new
+leader, a retried dead letter, and switching the order on.
 """
 
 from typing import Final, NamedTuple
@@ -13,6 +15,7 @@ from broker.replication.replica import Replica
 from broker.shares.budget import Budget
 from broker.shares.job_batch import JobBatch
 from broker.shares.job_log import JobLog
+from broker.shares.key_order import KeyOrder
 from broker.shares.partition import JobCount, Lock, SharePartition, Span
 from logstore.log_answers import ALL_OFFSETS, DamagedRangeError
 from wire.errors import ErrorCode, RefusedError
@@ -20,6 +23,10 @@ from wire.record_batch import Buffer
 
 READS_MAX: Final = 8
 """The most reads of the log in one step. A limit is needed because the reads may find nothing but aborted records."""
+KEYS_AT_ONCE: Final = 100
+KEYS_PER_SPAN: Final = 2
+BYTES_PER_SPAN: Final = 2_048
+"""How many keys, or bytes of their batches, cost as much time to read as one span of a `Budget`."""
 NO_JOBS: Final = JobCount(0, 0)
 
 
@@ -48,6 +55,8 @@ class JobFinder:
         self.has_changed = False
         self.failure: RefusedError | None = None
         """The error with which a read of the log failed in the last step, or None."""
+        self.is_behind = False
+        """Whether the last step in an ordered queue has reached its limits before it came to a job that may run."""
         self._replica = replica
         self._oldest: tuple[int, int] | None = None
 
@@ -73,7 +82,11 @@ class JobFinder:
             if span is None or span.first >= end_offset:
                 break
             is_alone = span.delivery_count + 1 >= core.limits.deliveries_max and core.must_run_alone(span.first)
-            found = self.find(span.first, min(span.end, span.first + (1 if is_alone else budget.records)), wall_ms)
+            end = min(span.end, span.first + (1 if is_alone else budget.records))
+            if core.order is None:
+                found = self.find(span.first, end, wall_ms)
+            else:
+                found = self._find_in_order(core.order, span, end, budget, wall_ms)
             if found is None:
                 continue
             # A record that must run alone waits for an empty answer to a worker that is idle.
@@ -86,6 +99,7 @@ class JobFinder:
                 if is_alone:
                     budget.records, budget.must_run_alone = 0, True
         if not spans:
+            self.is_behind = core.order is not None and (budget.spans <= 0 or self.log.read_count >= reads_max)
             return None
         self.has_changed = True
         budget.spans -= len(spans)
@@ -105,11 +119,68 @@ class JobFinder:
         if size_bytes > budget.size_bytes and budget.has_records:
             budget.records = 0
             return first
+        order = self.core.order if first == self.core.next_offset else None
         self.core.acquire(first, fitting, lock)
+        if order is not None:
+            self.core.note_keys(order, first, batch.keys(first, fitting))
         budget.records = budget.records - (fitting - first) if fitting == end else 0
         budget.size_bytes -= size_bytes
         budget.has_records = True
         return fitting
+
+    def _find_in_order(self, order: KeyOrder, span: Span, end: int, budget: Budget, wall_ms: int) -> Found | None:
+        """Return the first records of `span` below `end`, as far as each is the next job of its key.
+
+        If the first record is not, return None after one piece of work: reading some keys, blocking some jobs, or what
+        `find` does without a record. That work is charged to `budget`.
+        """
+        core, first = self.core, span.first
+        if (unread := core.next_unread(order)) is not None:
+            self._read_keys(order, unread, budget, wall_ms)
+            return None
+        checked_end = min(span.end, first + KEYS_AT_ONCE)
+        if order.blocked_by(first) is not None:
+            core.block(first, first + (count := order.leading_known(first, checked_end)))
+        elif (found := self.find(first, checked_end, wall_ms)) is None:
+            return None
+        elif first < core.next_offset:
+            return Found(found.batch, first, first + order.leading_known(first, min(end, found.end)))
+        elif not (keys := self._keys(found, budget)):
+            return None
+        elif count := order.leading_blocked(keys):
+            core.block(first, first + count)  # this needs no write, because the next leader would block them too
+            core.note_keys(order, first, keys[:count])
+        else:
+            return Found(found.batch, first, first + order.leading_free(keys[: end - first]))
+        budget.spans -= 1 + count // KEYS_PER_SPAN
+        return None
+
+    def _read_keys(self, order: KeyOrder, unread: range, budget: Budget, wall_ms: int) -> None:
+        """Read the keys of the first `unread` jobs, or finish those whose records are gone."""
+        core, first, keys = self.core, unread.start, list[int | None]()
+        if first >= self.log.end_offset:  # a new leader's high watermark may lag
+            self.failure = RefusedError(ErrorCode.OFFSET_NOT_AVAILABLE, f"offset {first} can't be read yet")
+        # The search is not limited to `unread`, so that one read of the log serves many scattered jobs.
+        elif first >= self._replica.earliest_offset and (found := self.find(first, core.next_offset, wall_ms)):
+            keys = self._keys(Found(found.batch, first, min(found.end, unread.stop, first + KEYS_AT_ONCE)), budget)
+        if self.failure is None and core.is_unfinished(first):
+            # A locked job stays unfinished even if its record is gone. It then counts as a job without a key.
+            core.note_keys(order, first, keys or [None])
+        budget.spans -= 1 + len(keys) // KEYS_PER_SPAN
+
+    def _keys(self, found: Found, budget: Budget) -> list[int | None]:
+        """Return the hashes of the records' keys. If their batch is unreadable, drop its jobs and return no keys."""
+        batch, first, end = found
+        was_plain = batch.plain_bytes
+        try:
+            keys = batch.keys(first, end)
+        except RefusedError as unreadable:
+            self.drop(first, batch.end, unreadable)
+            return []
+        if not was_plain:
+            self.log.count_plain(batch.plain_bytes)
+            budget.spans -= batch.plain_bytes // BYTES_PER_SPAN
+        return keys
 
     def _begin(self, wall_ms: int) -> int:
         """Begin a step, by finishing the offsets that have left the log.
@@ -117,6 +188,7 @@ class JobFinder:
         Return the `read_count` at which it must end.
         """
         self.failure = self.log.loading = None
+        self.is_behind = False
         self.count_lost(wall_ms)
         return self.log.read_count + READS_MAX
 
@@ -202,12 +274,22 @@ class JobFinder:
         self.has_changed = True
 
     def pass_gaps(self, wall_ms: int) -> None:
-        """Finish the offsets without a job before the next available record, so that they do not count as lag."""
-        reads_max = self._begin(wall_ms)
-        while self.log.read_count < reads_max and self.failure is None and self.has_work():
-            span = self.core.next_span()
+        """Finish the offsets without a job before the next available record, so that they do not count as lag.
+
+        In an ordered queue, also read keys and block jobs up to the next job that may run.
+        """
+        core, reads_max, budget = self.core, self._begin(wall_ms), Budget(1, 0)
+        while self.failure is None and self.has_work():
+            if self.log.read_count >= reads_max or budget.spans <= 0:
+                self.is_behind = core.order is not None
+                return
+            span = core.next_span()
             assert span is not None
-            if self.find(span.first, span.end, wall_ms) is not None:
+            if core.order is None:
+                found = self.find(span.first, span.end, wall_ms)
+            else:
+                found = self._find_in_order(core.order, span, span.first + 1, budget, wall_ms)
+            if found is not None:
                 return
 
     def oldest_timestamp_ms(self) -> int | None:

@@ -8,7 +8,7 @@ from msgspec import structs
 from broker.groups.share.state import RecordState
 from broker.shares.calls import JobListing, JobReport, JobState, ListJobs
 from broker.shares.letter_review import JobReader
-from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, REJECTED, Run
+from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, EXHAUSTED, REJECTED, Run
 from broker.shares.queue import Queue
 from broker.steps import Pace, sort
 from metadata.group_configs import SHARE_LOCKS_MAX, SHARE_RATE_LIMIT
@@ -16,6 +16,7 @@ from metadata.group_configs import SHARE_LOCKS_MAX, SHARE_RATE_LIMIT
 _STATES: Final[dict[RecordState, JobState]] = {
     ACQUIRED: "running",
     AVAILABLE: "waiting",
+    BLOCKED: "waiting",
     DELAYED: "delayed",
     REJECTED: "dying",
     EXHAUSTED: "dying",
@@ -24,8 +25,12 @@ _RANKS: Final = {state: rank for rank, state in enumerate(get_args(JobState))}
 
 
 def place_in_list(job: JobReport) -> tuple[object, ...]:
-    """Return the key that sorts jobs by state, and then puts the longest run and the earliest next try first."""
-    return _RANKS[job.state], -(job.running_ms or 0), job.next_try_ms or 0, job.partition, job.offset
+    """Return the key that sorts jobs by state, and then puts the longest run and the earliest next try first.
+
+    Blocked jobs come last, so that they do not push the jobs that block them out of a short list.
+    """
+    rank = _RANKS[job.state] if job.blocked_by_offset is None else len(_RANKS)
+    return rank, -(job.running_ms or 0), job.next_try_ms or 0, job.partition, job.offset
 
 
 async def list_jobs(queues: list[Queue], call: ListJobs, now_ms: float) -> JobListing:
@@ -46,9 +51,17 @@ async def list_jobs(queues: list[Queue], call: ListJobs, now_ms: float) -> JobLi
     jobs: list[JobReport] = []
     for head, end, queue in heads:
         offsets = range(head.offset, end)[: call.limit - len(jobs)]
-        jobs += await pace.collect(structs.replace(head, offset=at, reason=queue.letters.reason(at)) for at in offsets)
+        jobs += await pace.collect(_of_same_run(queue, head, at) for at in offsets)
     answered = {queue.partition for queue in queues}
     return JobListing(jobs, total_count, [partition for partition in call.partitions if partition not in answered])
+
+
+def _of_same_run(queue: Queue, head: JobReport, offset: int) -> JobReport:
+    """Return the report of another job of the run that `head` describes. Each job has its own reason and key."""
+    job = structs.replace(head, offset=offset, reason=queue.letters.reason(offset))
+    if head.state != "waiting":
+        return job
+    return structs.replace(job, note=_obstacle(queue, offset), blocked_by_offset=_blocked_by(queue, offset))
 
 
 async def find_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
@@ -72,7 +85,8 @@ async def find_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
 
 
 def _report(queue: Queue, run: Run, offset: int, now_ms: float) -> JobReport:
-    note = queue.copy_failure if run.state >= REJECTED else _obstacle(queue, offset) if run.state is AVAILABLE else None
+    is_waiting = run.state in (AVAILABLE, BLOCKED)
+    note = queue.copy_failure if run.state >= REJECTED else _obstacle(queue, offset) if is_waiting else None
     return JobReport(
         queue.partition,
         offset,
@@ -83,7 +97,12 @@ def _report(queue: Queue, run: Run, offset: int, now_ms: float) -> JobReport:
         worker=queue.http_workers.holder_text(run.lock or run.past.last_lock),
         reason=queue.letters.reason(offset),
         note=note,
+        blocked_by_offset=_blocked_by(queue, offset) if is_waiting else None,
     )
+
+
+def _blocked_by(queue: Queue, offset: int) -> int | None:
+    return None if queue.core.order is None else queue.core.order.blocked_by(offset)
 
 
 def _obstacle(queue: Queue, offset: int) -> str | None:
@@ -91,8 +110,11 @@ def _obstacle(queue: Queue, offset: int) -> str | None:
     core = queue.core
     if queue.settings.is_paused:
         return "the queue is paused"
+    if (head := _blocked_by(queue, offset)) is not None:
+        return f"it waits for offset {head}, which has the same key"
     if (span := core.next_span()) is None:
-        return f"its partition has as many unfinished jobs as {SHARE_LOCKS_MAX} allows"
+        blocked = f", and {count} of them wait for their key" if (count := core.counts[BLOCKED]) else ""
+        return f"its partition has as many unfinished jobs as {SHARE_LOCKS_MAX} allows{blocked}"
     if core.must_run_alone(offset):
         return "its last delivery must run alone, and needs an idle worker"
     if core.must_run_alone(span.first):

@@ -6,6 +6,7 @@ is connected to.
 """
 
 import asyncio
+import shlex
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
@@ -15,6 +16,7 @@ from broker.disks.page_loader import wait_for_loads
 from broker.groups.share.coordinator import NAME_SHOWN_MAX
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import SharedPartition, Verdict
+from broker.health.conditions import Condition, Finding
 from broker.shares.budget import Budget
 from broker.shares.calls import (
     OPEN_WAIT_S,
@@ -23,6 +25,7 @@ from broker.shares.calls import (
     Acquisition,
     AppendDeadLetters,
     AwaitJobs,
+    CancelJob,
     DiscardLetters,
     DiscardLettersOnce,
     DropShares,
@@ -39,6 +42,7 @@ from broker.shares.calls import (
     ReadDeadLetters,
     ReadLetterContents,
     ReviewLetters,
+    RunJobsNow,
     SettleJobs,
     Settlement,
     ShareProgress,
@@ -47,15 +51,18 @@ from broker.shares.calls import (
 )
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import append_letters, read_letters
+from broker.shares.job_actions import cancel_job, run_jobs_now
 from broker.shares.job_log import KeptReads
 from broker.shares.job_reports import find_job, list_jobs
 from broker.shares.letter_review import discard_all, review_letters
+from broker.shares.partition import BLOCKED, NEVER_MS
 from broker.shares.permits import Permits
 from broker.shares.queue import Queue, in_turn
 from broker.shares.state_writer import StateWriter
-from broker.steps import Pace, runs
+from broker.steps import Pace, collect, runs
 from metadata.broker_reports import QUEUES_NAMED_MAX, QueueTrouble
 from metadata.delta import Delta
+from metadata.group_configs import SHARE_LOCKS_MAX
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
@@ -76,6 +83,8 @@ UNUSED_MS: Final = 120_000
 """A queue is closed if no worker or coordinator has used it for this time, because its group must have been deleted."""
 EXPIRY_SHOWN_MS: Final = 3_600_000
 """How long health warns of records that left the log unfinished, or were dropped."""
+BLOCKED_SHOWN_AFTER_MS: Final = 300_000
+"""How long blocked jobs must fill a partition's limit before health warns. A burst of one key is no reason to warn."""
 OPENINGS_MAX: Final = 100
 """How many queues of a group ask for their state at a time. Their answers are handled in the same turn."""
 LOCK_ENDED: Final = "its lock has ended: the record is given out again, or has been"
@@ -99,6 +108,7 @@ class _Group:
                 del self.queues[queue.partition]
             else:
                 queue.current_http_workers()  # forgets ended locks, also while no coordinator asks
+                queue.blocked_since_ms = min(queue.blocked_since_ms, now_ms) if _is_full_of_blocked(queue) else NEVER_MS
 
 
 class ShareLeader:
@@ -107,6 +117,8 @@ class ShareLeader:
     def __init__(self, context: ShareContext) -> None:
         self.troubles: tuple[QueueTrouble, ...] = ()
         """The problems of queues that the last sweep has found, for health to report."""
+        self.findings: list[Finding] = []
+        """The queues that the last sweep has found to be full of blocked jobs, with one finding for each group."""
         self._context = context
         self._groups: dict[str, _Group] = {}
         self._kept = KeptReads()
@@ -183,6 +195,8 @@ class ShareLeader:
 
     async def await_jobs(self, call: AwaitJobs) -> bool | int:
         queues = await self._queues_for_http(call.group_id, call.partitions, call.presets, call.worker)
+        if call.counts_urgent:
+            return sum(await collect(queue.has_urgent_job() for queue in queues))
         if not call.timeout_ms and queues and queues[0].settings.rate_per_s is not None:
             await queues[0].permits.fetch(queues, call.max_records, PERMIT_WAIT_S)
         if (ready_count := sum(queue.has_work() for queue in queues)) or not call.timeout_ms:
@@ -217,7 +231,7 @@ class ShareLeader:
                 lock_ms = call.lock_ms or queue.settings.lock_ms
                 while budget.records > 0 and (acquired := queue.acquire(None, lock_ms, budget)):
                     taken.append((queue, acquired, queue.sequence))
-                    if budget.spans:
+                    if budget.spans > 0:
                         break
                     await asyncio.sleep(0)  # scattered retries are locked in steps, so that others are served
                     budget.after_pause()
@@ -308,6 +322,13 @@ class ShareLeader:
         queue = await self._open_queue(call.group_id, call.partition)
         return await find_job(queue, call.offset, self._context.node.clock.monotonic_ms()), queue.core.dead_count
 
+    async def run_jobs_now(self, call: RunJobsNow) -> dict[int, str]:
+        return await run_jobs_now(await self._open_queue(call.group_id, call.partition), call)
+
+    async def cancel_job(self, call: CancelJob) -> str | None:
+        queue = await self._open_queue(call.group_id, call.partition)
+        return await cancel_job(queue, call, self._context.node.clock.monotonic_ms())
+
     async def read_contents(self, call: ReadLetterContents) -> tuple[LetterPage, dict[int, LetterContent]]:
         contents: dict[int, LetterContent] = {}
         return await read_letters(self._context.node.replica(*call.read.partition), call.read, contents), contents
@@ -390,7 +411,7 @@ class ShareLeader:
 
     async def sweep(self) -> None:
         """Forget the closed and the unused queues. Collect the other queues' troubles, and extend their censuses."""
-        pace, troubles = Pace(), []
+        pace, troubles, findings = Pace(), [], []
         for group_id, group in list(self._groups.items()):
             for partitions in runs(list(group.queues), SWEPT_AT_ONCE):
                 await pace.pause_if_due()
@@ -398,8 +419,9 @@ class ShareLeader:
             if not group.queues and self._groups.get(group_id) is group:
                 del self._groups[group_id]
             troubles += _troubles_of(group.queues.values(), self._context.node.clock.wall_ms())
+            findings += _blocked_findings(group.queues.values(), self._context.node.clock.monotonic_ms())
             await pace.pause_if_due()
-        self.troubles = tuple(troubles[:QUEUES_NAMED_MAX])
+        self.troubles, self.findings = tuple(troubles[:QUEUES_NAMED_MAX]), findings[:QUEUES_NAMED_MAX]
         queues = [queue for group in self._groups.values() for queue in group.queues.values()]
         await _look_ahead(queues, SWEEP_READS_MAX, pace)
 
@@ -448,6 +470,30 @@ def _troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
         if queue.core.dropped_count and abs(wall_ms - queue.dropped_at_ms) < EXPIRY_SHOWN_MS
     )
     return [trouble for trouble in (next(waiting, None), next(lost, None), next(dropped, None)) if trouble is not None]
+
+
+def _is_full_of_blocked(queue: Queue) -> bool:
+    """Return whether later jobs wait because the partition is at its limit, mostly with blocked jobs.
+
+    Nine tenths of the limit count as full, because a busy key frees a slot with each job that it finishes.
+    """
+    core, limit = queue.core, queue.core.limits.unfinished_max
+    is_full = 2 * core.counts[BLOCKED] >= limit and 10 * core.unfinished_count >= 9 * limit
+    return is_full and core.next_offset < queue.replica.high_watermark and not queue.settings.is_paused
+
+
+def _blocked_findings(queues: Collection[Queue], now_ms: float) -> list[Finding]:
+    """Return a finding for the first of one group's queues that blocked jobs have filled for long, if there is any."""
+    for queue in queues:
+        if now_ms - queue.blocked_since_ms >= BLOCKED_SHOWN_AFTER_MS:
+            name = queue.group_id[:NAME_SHOWN_MAX]
+            text = (
+                f"jobs of queue {name!r} that wait for their key have filled {SHARE_LOCKS_MAX} of {queue.name} for "
+                f"over {BLOCKED_SHOWN_AFTER_MS // 60_000} min, so other keys wait too: `kraft group jobs "
+                f"{shlex.quote(name)}` shows the jobs in their way"
+            )
+            return [Finding(Condition.JOBS_BLOCKED, text)]
+    return []
 
 
 async def _look_ahead(queues: list[Queue], reads_max: int, pace: Pace) -> None:

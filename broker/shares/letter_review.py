@@ -8,9 +8,11 @@ lock is touched, so workers may run meanwhile.
 from broker.replication.fetched import visible_batches
 from broker.shares.calls import LetterAction, LetterClaim, LetterFate, ReviewLetters
 from broker.shares.job_batch import JobBatch
+from broker.shares.partition import BLOCKED
 from broker.shares.queue import Queue
 from broker.steps import Pace
 from logstore.log_answers import DamagedRangeError
+from metadata.group_configs import SHARE_UNFINISHED_MAX
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -24,7 +26,7 @@ async def review_letters(queue: Queue, call: ReviewLetters) -> list[LetterFate]:
         fates.append(await review.judge(claim))
         await pace.pause_if_due()
     if call.action is not LetterAction.LOOK:
-        await _wait_until_stored(queue)
+        await queue.store()
     return fates
 
 
@@ -38,19 +40,8 @@ async def discard_all(queue: Queue, letters_total: int | None) -> int:
         count, queue.core.dead_count = queue.core.dead_count, 0
         queue.letters.remove_all()
         queue.letters.cleared_count += count
-    await _wait_until_stored(queue)
+    await queue.store()
     return count
-
-
-async def _wait_until_stored(queue: Queue) -> None:
-    """Write the queue's state and wait until it is stored, or raise RefusedError.
-
-    It writes even if nothing has changed, because only a write proves that no later leader has opened the state.
-    """
-    sequence = queue.changed()
-    await queue.writer.wait_until_saved()
-    if not queue.is_saved(sequence):
-        raise queue.unavailable_error()
 
 
 class _Review:
@@ -99,7 +90,9 @@ class _Review:
         queue, core = self._queue, self._queue.core
         # After a reset or a truncation the record may be a job already, or lie ahead of the group.
         revives = self._action is LetterAction.RETRY and offset < core.next_offset and not core.is_unfinished(offset)
-        if revives and core.unfinished_count >= core.limits.unfinished_max:
+        # The blocked jobs of a busy key would take every free slot, so they count against a second limit here.
+        limit = core.limits.unfinished_max
+        if revives and core.unfinished_count >= min(limit + min(core.counts[BLOCKED], limit), SHARE_UNFINISHED_MAX):
             return LetterFate.NO_SPACE
         if number is None and self._action is LetterAction.RETRY and not revives:
             return LetterFate.CLEARED_BEFORE

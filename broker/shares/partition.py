@@ -8,8 +8,10 @@ Invariants:
 - Q1: an accepted or rejected record is never available again, unless an operator retries its dead letter.
 - Q2: a record ends by an accept, or is counted as dead, dropped or expired.
 - Q3: a record has at most one lock, and only the holder of that lock changes the record.
-- Q5: a delayed record is not available before its time, and there are never more runs than unfinished records.
+- Q5: a delayed record is not available before its time, unless an operator ends its delay. There are never more runs
+  than unfinished records.
 - Q7: a delivery that its worker can't have begun does not count, up to `LOST_DELIVERIES_MAX` times for a record.
+- Q9: in an ordered queue, a blocked record becomes available as soon as it is the head of its key's line.
 """
 
 import math
@@ -21,10 +23,12 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from broker.groups.share.state import RecordState, ShareState, StoredRange, Verdict
+from broker.shares.key_order import KeyOrder
 
 NEVER_MS: Final = math.inf
 AVAILABLE: Final = RecordState.AVAILABLE
 ACQUIRED: Final = RecordState.ACQUIRED
+BLOCKED: Final = RecordState.BLOCKED
 DELAYED: Final = RecordState.DELAYED
 REJECTED: Final = RecordState.REJECTED
 EXHAUSTED: Final = RecordState.EXHAUSTED
@@ -127,6 +131,8 @@ class Run:
             return StoredRange(first, count, delivery_count, int(ACQUIRED), lock.duration_ms, lock.epoch, lock.number)
         if self.state is ACQUIRED:
             return StoredRange(first, count, delivery_count - 1, int(AVAILABLE))
+        if self.state is BLOCKED:
+            return StoredRange(first, count, delivery_count, int(AVAILABLE))
         wait_ms = max(0, math.ceil(self.due_ms - now_ms)) if self.state is DELAYED else 0
         due_at_ms = wall_ms + wait_ms if wait_ms and wall_ms is not None else 0
         return StoredRange(first, count, delivery_count, int(self.state), wait_ms, due_at_ms=due_at_ms)
@@ -159,6 +165,8 @@ class SharePartition:
         """The number of unfinished records in each state, indexed by `RecordState`."""
         self.due_ms = NEVER_MS
         """The time at which to call `expire`. No lock or delay ends before it, but the first may end later."""
+        self.order: KeyOrder | None = None
+        """The lines of the keys, if the group has `share.order=key`."""
         self._stored = stored
         self._runs: list[Run] = []
         self._firsts: list[int] = []
@@ -292,6 +300,67 @@ class SharePartition:
             count += end - self.next_offset
             self.next_offset = end
         return count
+
+    # ---- the order of each key
+
+    def set_order(self, *, is_ordered: bool) -> None:
+        """Switch the order of each key on or off. After switching it on, the keys of all unfinished jobs are unread."""
+        if is_ordered != (self.order is not None):
+            self.order = KeyOrder(range(self.start_offset, self.next_offset)) if is_ordered else None
+            for run in self._runs:
+                if run.state is BLOCKED:
+                    self._set(run, AVAILABLE, NEVER_MS)
+
+    def next_unread(self, order: KeyOrder) -> range | None:
+        """Return the next consecutive unfinished offsets whose keys must be read, or None if all keys are known."""
+        while order.unread:
+            offsets = order.unread[-1]
+            run = self.run_from(offsets.start)
+            if run is not None and (unread := range(max(offsets.start, run.first), min(offsets.stop, run.end))):
+                return unread
+            order.unread.pop()
+        return None
+
+    def note_keys(self, order: KeyOrder, first: int, keys: list[int | None]) -> None:
+        """Note the keys of the unfinished jobs from `first` on, which are new or begin `next_unread`."""
+        order.add(first, keys, self._is_locked)
+        if order.unread:
+            order.unread[-1] = range(first + len(keys), order.unread[-1].stop)
+
+    def _is_locked(self, offset: int) -> bool:
+        return (run := self.run_at(offset)) is not None and run.state is ACQUIRED
+
+    def block(self, first: int, end: int) -> None:
+        """Block the offsets [first, end), which must be the beginning of `next_span`, until their keys are free."""
+        (run,) = [self._add(first, end, 0)] if first == self.next_offset else self._cut(first, end)
+        self.next_offset = max(self.next_offset, end)
+        self._set(run, BLOCKED, NEVER_MS)
+        # Join the previous run, or each job of a busy key would be stored as a range of its own.
+        last = self.run_at(first - 1)
+        if last and (last.state, last.delivery_count, last.past) == (BLOCKED, run.delivery_count, run.past):
+            index = bisect_left(self._firsts, first)
+            del self._runs[index], self._firsts[index]
+            last.end = end
+            self._changed[last.first], self._changed[first] = last, None
+
+    def _unblock(self, offsets: list[int]) -> None:
+        for offset in offsets:
+            if (run := self.run_at(offset)) is not None and run.state is BLOCKED:
+                self._set(self._cut(offset, offset + 1)[0], AVAILABLE, NEVER_MS)
+
+    # ---- an operator's actions
+
+    def end_delay(self, offset: int) -> None:
+        """Make a delayed record available now."""
+        (run,) = self._cut(offset, offset + 1)
+        assert run.state is DELAYED, (offset, run.state)
+        self._set(run, AVAILABLE, NEVER_MS)
+
+    def cancel(self, offset: int, now_ms: float) -> None:
+        """Reject an unfinished record that has no lock."""
+        (run,) = self._cut(offset, offset + 1)
+        assert run.state in (AVAILABLE, BLOCKED, DELAYED), (offset, run.state)
+        self._give_up([run], REJECTED, now_ms)
 
     # ---- verdicts
 
@@ -485,6 +554,8 @@ class SharePartition:
         # `_add` has appended the run, so move it to its place in the order of offsets.
         self._runs.insert(index, self._runs.pop())
         self._firsts.insert(index, self._firsts.pop())
+        if self.order is not None:
+            self.order.unread.append(range(offset, offset + 1))
 
     def dead_letters(self) -> list[tuple[Span, RecordState]]:
         """Return the rejected and the exhausted records, which wait to be copied to the topic of dead letters."""
@@ -613,6 +684,9 @@ class SharePartition:
             self.counts[run.state] -= run.end - run.first
             count += run.end - run.first
         self.unfinished_count -= count
+        if self.order is not None:
+            for run in runs:
+                self._unblock(self.order.remove(run.first, run.end))
         return count
 
 

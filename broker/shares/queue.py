@@ -1,4 +1,4 @@
-"""The driver of `SharePartition`: one share group in one partition that this broker leads, for one leader epoch.
+"""The driver of `SharePartition`: one share group in one partition that this broker leads, for one leadership.
 
 A queue opens the stored state, keeps the timer for locks and delays, wakes the workers that wait, and has dead letters
 copied. Every change gets a sequence number, and a request is answered when the coordinator has stored the state with
@@ -8,6 +8,7 @@ Invariants:
 - Q1, Q3: a worker gets records, or the success of a verdict, only after the state with that change is stored. So a
   leader that has been replaced, or whose group was reset, gives out nothing.
 - Q8: no record is locked while the group is paused, or without a permit if the group has a rate limit.
+- Q9: the write that locks a job also has the end of the previous job with its key, so no failover reverses the two.
 - A record is copied to the dead letters only after the state that gives it up is stored.
 """
 
@@ -28,13 +29,24 @@ from broker.shares.calls import HttpWorker, OpenShare, ShareProgress
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import Facts, Letter, Origin, letter_of, send_letters
 from broker.shares.http_workers import HttpWorkers
-from broker.shares.job_finder import READS_MAX, Acquired, JobFinder
+from broker.shares.job_finder import KEYS_AT_ONCE, READS_MAX, Acquired, JobFinder
 from broker.shares.job_log import JobLog, KeptReads
 from broker.shares.letter_book import LetterBook
 from broker.shares.next_write import NextWrite
-from broker.shares.partition import ACQUIRED, AVAILABLE, DELAYED, EXHAUSTED, NEVER_MS, REJECTED, Limits, SharePartition
+from broker.shares.partition import (
+    ACQUIRED,
+    AVAILABLE,
+    BLOCKED,
+    DELAYED,
+    EXHAUSTED,
+    NEVER_MS,
+    REJECTED,
+    Limits,
+    SharePartition,
+)
 from broker.shares.permits import OFFER_S, Permits, Waiter
 from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
+from metadata.group_configs import SHARE_UNFINISHED_MAX
 from runtime.background.backoff import Backoff
 from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
@@ -52,6 +64,8 @@ RANGES_WITHOUT_TURN_MAX: Final = 50
 LETTERS_MAX: Final = 500
 LETTER_BYTES_MAX: Final = 512 * 1024
 """The size at which a batch of dead letters takes no further letter. Its last letter may take it beyond this size."""
+RETRY_SLOTS: Final = 100
+"""How many unfinished jobs of the largest possible state an ordered queue leaves to retried dead letters."""
 _turns: Final = itertools.count(1)
 
 
@@ -75,6 +89,7 @@ class Queue:
         self.replica = replica
         self.name = f"{replica.topic}-{replica.partition}"
         self.leader_epoch = replica.leader_epoch
+        """The leader epoch of the queue's last change. The same broker has led since the queue was created."""
         self.writer = writer
         self.presets: Presets | None = None
         self.is_open = False
@@ -89,7 +104,9 @@ class Queue:
         self.used_ms = context.node.clock.monotonic_ms()
         self.http_used_ms: float | None = None
         self.loading: Load | None = None
-        """Set while the queue gives out nothing, because a thread loads its next records from the disk."""
+        """Set while the queue gives out nothing, because its next records are loaded or its keys are read."""
+        self.blocked_since_ms = NEVER_MS
+        """Since when the leader's sweeps have found that blocked jobs fill the limit of unfinished jobs."""
         self.copy_failure: str | None = None
         self.letters = LetterBook(ShareState())
         self.http_workers = HttpWorkers()
@@ -164,6 +181,7 @@ class Queue:
         if not state.sequence:  # the group begins here, so records that are gone already do not count as expired
             core.next_offset = max(core.next_offset, replica.earliest_offset)
         self.core, self._finder = core, JobFinder(core, replica, self._log)
+        self._set_order()
         self._finder.note_whole_offsets()
         self.letters = LetterBook(state)
         self.dropped_at_ms, self._noted_dropped_count = state.dropped_at_ms, state.dropped_count
@@ -209,7 +227,8 @@ class Queue:
 
     @property
     def leads(self) -> bool:
-        return self.replica.leader_epoch == self.leader_epoch
+        """Whether this broker still leads. A new leader epoch alone keeps the queue open, with its locks (Q3)."""
+        return self.replica.has_led_since(self.leader_epoch)
 
     def close(self, error: RefusedError) -> None:
         """Close the queue, so that it refuses requests with `error`, and wake its waiters.
@@ -247,8 +266,15 @@ class Queue:
     def apply_settings(self) -> None:
         self.settings = self._settings()
         self.core.limits = self._limits()
+        self._set_order()
         self._log.set_isolation(committed_only=self.settings.committed_only)
         self._on_progress()
+
+    def _set_order(self) -> None:
+        had_order = self.core.order is not None
+        self.core.set_order(is_ordered=self.settings.is_ordered)
+        if self.settings.is_ordered and not had_order and self.core.unfinished_count > KEYS_AT_ONCE:
+            self._wait_for(self._context.tasks.start(self._catch_up(), "keys of a queue"))
 
     def _settings(self) -> ShareSettings:
         return self._context.settings_of_group(self.group_id, self.presets)
@@ -256,19 +282,32 @@ class Queue:
     def _limits(self) -> Limits:
         settings = self.settings
         has_dead_letters = settings.dead_letter_topic not in ("", self.replica.topic)
-        return Limits(settings.deliveries_max, settings.unfinished_max, settings.delays_ms, has_dead_letters)
+        unfinished_max = min(settings.unfinished_max, SHARE_UNFINISHED_MAX - RETRY_SLOTS * settings.is_ordered)
+        return Limits(settings.deliveries_max, unfinished_max, settings.delays_ms, has_dead_letters)
 
     # ---- storing
 
     def changed(self) -> int:
         """Note a change of the state and schedule its write. Return the change's sequence number, for `is_saved`."""
         self.sequence += 1
+        if self.leads:  # the state may now name records of a later epoch, which the next leader must not forget (Q1)
+            self.leader_epoch = self.replica.leader_epoch
         self.writer.add(self)
         self._on_progress()
         return self.sequence
 
     def is_saved(self, sequence: int) -> bool:
         return sequence <= self._saved_sequence
+
+    async def store(self) -> None:
+        """Write the state and wait until it is stored, or raise RefusedError.
+
+        It writes even if nothing has changed, because only a write proves that no later leader has opened the state.
+        """
+        sequence = self.changed()
+        await self.writer.wait_until_saved()
+        if not self.is_saved(sequence):
+            raise self.unavailable_error()
 
     def to_save(self) -> tuple[SavedShare, int | None]:
         now_ms = self._clock.monotonic_ms()
@@ -321,6 +360,14 @@ class Queue:
         """Return whether the queue has a rate limit, and has records that it would give out with permits."""
         return self.settings.rate_per_s is not None and not self.settings.is_paused and self._has_records()
 
+    @property
+    def is_urgent(self) -> bool:
+        return self.replica.topic in self.settings.urgent_topics
+
+    def has_urgent_job(self) -> bool:
+        """Return whether the queue's topic is urgent, and has a job that needs nothing but a worker and a permit."""
+        return self.is_urgent and not self.settings.is_paused and self._has_records() and self.has_job()
+
     def has_job(self) -> bool:
         """Finish the offsets without a job, such as markers, and return whether a permit would still be of use."""
         self._finder.pass_gaps(self._clock.wall_ms())
@@ -346,16 +393,34 @@ class Queue:
             if is_limited:
                 self.permits.use(sum(span.end - span.first for span in acquired.spans))
         if self._log.loading is not None:
-            self.loading = self._log.loading
-            self.loading.add_done_callback(self._on_loaded)
+            self._wait_for(self._log.loading)
         elif self._finder.failure is not None:
             self._has_read_failed = True
             self._context.node.loop.call_later(READ_PAUSE_S, self._resume)
+        elif self._finder.is_behind:
+            self._wait_for(self._context.tasks.start(self._catch_up(), "keys of a queue"))
         self._store_if_changed()
         return acquired
 
-    def _on_loaded(self, _load: object) -> None:
-        self.loading = None
+    async def _catch_up(self) -> None:
+        """Read keys and block jobs until a job may run. All queues of the node take turns, with one step in each."""
+        while True:
+            await self._context.wait_for_turn()
+            if not self.is_open:
+                return
+            self._finder.pass_gaps(self._clock.wall_ms())
+            self._store_if_changed()
+            if not self._finder.is_behind:
+                return
+
+    def _wait_for(self, load: "Load") -> None:
+        """Give out no records until `load` has ended."""
+        self.loading = load
+        load.add_done_callback(self._on_loaded)
+
+    def _on_loaded(self, load: object) -> None:
+        if load is self.loading:
+            self.loading = None
         self._on_progress()
 
     def _resume(self) -> None:
@@ -568,7 +633,7 @@ class Queue:
 
     def _last_failure(self, offset: int) -> tuple[str | None, int | None]:
         """Return the worker and the wall time of a dying job's last failure. They are None under a later leader."""
-        if (run := self.core.run_at(offset)) is None or run.past.last_lock is None:
+        if (run := self.core.run_at(offset)) is None or run.past.given_up_ms == NEVER_MS:
             return None, None
         age_ms = int(self._clock.monotonic_ms() - run.past.given_up_ms)
         return self.http_workers.holder_text(run.past.last_lock), self._clock.wall_ms() - age_ms
@@ -612,6 +677,7 @@ class Queue:
             cleared_count=self.letters.cleared_count,
             http_workers=self.current_http_workers(),
             longest_run_ms=core.longest_run_ms(self._clock.monotonic_ms()),
+            blocked_count=core.counts[BLOCKED],
         )
 
     def current_http_workers(self) -> list[HttpWorker]:
@@ -634,7 +700,7 @@ class Queue:
 
 
 def in_turn(queues: list[Queue]) -> list[Queue]:
-    """Return the queues that have work, beginning with the queue that gave out records longest ago.
+    """Return the queues that have work: the urgent ones first, and then those that gave out records longest ago.
 
     A rotation over all partitions would be unfair, because the empty partitions would all pass their turns to the same
     neighbour.
@@ -642,4 +708,6 @@ def in_turn(queues: list[Queue]) -> list[Queue]:
     ready = [queue for queue in queues if queue.has_work()]
     if len(ready) > 1:
         ready.sort(key=lambda queue: queue.turn)
+        if ready[0].settings.urgent_topics:
+            ready.sort(key=lambda queue: not queue.is_urgent)
     return ready

@@ -8,6 +8,7 @@ from broker.calls.broker_calls import BrokerCalls
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, safe_presets
 from broker.groups.share.state import SharedPartition
+from broker.health.conditions import Finding
 from broker.node_context import NodeContext
 from broker.shares import calls
 from broker.shares.context import ShareContext
@@ -46,6 +47,8 @@ class Shares:
         serve(calls.AppendDeadLetters, lambda call: self.leader.append_dead_letters(call))  # noqa: PLW0108 - as above
         serve(calls.ListJobs, lambda call: self.leader.list_jobs(call))  # noqa: PLW0108 - as above
         serve(calls.FindJob, lambda call: self.leader.find_job(call))  # noqa: PLW0108 - as above
+        serve(calls.RunJobsNow, lambda call: self.leader.run_jobs_now(call))  # noqa: PLW0108 - as above
+        serve(calls.CancelJob, lambda call: self.leader.cancel_job(call))  # noqa: PLW0108 - as above
         serve(calls.ReadLetterContents, lambda call: self.leader.read_contents(call))  # noqa: PLW0108 - as above
         serve(calls.ReadDeadLetters, lambda call: self.leader.read_dead_letters(call))  # noqa: PLW0108 - as above
         serve(calls.ReviewLetters, lambda call: self.leader.review_letters(call))  # noqa: PLW0108 - as above
@@ -96,6 +99,9 @@ class Shares:
     @property
     def troubles(self) -> tuple[QueueTrouble, ...]:
         return () if self.running_leader is None else self.running_leader.troubles
+
+    def findings(self) -> list[Finding]:
+        return [] if self.running_leader is None else self.running_leader.findings
 
     async def before_trim(self, topic_id: UUID, partition: int) -> None:
         """Let the partition's queues note which offsets are jobs, so that they can count the jobs lost to a trim."""

@@ -14,7 +14,7 @@ from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, age, count, print_rows
 from kraft_log.api_types import JobData, JobList
 
-LIMIT_MAX: Final = 5_000
+LIMIT_MAX: Final = 10_000
 NAMED_MAX: Final = 5
 
 
@@ -47,8 +47,8 @@ def jobs(
       kraft group jobs senders --state delayed
       kraft group jobs senders -t mails -p 0 -o 47
 
-    The job that has run longest comes first. The list omits undelivered jobs, which kraft group describe counts, and
-    the dead letters, which kraft group retry --dry-run lists. With -o, it finds those too.
+    The job that has run longest comes first, and jobs that wait for their key come last. The list omits new jobs, which
+    kraft group describe counts, and dead letters, which kraft group retry --dry-run lists. With -o, it finds those too.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     answer = HttpClient.of(invocation).api.list_share_group_jobs(
@@ -56,11 +56,16 @@ def jobs(
     )
     if answer["jobs"] or invocation.is_machine_readable:
         print_rows(invocation, _columns(answer), answer["jobs"])
+    check_complete(answer)
+    _advise(invocation, printable(shlex.quote(name)), answer)
+
+
+def check_complete(answer: JobList) -> None:
+    """Raise Failure if the list lacks the jobs of some partitions."""
     if missing := answer["unanswered"]:
         named = ", ".join(missing[:NAMED_MAX]) + (", ..." if len(missing) > NAMED_MAX else "")
         problem = f"the list lacks {count(len(missing), 'partition')} whose leader does not respond ({named})"
         raise Failure(f"{problem}: see kraft status", ExitCode.UNAVAILABLE)
-    _advise(invocation, printable(shlex.quote(name)), answer)
 
 
 def _columns(answer: JobList) -> Columns[JobData]:

@@ -81,6 +81,7 @@ GROUP_RULES: Final = _rules(
             share.auto.offset.reset share.isolation.level share.delivery.count.limit share.retry.delays.ms
             share.record.lock.duration.ms share.renew.acknowledge.enable share.partition.max.record.locks
             errors.deadletterqueue.topic.name errors.deadletterqueue.copy.record.enable share.paused share.rate.limit
+            share.order share.urgent.topics
         """,
         Rule.OWN: """
             consumer.session.timeout.ms consumer.heartbeat.interval.ms

@@ -132,6 +132,14 @@ class Routes:
         )
 
     @route
+    def cancel_share_group_job(self, group: str, body: api_types.ChosenJob) -> Call[None]:
+        """Cancel a delayed or waiting job, which becomes a dead letter.
+
+        The dead letter names the client, and can be retried. The route needs metadata version 9.
+        """
+        return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/jobs:cancel", body=body, shapes=())
+
+    @route
     def check_acls(
         self,
         *,
@@ -1433,7 +1441,7 @@ class Routes:
     ) -> Call[api_types.JobList]:
         """List the running and delayed jobs, or show the state of one record.
 
-        The list leaves out jobs that were never given to a worker. The route needs metadata version 7.
+        The list leaves out the jobs that the queue has not reached. The route needs metadata version 7.
         """
         return build(
             f"GET /v3/clusters/-/share-groups/{segment(group)}/jobs",
@@ -1952,6 +1960,19 @@ class Routes:
             body=body,
             is_repeatable=False,
             shapes=("topic_name cleared_count kept",),
+        )
+
+    @route
+    def run_share_group_jobs_now(self, group: str, body: api_types.RunNowRequest) -> Call[api_types.RunNowResponse]:
+        """Make delayed jobs available now.
+
+        Their next delivery counts as usual. The route needs metadata version 9.
+        """
+        return build(
+            f"POST /v3/clusters/-/share-groups/{segment(group)}/jobs:run-now",
+            body=body,
+            is_repeatable=False,
+            shapes=("available_count skipped",),
         )
 
     @route

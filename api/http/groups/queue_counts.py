@@ -19,13 +19,15 @@ if TYPE_CHECKING:
 class QueueCounts(Answer):
     """The numbers of a share group's jobs by state.
 
-    `lag`, its four parts and the three times are null while a partition's leader does not respond.
+    `lag`, its parts and the three times are null while a partition's leader does not respond.
     """
 
     lag: int | None
     """How many records are not finished: the sum of the waiting, acquired, delayed and dying jobs."""
     waiting_count: int | None
     """How many jobs wait for a worker. Transaction markers and compacted offsets count until the group reaches them."""
+    blocked_count: int | None
+    """How many of the waiting jobs wait for an earlier job with their key, as far as the queue has read them."""
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
@@ -77,6 +79,7 @@ def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
     return QueueCounts(
         lag=lag if is_whole else None,
         waiting_count=lag - acquired - delayed - dying if is_whole else None,
+        blocked_count=sum(one.blocked_count for one in known) if is_whole else None,
         acquired_count=acquired if is_whole else None,
         delayed_count=delayed if is_whole else None,
         dying_count=dying if is_whole else None,

@@ -231,6 +231,12 @@ BY_SUBJECT: Final = {
             ["sharegroup", "topic", "state"],
         ),
         Metric(
+            "kraft_share_group_blocked_jobs",
+            Kind.GAUGE,
+            "The waiting jobs that wait for an earlier job with their key.",
+            ["sharegroup", "topic"],
+        ),
+        Metric(
             "kraft_share_group_oldest_job_age_seconds",
             Kind.GAUGE,
             "The age of the first unfinished record; 0 without one.",

@@ -25,6 +25,7 @@ SERIES_MAX: Final = 1_000
 async def share_families(node: Node, pace: Pace) -> list[Family]:
     lag = Family("kraft_share_group_lag")
     jobs = Family("kraft_share_group_jobs")
+    blocked = Family("kraft_share_group_blocked_jobs")
     age = Family("kraft_share_group_oldest_job_age_seconds")
     lost = Family("kraft_share_group_failed_jobs_total")
     letters = Family("kraft_share_group_dead_letters")
@@ -55,11 +56,12 @@ async def share_families(node: Node, pace: Pace) -> list[Family]:
             lost.add(getattr(counts, f"{end}_count"), labels_of(**names, end=end))
         if counts.lag is not None:
             lag.add(counts.lag, labels_of(**names))
+            blocked.add(counts.blocked_count or 0, labels_of(**names))
             age.add((counts.oldest_age_ms or 0) / 1000, labels_of(**names))
             for state in ("waiting", "acquired", "delayed", "dying"):
                 jobs.add(getattr(counts, f"{state}_count"), labels_of(**names, state=state))
     omitted.add(omitted_count)
-    return [lag, jobs, age, paused, retention, lost, letters, omitted]
+    return [lag, jobs, blocked, age, paused, retention, lost, letters, omitted]
 
 
 def _retention_s(node: Node, name: str) -> float | None:

@@ -30,6 +30,7 @@ LOCK_ENDED: Final = 40909
 NO_DEAD_LETTERS: Final = 40910
 MUST_RELEASE: Final = 40911
 OLD_REQUEST: Final = 40912
+NOT_CANCELLABLE: Final = 40913
 CONSUMER_CONFIG: Final = 42204
 SHOWN_MAX: Final = 249
 """How many characters of a group's or an instance's name an error message repeats."""

@@ -23,18 +23,21 @@ from api.http.protocol.query import SHOWN_MAX, Query
 from api.http.routing.context import context_of
 from api.http.routing.declaration import Responder, route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
-from api.http.shares.dead_letters import CALL_S, DeadLetter, find_job_and_letter
+from api.http.shares.dead_letters import DeadLetter, find_job_and_letter
+from api.http.shares.partition_calls import CALL_S
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.shares.calls import OPEN_WAIT_S, FindJob, JobListing, JobReport, ListJobs
 from broker.shares.job_reports import place_in_list
 from broker.steps import sort
 from metadata.access.acls import Operation, ResourceType
+from metadata.group_configs import SHARE_UNFINISHED_MAX
 from metadata.image import CONTINUITY_METADATA_VERSION
 from metadata.versions import check_version
 from wire.errors import RefusedError
 
-JOBS_MAX: Final = 5_000
+JOBS_MAX: Final = SHARE_UNFINISHED_MAX
+"""The most jobs in a list, which is enough for all unfinished jobs of one partition."""
 LEADER_S: Final = OPEN_WAIT_S + 3.0
 UNSEARCHED: Final = "it is finished or dead: some dead letters have left their topic, or there are too many to search"
 
@@ -73,12 +76,17 @@ class JobData(Answer):
     """The last reason that a worker gave for a failure. Null if the client may not read the group's dead letters."""
     note: str | None
     """What the job waits for besides a free worker, or what its state means."""
+    blocked_by_offset: int | None
+    """For a job that waits for its key, the offset of the job with that key that must finish first."""
     dead_letter: DeadLetter | None
 
 
 class JobList(Answer):
     jobs: list[JobData]
-    """The running jobs with the longest first, the dying, the waiting, and the delayed jobs with the earliest first."""
+    """The running jobs with the longest first, the dying, the waiting, and the delayed jobs with the earliest first.
+
+    Jobs that wait for their key come last.
+    """
     total_count: int
     """How many jobs there would be without `limit`."""
     deliveries_max: int
@@ -104,7 +112,7 @@ async def _at_coordinator(request: web.Request, respond: Responder) -> web.Strea
 async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList]:
     """List the running and delayed jobs, or show the state of one record.
 
-    The list leaves out jobs that were never given to a worker. The route needs metadata version 7.
+    The list leaves out the jobs that the queue has not reached. The route needs metadata version 7.
     """
     node, rights = received.context.node, client_rights()
     with share_errors(received.group_id):
@@ -136,6 +144,7 @@ async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList
             worker=job.worker,
             reason=job.reason if shows_reason else None,
             note=job.note,
+            blocked_by_offset=job.blocked_by_offset,
             dead_letter=None,
         )
 

@@ -17,6 +17,7 @@ from api.http.groups.queue_counts import QueueCounts, counts_of, visible_views
 from api.http.protocol.answers import Answer, Listing, Relationship, Resource
 from api.http.protocol.group_errors import IF_IN_USE, share_errors, share_group_not_found
 from api.http.protocol.long_lists import ListReply, list_reply
+from api.http.routing.context import context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, CLUSTER, SHARE_GROUP
 from api.http.routing.resources import Links
@@ -26,6 +27,8 @@ from broker.groups.share.settings import values_in_force
 from broker.shares.coordinator_driver import PartitionView
 from broker.shares.http_workers import WORKERS_MAX
 from metadata.access.acls import Operation
+from metadata.group_configs import is_ordered
+from metadata.image import Image
 
 PATH: Final = "/share-groups"
 
@@ -41,6 +44,8 @@ class ShareGroupEntry(Resource, tag="KraftShareGroup"):
     """How many of its dead letters wait, in the topics that the client may describe."""
     is_paused: bool
     """Whether the group hands out no jobs, because it has `share.paused`."""
+    is_ordered: bool
+    """Whether the group has `share.order=key`."""
     coordinator_id: int
     consumers: Relationship
     """The link to the group's members."""
@@ -76,6 +81,7 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
 
     lag: int | None
     waiting_count: int | None
+    blocked_count: int | None
     acquired_count: int | None
     delayed_count: int | None
     dying_count: int | None
@@ -95,7 +101,7 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     partitions: list[SharePartitionData]
 
 
-def _entry(links: Links, facts: GroupFacts) -> ShareGroupEntry:
+def _entry(links: Links, image: Image, facts: GroupFacts) -> ShareGroupEntry:
     name = quote(facts.consumer_group_id, safe="")
     return ShareGroupEntry(
         metadata=links.metadata(f"{PATH}/{name}"),
@@ -106,6 +112,7 @@ def _entry(links: Links, facts: GroupFacts) -> ShareGroupEntry:
         workers_count=facts.workers_count,
         dead_count=facts.dead_count,
         is_paused=facts.is_paused,
+        is_ordered=is_ordered(image.group_configs.get(facts.consumer_group_id, {})),
         coordinator_id=facts.coordinator_id,
         consumers=links.relationship(f"/consumer-groups/{name}/consumers"),
         configs=links.relationship(f"/groups/{name}/configs"),
@@ -122,8 +129,8 @@ def _entry(links: Links, facts: GroupFacts) -> ShareGroupEntry:
 async def list_share_groups(request: web.Request, query: GroupQuery) -> ListReply[ShareGroupList]:
     """List the share groups, in pages if you give a `limit`."""
     page, following = await list_facts(request, query, PATH, GroupType.SHARE)
-    links = Links(request)
-    return await links.reply(ShareGroupList, PATH, (_entry(links, one) for one in page), following=following)
+    links, image = Links(request), context_of(request).node.image
+    return await links.reply(ShareGroupList, PATH, (_entry(links, image, one) for one in page), following=following)
 
 
 @route(
@@ -151,7 +158,7 @@ async def get_share_group(received: GroupRequest) -> ListReply[ShareGroupData]:
         )
         for view in views
     )
-    entry = _entry(Links(received.request), facts_of(group, node.broker_id))
+    entry = _entry(Links(received.request), node.image, facts_of(group, node.broker_id))
     described = ShareGroupData(
         **structs.asdict(entry) | structs.asdict(counts_of(views, now_ms)),
         presets=group.presets or {},

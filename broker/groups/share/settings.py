@@ -34,6 +34,8 @@ class ShareSettings(NamedTuple):
     copies_record: bool
     is_paused: bool
     rate_per_s: float | None
+    is_ordered: bool
+    urgent_topics: frozenset[str]
 
 
 def safe_presets(group_id: str) -> Presets:
@@ -80,4 +82,6 @@ def settings_of(values: Mapping[str, str]) -> ShareSettings:
         copies_record=values[keys.DEAD_LETTER_COPY] == "true",
         is_paused=keys.is_paused(values),
         rate_per_s=parse_rate(values[keys.SHARE_RATE_LIMIT]),
+        is_ordered=keys.is_ordered(values),
+        urgent_topics=frozenset(keys.urgent_topics(values)),
     )

@@ -35,6 +35,11 @@ class RecordState(IntEnum):
     """A worker has rejected the record, which waits to be copied to the dead letters."""
     EXHAUSTED = 4
     """The record has used up its deliveries, and waits to be copied to the dead letters."""
+    BLOCKED = -1
+    """The record waits for another record with its key. Only a leader's memory has this state: it stores AVAILABLE.
+
+    The number is below `REJECTED`, and is also the index of the last entry of a list that has one for each state.
+    """
 
 
 class Verdict(IntEnum):

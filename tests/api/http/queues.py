@@ -7,7 +7,7 @@ from broker.replication.replica import ACKS_ALL
 from tests.api.http.real_groups import C
 from tests.waiting import until
 from wire.markers import Marker
-from wire.record_batch import build_batch
+from wire.record_batch import Compression, build_batch
 
 _numbers = itertools.count()
 _producer_ids = itertools.count(1000)
@@ -40,6 +40,20 @@ class HttpQueue:
     async def produce(self, *values, partition=0):
         await self.api.produce(self.name, partition, *values)
 
+    async def produce_keyed(self, *values, compression=Compression.NONE):
+        """Write one batch to partition 0. A value's first letter is its key, and `-` stands for no key."""
+        records = [(None if value[0] == "-" else value[0].encode(), value.encode(), (), 1) for value in values]
+        replica = self.api.cluster.leader(self.topic).node.replica(self.topic.topic_id, 0)
+        await replica.append(build_batch(records, compression=compression), acks=ACKS_ALL, timeout_ms=60_000)
+
+    def at_leader(self):
+        return self.api.cluster.leader(self.topic).node.shares.leader.queue(self.name, (self.topic.topic_id, 0))
+
+    async def job(self, offset):
+        answer = await self.api("GET", f"{self.path}/jobs", params={"partition": 0, "offset": offset}, node=2)
+        assert 200 == answer.status, answer
+        return answer.body["jobs"][0]
+
     async def ask(self, max_records=10, *, node=1, headers=None, **fields):
         body = {"topics": [self.name], "max_records": max_records, **fields}
         return await self.api("POST", f"{self.path}/records:acquire", json=body, node=node, headers=headers)
@@ -69,6 +83,10 @@ class HttpQueue:
 
     async def dead_letters(self):
         return (await self.api.fetch(f"dlq.{self.name}")).body["records"]
+
+
+def values(records):
+    return [record["value"]["data"] for record in records]
 
 
 def deliveries(records):

@@ -155,6 +155,15 @@ async def test_q8_a_member_gets_no_job_of_a_paused_queue_and_only_as_many_as_the
     assert 1 == found[1]
 
 
+async def test_q9_a_member_gets_one_job_of_each_key_at_a_time(node):
+    queue = await HttpQueue(node).create(share_order="key", **EARLIEST)
+    await queue.produce_keyed("a1", "a2", "b1", "a3", "-", compression=Compression.GZIP)
+    member = await join(queue)
+    assert {0: 1, 2: 1, 4: 1} == await member.fetch(wait_ms=30_000)
+    assert {0: 2} == await member.fetch((0, 0, RELEASE))
+    assert {1: 1} == await member.fetch((0, 0, ACCEPT))
+
+
 async def test_one_setting_gives_the_presets_to_new_groups_of_kafka_clients(node):
     earlier, queue = await HttpQueue(node).create(), await HttpQueue(node).create("old")
     await join(earlier)

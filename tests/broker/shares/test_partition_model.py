@@ -10,7 +10,7 @@ from broker.coordination.versioned import decode_versioned, encode_versioned
 from broker.groups.share.state import RecordState, ShareState, StoredRange, Verdict
 from broker.shares.partition import LOST_DELIVERIES_MAX, JobCount, Limits, Lock, SharePartition
 
-AVAILABLE, ACQUIRED, DELAYED, REJECTED, EXHAUSTED = RecordState
+AVAILABLE, ACQUIRED, DELAYED, REJECTED, EXHAUSTED, BLOCKED = RecordState
 WALL_MS = 1_800_000_000_000
 MEMBERS = ("a", "b", None)
 

@@ -1,0 +1,62 @@
+"""Carries out an operator's actions on single jobs, at the leader of their partition: run now, and cancel.
+
+Each action names the delivery count that the operator saw. A job that has been delivered since is left alone, so a
+repeated request can't skip the job's next delay (P4). No lock is touched, so workers may run meanwhile.
+"""
+
+from typing import Final
+
+from broker.shares.calls import CancelJob, RunJobsNow
+from broker.shares.dead_letters import CANCELLED_BY, REASON_LENGTH_MAX
+from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, REJECTED, SharePartition
+from broker.shares.queue import Queue
+from broker.steps import Pace
+from metadata.group_configs import DEAD_LETTER_TOPIC
+
+NO_DEAD_LETTERS: Final = f"the queue has no dead-letter queue, so the job would be lost: set {DEAD_LETTER_TOPIC}"
+
+
+async def run_jobs_now(queue: Queue, call: RunJobsNow) -> dict[int, str]:
+    """End the delays of these jobs, and store that. Return why, by offset, for each job that was left alone."""
+    problems, pace = {}, Pace()
+    for offset, delivery_count in call.jobs:
+        await pace.pause_if_due()
+        if not queue.is_open:
+            raise queue.unavailable_error()
+        run = queue.core.run_at(offset)
+        if run is not None and run.state is DELAYED and run.delivery_count == delivery_count:
+            queue.core.end_delay(offset)
+        else:
+            problems[offset] = _problem(queue.core, offset, delivery_count)
+    await queue.store()
+    return problems
+
+
+async def cancel_job(queue: Queue, call: CancelJob, now_ms: float) -> str | None:
+    """Reject a delayed or waiting job in the operator's name, and store that. Return None, or why nothing was done."""
+    core, offset, problem = queue.core, call.offset, None
+    run = core.run_at(offset)
+    if not core.limits.has_dead_letters:
+        problem = NO_DEAD_LETTERS
+    elif run is None or run.state not in (DELAYED, AVAILABLE, BLOCKED) or run.delivery_count != call.delivery_count:
+        problem = _problem(core, offset, call.delivery_count)
+    else:
+        failure = queue.letters.reason(offset)
+        reason = CANCELLED_BY + call.operator + (f"; its last failure: {failure}" if failure else "")
+        queue.letters.note_reason([offset], reason[:REASON_LENGTH_MAX])
+        core.cancel(offset, now_ms)
+    await queue.store()
+    return problem
+
+
+def _problem(core: SharePartition, offset: int, delivery_count: int) -> str:
+    """Describe a job that is not in the state that an action needs."""
+    if (run := core.run_at(offset)) is None:
+        return "it is finished or dead" if offset < core.next_offset else "the queue has not reached it yet"
+    if run.state is ACQUIRED:
+        return "it is running"
+    if run.state >= REJECTED:
+        return "it is becoming a dead letter"
+    if run.delivery_count != delivery_count:
+        return f"its delivery count is {run.delivery_count}, not {delivery_count}"
+    return "it is waiting, not delayed"

@@ -1,0 +1,270 @@
+"""Ordered queues, urgent topics and an operator's actions on single jobs, on real nodes (Q5, Q9)."""
+
+import asyncio
+
+import pytest
+import pytest_asyncio
+from structlog.testing import capture_logs
+
+from api.http.shares import job_actions
+from broker.health.conditions import Condition
+from broker.shares import leader
+from broker.shares.context import ShareContext
+from cli.jobs import job_actions as commands
+from cli.main import run
+from tests.api.http.queues import HttpQueue, deliveries, values
+from tests.api.http.real_groups import C, group_cluster
+from tests.waiting import until
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+HOUR_MS = 3_600_000
+WAIT = {"timeout": 30_000}
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def nodes(tmp_path_factory):
+    settings = ["broker.session.timeout.ms=60000", "broker.heartbeat.interval.ms=100"]
+    async with group_cluster(tmp_path_factory.mktemp("ordered"), size=3, replicas=1, settings=settings) as api:
+        yield api
+
+
+@pytest.fixture
+def kraft(nodes, capfd):
+    async def call(*arguments):
+        capfd.readouterr()
+        server = f"127.0.0.1:{nodes.cluster.nodes[0].http.port}"
+        with capture_logs():  # of the nodes, which would mix with the command's output
+            code = await asyncio.to_thread(run, [*map(str, arguments), "-b", server])
+        return code, " ".join("".join(capfd.readouterr()).split())
+
+    return call
+
+
+async def ordered(nodes, *jobs, **settings):
+    queue = await HttpQueue(nodes).create(share_order="key", **settings)
+    await queue.produce_keyed(*jobs)
+    return queue
+
+
+def reopen(queue):
+    """Have the leader forget its memory and open the stored state, as a new leader does."""
+    queue.at_leader().close_as_follower()
+
+
+def chosen(queue, offset, delivery_count):
+    return {"topic_name": queue.name, "partition_id": 0, "offset": offset, "delivery_count": delivery_count}
+
+
+async def cancel(queue, offset, delivery_count):
+    return await queue.api("POST", f"{queue.path}/jobs:cancel", json=chosen(queue, offset, delivery_count), node=3)
+
+
+async def run_now(queue, *jobs):
+    body = {"jobs": [chosen(queue, *job) for job in jobs]}
+    return (await queue.api("POST", f"{queue.path}/jobs:run-now", json=body, node=3)).body
+
+
+# ---- the order of each key
+
+
+async def test_q9_a_failing_job_blocks_only_its_key_also_under_the_next_leader(nodes):
+    queue = await ordered(nodes, "a1", "b1", "a2", "b2", "-1", "-2", "a3")
+    a1, *others = held = await queue.acquire(**WAIT)
+    assert ["a1", "b1", "-1", "-2"] == values(held)
+    await queue.acknowledge("release", [a1], delay_ms=HOUR_MS)
+    await queue.acknowledge("accept", others)
+    reopen(queue)
+    assert ["b2"] == values(await queue.acquire(**WAIT))
+    assert [] == await queue.acquire()
+
+    await queue.described(lag=4, waiting_count=2, blocked_count=2)
+    listed = (await nodes("GET", f"{queue.path}/jobs")).body["jobs"]
+    assert [(3, "running", None), (0, "delayed", None), (2, "waiting", 0), (6, "waiting", 0)] == [
+        (job["offset"], job["state"], job["blocked_by_offset"]) for job in listed
+    ]
+    assert "it waits for offset 0, which has the same key" == listed[-1]["note"]
+
+
+async def test_q9_a_retried_dead_letter_waits_for_its_keys_locked_job_and_then_goes_first(nodes):
+    queue = await ordered(nodes, "a1", "a2", "a3", "a4", share_partition_max_record_locks=2)
+    await queue.acknowledge("reject", await queue.acquire(**WAIT))
+    a2 = await queue.acquire(lock_ms=HOUR_MS, **WAIT)
+    await queue.acknowledge("renew", a2)
+    assert 1 == (await nodes("POST", f"{queue.path}/dead-letters:retry", json={})).body["cleared_count"]  # at the limit
+    assert [] == await queue.acquire()
+    reopen(queue)
+    assert [] == await queue.acquire()
+    await queue.acknowledge("accept", a2)
+    assert ["a1"] == values(await queue.acquire(**WAIT))
+
+
+async def test_q9_the_order_can_be_switched_on_and_off_while_jobs_are_locked(nodes):
+    queue = await HttpQueue(nodes).create()
+    await queue.produce_keyed("a1", "a2", "a3", "a4")
+    a1, a2 = await queue.acquire(2, **WAIT)
+    await queue.configure(share_order="key")
+    await queue.acknowledge("accept", [a1])
+    assert [] == await queue.acquire()
+    await queue.acknowledge("accept", [a2])
+    assert ["a3"] == values(await queue.acquire(**WAIT))
+    await queue.configure(share_order="none")
+    assert ["a4"] == values(await queue.acquire(**WAIT))
+
+
+async def test_q9_a_long_line_is_read_in_steps_and_a_job_behind_it_is_found(nodes, monkeypatch):
+    queue = await ordered(nodes, *["a"] * 9_000, "b", share_partition_max_record_locks=10_000)
+    steps, wait_for_turn = [], ShareContext.wait_for_turn
+    monkeypatch.setattr(ShareContext, "wait_for_turn", lambda context: steps.append(1) or wait_for_turn(context))
+    first = await queue.acquire(1, **WAIT)
+    assert ["a"] == values(first)
+    await queue.acknowledge("release", first, delay_ms=HOUR_MS)
+    for _ in range(2):
+        steps.clear()
+        assert ["b"] == values(await queue.acquire(1, **WAIT))
+        assert steps
+        reopen(queue)
+
+
+async def test_health_and_a_metric_show_blocked_jobs_that_fill_the_limit(nodes, monkeypatch, kraft):
+    queue = await ordered(nodes, "a1", "a2", "a3", "b1", share_partition_max_record_locks=3)
+    await queue.acknowledge("release", await queue.acquire(**WAIT), delay_ms=HOUR_MS)
+    assert (await queue.job(3))["note"].endswith("allows, and 2 of them wait for their key")
+    assert "WAITING BLOCKED ACQUIRED" in (await kraft("group", "describe", queue.name, "--format", "wide"))[1]
+    lines = []
+    for node in nodes.cluster.running_nodes:
+        await node.shares.coordinator.watch()
+        lines += (await nodes("GET", "/metrics", node=node.broker_id)).body.decode().splitlines()
+    assert f'kraft_share_group_blocked_jobs{{sharegroup="{queue.name}",topic="{queue.name}"}} 2' in lines
+
+    def warnings():
+        found = (one for node in nodes.cluster.running_nodes for one in node.health().findings)
+        return [one for one in found if one.condition is Condition.JOBS_BLOCKED and f"{queue.name!r}" in one.text]
+
+    shares = nodes.cluster.leader(queue.topic).node.shares
+    await shares.leader.sweep()
+    assert [] == warnings()
+    monkeypatch.setattr(leader, "BLOCKED_SHOWN_AFTER_MS", 0)
+    await shares.leader.sweep()
+    await until(lambda: len(warnings()) == 3)
+    await queue.configure(share_order="none")
+    await shares.leader.sweep()
+    await until(lambda: not warnings())
+
+
+async def test_adding_partitions_warns_only_if_an_ordered_queue_reads_the_topic(nodes, kraft):
+    queue = await ordered(nodes, "a1")
+    await queue.acquire(**WAIT)
+    code, printed = await kraft("topic", "add-partitions", queue.name, "-n", 1)
+    assert (0, True) == (code, f"lose their order in queue '{queue.name}'" in printed), printed
+    await queue.configure(share_order="none")
+    assert "Warning" not in (await kraft("topic", "add-partitions", queue.name, "-n", 1))[1]
+
+
+# ---- urgent topics
+
+
+@pytest.mark.parametrize("rate", ["", "40/s"])
+async def test_urgent_jobs_at_any_leader_go_before_other_jobs(nodes, rate):
+    bulk, urgent = [await HttpQueue(nodes).create(partitions=3) for _ in range(2)]
+    await bulk.configure(share_urgent_topics=f"absent, {urgent.name}", share_rate_limit=rate)
+    both = {"topics": [bulk.name, urgent.name], **WAIT}
+    for partition in range(3):
+        await bulk.produce(*["bulk"] * 4, partition=partition)
+    assert ["bulk"] == values(await bulk.acquire(1, **both))
+    await until(lambda: bulk.at_leader().is_open)
+    for partition in 0, 0, 0, 1, 1, 2:
+        await urgent.produce("urgent", partition=partition)
+    received = [value for _ in range(7) for value in values(await bulk.acquire(1, **both))]
+    assert ["urgent"] * 6 + ["bulk"] == received
+
+
+async def test_a_blocked_urgent_job_holds_no_other_job_back(nodes):
+    bulk, urgent = await ordered(nodes, "b1", share_rate_limit="100/s"), await HttpQueue(nodes).create()
+    await bulk.configure(share_urgent_topics=urgent.name)
+    await urgent.produce_keyed("u1", "u2")
+    both = {"topics": [bulk.name, urgent.name], **WAIT}
+    assert ["u1", "b1"] == [value for _ in range(2) for value in values(await bulk.acquire(1, **both))]
+
+
+# ---- actions on one job
+
+
+async def test_q5_run_now_ends_one_delay_and_a_second_copy_does_not_end_the_next(nodes):
+    queue = await HttpQueue(nodes).create("a", "b", "c", share_retry_delays_ms=HOUR_MS)
+    await queue.acknowledge("release", await queue.acquire(2, **WAIT))
+    with capture_logs() as logged:
+        response = await run_now(queue, (1, 1), (2, 0))
+    assert (1, ["the queue has not reached it yet"]) == (
+        response["available_count"],
+        [job["problem"] for job in response["skipped"]],
+    )
+    audited = [
+        (one["change"], one["count"], one["jobs"][0]) for one in logged if one["event"] == "administrative change"
+    ]
+    assert [("run jobs now", 1, f"{queue.name}-0@1")] == audited
+    reopen(queue)
+    again = await queue.acquire(1, **WAIT)
+    assert [("b", 2)] == deliveries(again)
+    await queue.acknowledge("release", again)
+    assert "its delivery count is 2, not 1" == (await run_now(queue, (1, 1)))["skipped"][0]["problem"]
+    await queue.described(delayed_count=2)
+
+
+async def test_a_cancelled_job_frees_its_key_and_is_a_dead_letter_that_names_the_operator(nodes):
+    queue = await ordered(nodes, "a1", "a2", "a3")
+    await queue.acknowledge("release", await queue.acquire(**WAIT), delay_ms=HOUR_MS, reason="no stock")
+    with capture_logs() as logged:
+        assert [204, 204] == [(await cancel(queue, 1, 0)).status, (await cancel(queue, 0, 1)).status]
+    assert ["cancel job"] * 2 == [one["change"] for one in logged if one["event"] == "administrative change"]
+    last = await queue.acquire(**WAIT)
+    assert ["a3"] == values(last)
+    assert 204 == (await cancel(queue, 0, 1)).status  # a second copy
+    await queue.described(dead_count=2)
+    assert "cancelled by User:ANONYMOUS from 127.0.0.1; its last failure: no stock" == (await queue.job(0))["reason"]
+
+    await queue.acknowledge("accept", last)
+    await nodes("POST", f"{queue.path}/dead-letters:retry", json={})
+    assert [("a1", 1)] == deliveries(await queue.acquire(**WAIT))
+
+
+async def test_a_refused_cancel_says_why_and_changes_nothing(nodes):
+    queue = await HttpQueue(nodes).create("running", "done", "dead", "delayed", "new")
+    _, done, dead, delayed = await queue.acquire(4, **WAIT)
+    for verdict, job in ("accept", done), ("reject", dead), ("release", delayed):
+        await queue.acknowledge(verdict, [job], delay_ms=HOUR_MS)
+    before = await queue.described(dead_count=1)
+    problems = "it is running", "it is finished or dead", "it is finished or dead", "is 1, not 0", "not reached it yet"
+    for offset, problem in enumerate(problems):
+        refused = (await cancel(queue, offset, int(offset < 3))).body
+        assert (40913, True) == (refused["error_code"], refused["message"].endswith(problem)), refused
+    await queue.configure(errors_deadletterqueue_topic_name="")
+    refused = (await cancel(queue, 3, 1)).body
+    assert (40910, True) == (refused["error_code"], "would be lost" in refused["message"])
+    await queue.described(**{name: before[name] for name in ("lag", "dead_count", "dropped_count")})
+    assert (
+        404 == (await nodes("POST", f"{queue.path}/jobs:cancel", json=chosen(queue, 0, 1) | {"partition_id": 9})).status
+    )
+
+
+async def test_the_actions_wait_for_metadata_version_9(nodes, monkeypatch):
+    monkeypatch.setattr(job_actions, "METADATA_V9", 99)
+    assert "upgrade" in (await nodes("POST", f"{C}/share-groups/any/jobs:run-now", json={"jobs": []})).body["message"]
+
+
+async def test_the_commands_run_and_cancel_jobs_and_name_the_state_of_any_other_job(nodes, kraft, monkeypatch):
+    queue = await HttpQueue(nodes).create("a", "b", "c", partitions=2, share_retry_delays_ms=HOUR_MS)
+    await queue.produce("d", "e", partition=1)
+    for _ in range(5):
+        await queue.acknowledge("release", await queue.acquire(1, **WAIT))
+    job = queue.name, "-t", queue.name, "-p", 0, "-o"
+    assert (0, "Made 1 delayed job available.") == await kraft("group", "run-now", *job, 0)
+    code, printed = await kraft("group", "run-now", *job, 0)
+    assert (4, True) == (code, "is waiting, not delayed" in printed), printed
+    assert 0 == (await kraft("group", "cancel", *job, 1))[0]
+    await queue.described(dead_count=1)
+    code, printed = await kraft("group", "cancel", *job, 1)
+    assert (4, True) == (code, "is dead, so it can't be cancelled" in printed), printed
+    assert 2 == (await kraft("group", "run-now", queue.name))[0]
+    monkeypatch.setattr(commands, "LIMIT_MAX", 2)  # so that the jobs are listed for each partition
+    assert (0, "Made 3 delayed jobs available.") == await kraft("group", "run-now", queue.name, "--all")
+    await queue.described(delayed_count=0, waiting_count=4)
