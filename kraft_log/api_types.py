@@ -144,6 +144,11 @@ class AcknowledgeRequest(TypedDict):
 
     A dead letter gets the job's last reason, cut to 500 characters.
     """
+    traceback: NotRequired[str | None]
+    """The stack trace for the dead letters of the rejected jobs, and of the released jobs at their last delivery.
+
+    Send it only if the acquire's `traceback_bytes_max` was above 0. A dead letter gets that much of its end.
+    """
     is_ordinary_failure: NotRequired[bool]
     """Set this if the released jobs have failed without harm to their worker, as with an exception that it has
     caught.
@@ -250,6 +255,8 @@ class AcquiredRecords(TypedDict):
     """Whether the response's only job is at its last delivery and may crash its worker. Run no other job beside it."""
     is_paused: bool
     """Whether the queue is paused. Keep asking: a waiting request gets jobs as soon as the queue is resumed."""
+    traceback_bytes_max: int
+    """How much of an acknowledgement's `traceback` the dead letters of these records would keep. If 0, send none."""
 
 
 class VoterChangeData(TypedDict):
@@ -2403,6 +2410,8 @@ class DeadLetter(TypedDict):
     """The worker at which the job has failed last."""
     failure_timestamp: int | None
     """When the job was given up, in ms since 1970."""
+    traceback: str | None
+    """The end of the stack trace that the last worker has sent, up to 8 KiB."""
 
 
 class DeadLetterList(TypedDict):

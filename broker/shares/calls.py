@@ -194,6 +194,8 @@ class AcquiredJobs(Struct, frozen=True, array_like=True):
     deliveries_max: int
     may_have_neighbours: bool = False
     """Whether the records may run beside other jobs even at their last delivery. Release 0.4.0 does not send this."""
+    keeps_traceback: bool = False
+    """Whether the dead letter of such a record would get a traceback. It is False before metadata version 9."""
 
     @property
     def must_run_alone(self) -> bool:
@@ -261,6 +263,8 @@ class SettleJobs(BrokerCall[list[Unsettled]], frozen=True, array_like=True):
     worker: WorkerName | None = None
     is_ordinary_failure: bool = False
     """Whether the released jobs have failed without harm to their worker. It is False before metadata version 7."""
+    traceback: str | None = None
+    """The traceback for the dead letters of the jobs that this call gives up."""
 
 
 class GiveBackJobs(BrokerCall[None], frozen=True, array_like=True):
@@ -383,6 +387,7 @@ class LetterContent(Struct, frozen=True, array_like=True):
     value: tuple[bytes, int] | None = None
     worker: str | None = None
     failed_at_ms: int | None = None
+    traceback: str | None = None
 
 
 class ReadLetterContents(BrokerCall[tuple[LetterPage, dict[int, LetterContent]]], frozen=True, array_like=True):

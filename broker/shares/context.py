@@ -7,6 +7,7 @@ from broker.calls.messages import Answer, BrokerCall
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
 from broker.node_context import NodeContext
+from broker.shares.tracebacks import Tracebacks
 from metadata.image import (
     CONTINUITY_METADATA_VERSION,
     LONGEVITY_METADATA_VERSION,
@@ -27,6 +28,7 @@ class ShareContext:
         self.groups = groups
         self.calls = calls
         self.tasks = node.tasks.child()
+        self.tracebacks = Tracebacks()
         self._parsed: tuple[object, ShareSettings] | None = None
         """The last result of `settings_of_group`, with what it was made from."""
         self._turn = asyncio.Lock()

@@ -31,6 +31,7 @@ OWN_HEADER_PREFIX: Final = b"__dlq.original."
 APPEND_TIMEOUT_MS: Final = 5_000
 GRACE_S: Final = 1.0
 REASON_LENGTH_MAX: Final = 500
+TRACEBACK_BYTES_MAX: Final = 8 * 1024
 PAGE_BYTES: Final = 256 * 1024
 PAGE_OFFSETS: Final = 500
 SHOWN_BYTES_MAX: Final = 512
@@ -70,15 +71,22 @@ class Facts(NamedTuple):
     """The letter's number and the text of its seal header, or None if the letter gets no seal."""
     worker: str | None = None
     failed_at_ms: int | None = None
+    traceback: str | None = None
+
+
+def shortened_traceback(text: str) -> str:
+    """Return the end of a traceback, which names the exception, in at most `TRACEBACK_BYTES_MAX` bytes of UTF-8."""
+    return text[-TRACEBACK_BYTES_MAX:].encode(errors="replace")[-TRACEBACK_BYTES_MAX:].decode(errors="ignore")
 
 
 def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies_record: bool) -> Letter:
     """Build the dead letter for a record, which is given as `JobBatch.record` returns it.
 
-    The letter has the record's key and value only if `copies_record` is set. Raises RefusedError(INVALID_RECORD).
+    The letter has the record's key and value, and a traceback that may quote them, only if `copies_record` is set.
+    Raises RefusedError(INVALID_RECORD).
     """
     timestamp_ms, fields = record
-    offset, delivery_count, state, reason, seal, worker, failed_at_ms = facts
+    offset, delivery_count, state, reason, seal, worker, failed_at_ms, traceback = facts
     try:
         key_bytes, at = read_varint(fields, 0)
         value_bytes, at = read_varint(fields, at + max(key_bytes, 0))
@@ -96,6 +104,7 @@ def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies
         "message": "an operator has cancelled the job" if is_cancelled else MESSAGES[state],
     }
     optional = {"reason": reason, "worker": worker and worker[:REASON_LENGTH_MAX], "timestamp": failed_at_ms}
+    optional["traceback"] = traceback if copies_record else None
     added |= {name: value for name, value in optional.items() if value is not None}
     if seal is not None:
         added = {"seal": seal[1], **added}
@@ -232,4 +241,5 @@ def _content_of(record: Record, facts: dict[str, str]) -> LetterContent:
     key, value = (None if part is None else (part[:SHOWN_BYTES_MAX], len(part)) for part in (record.key, record.value))
     worker, time_text = facts.get("worker", "")[:REASON_LENGTH_MAX], facts.get("timestamp", "")
     is_time = time_text.isdecimal() and len(time_text) <= 13  # any writer of the topic may have made the header up
-    return LetterContent(key, value, worker or None, int(time_text) if is_time else None)
+    traceback = shortened_traceback(facts.get("traceback", ""))
+    return LetterContent(key, value, worker or None, int(time_text) if is_time else None, traceback or None)

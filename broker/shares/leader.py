@@ -59,6 +59,7 @@ from broker.shares.partition import BLOCKED, NEVER_MS
 from broker.shares.permits import Permits
 from broker.shares.queue import Queue, in_turn
 from broker.shares.state_writer import StateWriter
+from broker.shares.tracebacks import Tracebacks
 from broker.steps import Pace, collect, runs
 from metadata.broker_reports import QUEUES_NAMED_MAX, QueueTrouble
 from metadata.delta import Delta
@@ -248,7 +249,12 @@ class ShareLeader:
                 queue.deliver(one)
                 lock, spans = one.lock, list[tuple[int, int, int]](one.spans)
                 queue.http_workers.note(call.worker, queue.used_ms, (lock.epoch, lock.number))
-                limits = lock.duration_ms, queue.settings.deliveries_max, not budget.must_run_alone
+                limits = (
+                    lock.duration_ms,
+                    queue.settings.deliveries_max,
+                    not budget.must_run_alone,
+                    queue.keeps_tracebacks,
+                )
                 jobs.append(
                     AcquiredJobs(queue.partition, (lock.epoch, lock.number), spans, b"".join(one.batches), *limits)
                 )
@@ -275,7 +281,8 @@ class ShareLeader:
             if isinstance(queue, Queue) and queue.is_open:
                 now_ms = queue.end_due_locks()
                 if verdict in (Verdict.RENEW, Verdict.RELEASE, Verdict.REJECT):
-                    _note_worker(queue, call, Settlement(partition, lock_id, verdict, first, end), now_ms)
+                    settlement = Settlement(partition, lock_id, verdict, first, end)
+                    _note_worker(queue, call, settlement, self._context.tracebacks, now_ms)
                 judgement = (first, end), lock_id, Verdict(verdict), now_ms, call.delay_ms
                 ended.append(queue.core.settle_by_lock(*judgement, is_ordinary_failure=call.is_ordinary_failure))
                 # Write even if the verdict has failed. The lock may come from a later leader, and only a write shows
@@ -431,8 +438,8 @@ class ShareLeader:
                 queue.close_as_follower()
 
 
-def _note_worker(queue: Queue, call: SettleJobs, settlement: Settlement, now_ms: float) -> None:
-    """Note which worker holds a lock, and the reason that the worker gives for its failed jobs.
+def _note_worker(queue: Queue, call: SettleJobs, settlement: Settlement, tracebacks: Tracebacks, now_ms: float) -> None:
+    """Note which worker holds a lock, and the reason and traceback that the worker gives for its failed jobs.
 
     Offsets that do not have the settlement's lock any more are ignored (Q3).
     """
@@ -442,6 +449,13 @@ def _note_worker(queue: Queue, call: SettleJobs, settlement: Settlement, now_ms:
         queue.http_workers.note(call.worker, now_ms, lock_id)
         if call.reason and settlement.verdict != Verdict.RENEW:
             queue.letters.note_reason(offsets, call.reason)
+        if (
+            call.traceback
+            and queue.keeps_tracebacks
+            and queue.core.gives_up(offsets.start, Verdict(settlement.verdict))
+        ):
+            for offset in offsets:
+                tracebacks.note((queue.group_id, queue.partition, offset, lock_id), call.traceback)
 
 
 def _troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:

@@ -444,6 +444,11 @@ class SharePartition:
         self._release(runs, now_ms, 0)
         return bool(runs)
 
+    def gives_up(self, offset: int, verdict: Verdict) -> bool:
+        """Return whether this verdict on a locked record would be its final failure."""
+        is_last = (run := self.run_at(offset)) is not None and run.delivery_count >= self.limits.deliveries_max
+        return verdict is Verdict.REJECT or (verdict is Verdict.RELEASE and is_last)
+
     def _settle(self, runs: list[Run], verdict: Verdict, now_ms: float, delay_ms: int | None) -> None:
         if verdict is Verdict.ACCEPT:
             self._remove(runs)

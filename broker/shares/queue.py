@@ -46,6 +46,7 @@ from broker.shares.partition import (
 )
 from broker.shares.permits import OFFER_S, Permits, Waiter
 from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
+from broker.shares.tracebacks import Delivery
 from metadata.group_configs import SHARE_UNFINISHED_MAX
 from runtime.background.backoff import Backoff
 from runtime.background.timer import Timer
@@ -560,6 +561,16 @@ class Queue:
         """
         return max(0, self.core.dead_count - self.letters.waiting_count)
 
+    @property
+    def keeps_tracebacks(self) -> bool:
+        return self.settings.copies_record and self.core.limits.has_dead_letters and self._context.has_version_9
+
+    def _last_delivery(self, offset: int) -> Delivery | None:
+        """Name the delivery in which a dying job was given up, if this leader has seen that."""
+        if (run := self.core.run_at(offset)) is None or (lock := run.past.last_lock) is None:
+            return None
+        return self.group_id, self.partition, offset, (lock.epoch, lock.number)
+
     def _copy_dead_letters(self) -> None:
         if self._copying is None and self.is_open and self._dying_count:
             self._copying = self._context.tasks.start(self._copy_all(), "dead letters")
@@ -596,6 +607,7 @@ class Queue:
             for offset, letter in letters.items():
                 if letter.number is not None and self.core.is_unfinished(offset):
                     self.letters.add(letter.number, offset)
+                self._context.tracebacks.forget(self._last_delivery(offset))
                 self.core.finish_dead_letters(offset, offset + 1)
             self.changed()
         elif self._log.loading is not None:
@@ -631,12 +643,13 @@ class Queue:
                         jobs.drop(offset, offset + 1, unreadable)
         return letters
 
-    def _last_failure(self, offset: int) -> tuple[str | None, int | None]:
-        """Return the worker and the wall time of a dying job's last failure. They are None under a later leader."""
+    def _last_failure(self, offset: int) -> tuple[str | None, int | None, str | None]:
+        """Return the worker, wall time and traceback of a dying job's last failure. A later leader knows none."""
         if (run := self.core.run_at(offset)) is None or run.past.given_up_ms == NEVER_MS:
-            return None, None
+            return None, None, None
         age_ms = int(self._clock.monotonic_ms() - run.past.given_up_ms)
-        return self.http_workers.holder_text(run.past.last_lock), self._clock.wall_ms() - age_ms
+        traceback = self._context.tracebacks.get(self._last_delivery(offset))
+        return self.http_workers.holder_text(run.past.last_lock), self._clock.wall_ms() - age_ms, traceback
 
     # ---- for operators
 

@@ -48,7 +48,8 @@ def jobs(
       kraft group jobs senders -t mails -p 0 -o 47
 
     The job that has run longest comes first, and jobs that wait for their key come last. The list omits new jobs, which
-    kraft group describe counts, and dead letters, which kraft group retry --dry-run lists. With -o, it finds those too.
+    kraft group describe counts, and dead letters, which kraft group retry --dry-run lists. With -o, it finds those too,
+    and prints a dead letter's traceback.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     answer = HttpClient.of(invocation).api.list_share_group_jobs(
@@ -56,8 +57,16 @@ def jobs(
     )
     if answer["jobs"] or invocation.is_machine_readable:
         print_rows(invocation, _columns(answer), answer["jobs"])
+    if not invocation.is_machine_readable:
+        _print_traceback(answer)
     check_complete(answer)
     _advise(invocation, printable(shlex.quote(name)), answer)
+
+
+def _print_traceback(answer: JobList) -> None:
+    letter = answer["jobs"][0]["dead_letter"] if answer["jobs"] else None
+    if letter is not None and (traceback := letter.get("traceback")):  # nodes of release 0.6.0 do not send it
+        click.echo("\n".join(["", *map(printable, traceback.splitlines())]))
 
 
 def check_complete(answer: JobList) -> None:

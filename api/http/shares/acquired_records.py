@@ -53,6 +53,8 @@ class AcquiredRecords(Struct, forbid_unknown_fields=True):
     """Whether the response's only job is at its last delivery and may crash its worker. Run no other job beside it."""
     is_paused: bool
     """Whether the queue is paused. Keep asking: a waiting request gets jobs as soon as the queue is resumed."""
+    traceback_bytes_max: int
+    """How much of an acknowledgement's `traceback` the dead letters of these records would keep. If 0, send none."""
 
 
 def acquired_records(group_id: str, topic: str, jobs: AcquiredJobs, form: Form) -> list[AcquiredRecord]:

@@ -7,6 +7,7 @@ import pytest
 import pytest_asyncio
 
 from api.http.shares import dead_letters, jobs
+from broker.shares import tracebacks
 from broker.shares.context import ShareContext
 from broker.shares.leader import ShareLeader
 from broker.transactions.calls import AwaitEnd, EndTransaction
@@ -156,3 +157,29 @@ async def test_the_commands_show_it(queue, words, expected):
         KRAFT, "-b", server, "group", *words.format(queue.name).split(), **pipes
     )
     assert expected.format(queue.name) in " ".join((await process.communicate())[0].decode().split())
+
+
+async def test_a_dead_letter_has_the_end_of_the_traceback_of_its_last_delivery_only(nodes, monkeypatch):
+    monkeypatch.setattr(tracebacks, "KEPT_MAX", 2)
+    queue = await HttpQueue(nodes).create(*"abcde", share_delivery_count_limit=2, share_retry_delays_ms=0)
+    response = (await queue.ask(5, timeout=60_000)).body
+    assert 8192 == response["traceback_bytes_max"]
+    retried, rejected, *many = response["records"]
+    await queue.acknowledge("reject", many, traceback="only the last two fit")
+    await queue.described(dead_count=3)
+    await queue.acknowledge("release", [retried], traceback="of the first delivery")
+    await queue.acknowledge("reject", [rejected], traceback="ä" * 9_000 + "\nKeyError")
+    await queue.acknowledge("release", await queue.acquire(timeout=60_000))
+    await queue.described(dead_count=5)
+    expected = [None, "ä" * 4_091 + "\nKeyError", None, *["only the last two fit"] * 2]
+    assert expected == [(await found(queue, offset))["dead_letter"]["traceback"] for offset in range(5)]
+    assert not any(node.shares.context.tracebacks._texts for node in nodes.cluster.running_nodes)
+
+
+async def test_a_dead_letter_without_its_record_has_no_traceback(nodes):
+    queue = await HttpQueue(nodes).create("secret", errors_deadletterqueue_copy_record_enable="false")
+    response = (await queue.ask(timeout=60_000)).body
+    assert 0 == response["traceback_bytes_max"]
+    await queue.acknowledge("reject", response["records"], traceback="KeyError: secret")
+    await queue.described(dead_count=1)
+    assert (await found(queue, 0))["dead_letter"]["traceback"] is None
