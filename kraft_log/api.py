@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Self, Unpack
+from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 
+from kraft_log._clock import in_seconds
 from kraft_log.core.routes import Routes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from kraft_log.core.calls import Call, Options, T
+    from kraft_log.core.calls import Call, GivenOptions, Options, T
 
 
 class _Bound(Routes):
@@ -17,9 +18,10 @@ class _Bound(Routes):
         self._ask = ask
         self._options = options or {}
 
-    def using(self, **options: Unpack[Options]) -> Self:
+    def using(self, **options: Unpack[GivenOptions]) -> Self:
         """Return the same methods with other options, as in `kraft.api.using(timeout_s=2).get_health()`."""
-        return type(self)(self._ask, self._options | options)
+        converted = cast("Options", {name: in_seconds(value) for name, value in options.items()})
+        return type(self)(self._ask, self._options | converted)
 
 
 class Api(_Bound):

@@ -7,11 +7,12 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
+from kraft_log._clock import in_seconds
 from kraft_log.api import AsyncApi
 from kraft_log.core import scheduler
 from kraft_log.core.batch import OpenBatch
 from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
-from kraft_log.core.member import Member, check_batch_limits, check_timeout
+from kraft_log.core.member import Member, check_max_records, checked_wait_s
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.reader import Item, Pages, Reader
 from kraft_log.core.settings import BaseClient
@@ -179,7 +180,7 @@ class AsyncClient(BaseClient):
         group: str,
         start: Literal["earliest", "latest"] = "earliest",
         auto_commit: bool = True,
-        rebalance_timeout_s: float = REBALANCE_TIMEOUT_S,
+        rebalance_timeout_s: float | dt.timedelta = REBALANCE_TIMEOUT_S,
         isolation: Literal["read_committed", "read_uncommitted"] = "read_committed",
         skip_damaged: bool = False,
         schema: bool = False,
@@ -190,7 +191,7 @@ class AsyncClient(BaseClient):
         """
         session = self._parts.lasting_session()
         writers = self._parts.writers.using(session)
-        reading = Reading(topic_names(topics), group, start, isolation, rebalance_timeout_s, schema)
+        reading = Reading(topic_names(topics), group, start, isolation, in_seconds(rebalance_timeout_s), schema)
         return AsyncConsumer(
             Member(session, reading, writers=writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
         )
@@ -212,7 +213,7 @@ class AsyncClient(BaseClient):
         drain: bool = False,
         stop: Stop | None = None,
         schema: bool = False,
-        time_limit_s: float | None = None,
+        time_limit_s: float | dt.timedelta | None = None,
         accept_late: bool = False,
     ) -> None:
         """Await `handler` for each job of a queue, in up to `concurrency` tasks. See `Client.work`.
@@ -221,7 +222,7 @@ class AsyncClient(BaseClient):
         cancels all handlers and gives their jobs back to the queue, which does not count as a delivery. If you set the
         event `stop` instead, the running handlers finish first.
         """
-        order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, time_limit_s, accept_late)
+        order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, in_seconds(time_limit_s), accept_late)
         await work(self._parts.lasting_session(), order, handler, stop)
 
 
@@ -282,15 +283,14 @@ class AsyncConsumer:
             raise StopAsyncIteration
         return records[0]
 
-    def batches(self, max_records: int = 500, wait_s: float = 1.0) -> AsyncIterator[list[Record]]:
+    def batches(self, max_records: int = 500, wait_s: float | dt.timedelta = 1.0) -> AsyncIterator[list[Record]]:
         """Return an async iterator over lists of records, each finished as a whole. See `Consumer.batches`."""
-        check_batch_limits(max_records, wait_s)
-        return _Batches(self._member, max_records, wait_s)
+        check_max_records(max_records)
+        return _Batches(self._member, max_records, checked_wait_s("wait_s", wait_s))
 
-    def poll(self, timeout_s: float) -> Coroutine[Any, Any, Record | None]:
+    def poll(self, timeout_s: float | dt.timedelta) -> Coroutine[Any, Any, Record | None]:
         """Await this for the next record, or None if none comes within `timeout_s`. See `Consumer.poll`."""
-        check_timeout("timeout_s", timeout_s)
-        return self._poll(timeout_s, _Holder.current())
+        return self._poll(checked_wait_s("timeout_s", timeout_s), _Holder.current())
 
     async def _poll(self, timeout_s: float, holder: _Holder | None) -> Record | None:
         records = await self._member.take(timeout_s=timeout_s, holder=holder)

@@ -7,12 +7,13 @@ import socket
 import sys
 from typing import TYPE_CHECKING, Generic, Literal, Self
 
+from kraft_log._clock import in_seconds
 from kraft_log.api import Api
 from kraft_log.core import scheduler
 from kraft_log.core.batch import OpenBatch
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
-from kraft_log.core.member import Member, check_batch_limits, check_timeout
+from kraft_log.core.member import Member, check_max_records, checked_wait_s
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.reader import Item, Pages, Reader
 from kraft_log.core.settings import BaseClient
@@ -132,8 +133,8 @@ class Client(BaseClient):
 
         Give the time as `delay_s`, or as a datetime with a time zone in `at`. A time in the past means now. With
         `every_s`, or with a `cron` expression and its `timezone`, the record is written repeatedly until you cancel it.
-        `every_s` begins after one interval, unless `delay_s` or `at` names its first time. Seconds may also be a
-        `timedelta`, and the time zone a `ZoneInfo`. A cron expression that is often misunderstood causes a warning.
+        `every_s` begins after one interval, unless `delay_s` or `at` names its first time. The time zone may
+        also be a `ZoneInfo`. A cron expression that is often misunderstood causes a warning.
 
         A schedule replaces the topic's pending schedule with the same `id`. A repeating schedule needs an id, and keeps
         its next time if you declare it again with the same times. The other arguments are those of `send`.
@@ -198,7 +199,7 @@ class Client(BaseClient):
         group: str,
         start: Literal["earliest", "latest"] = "earliest",
         auto_commit: bool = True,
-        rebalance_timeout_s: float = REBALANCE_TIMEOUT_S,
+        rebalance_timeout_s: float | dt.timedelta = REBALANCE_TIMEOUT_S,
         isolation: Literal["read_committed", "read_uncommitted"] = "read_committed",
         skip_damaged: bool = False,
         schema: bool = False,
@@ -225,7 +226,7 @@ class Client(BaseClient):
         """
         session = self._parts.lasting_session()
         writers = self._parts.writers.using(session)
-        reading = Reading(topic_names(topics), group, start, isolation, rebalance_timeout_s, schema)
+        reading = Reading(topic_names(topics), group, start, isolation, in_seconds(rebalance_timeout_s), schema)
         return Consumer(Member(session, reading, writers=writers, auto_commit=auto_commit, skip_damaged=skip_damaged))
 
     def atomic(self, *, commit: Consumer | None = None) -> Batch:
@@ -249,7 +250,7 @@ class Client(BaseClient):
         drain: bool = False,
         stop: Stop | None = None,
         schema: bool = False,
-        time_limit_s: float | None = None,
+        time_limit_s: float | dt.timedelta | None = None,
         accept_late: bool = False,
     ) -> None:
         """Call `handler` for each job of a queue, in up to `concurrency` threads, and renew the jobs' locks meanwhile.
@@ -272,7 +273,7 @@ class Client(BaseClient):
         """
         from kraft_log.core.worker import WorkOrder, work  # noqa: PLC0415 - inspect and logging are slow to import
 
-        order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, time_limit_s, accept_late)
+        order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, in_seconds(time_limit_s), accept_late)
         run(work(self._parts.lasting_session(), order, handler, stop))
 
 
@@ -335,22 +336,21 @@ class Consumer:
             raise StopIteration
         return records[0]
 
-    def batches(self, max_records: int = 500, wait_s: float = 1.0) -> Iterator[list[Record]]:
+    def batches(self, max_records: int = 500, wait_s: float | dt.timedelta = 1.0) -> Iterator[list[Record]]:
         """Return an iterator over lists of 1 to `max_records` records, for example for bulk inserts.
 
         Once a list has its first record, the consumer waits up to `wait_s` for more. A list is finished as a whole,
         when the loop asks for the next list, or when the `with` block ends without an exception.
         """
-        check_batch_limits(max_records, wait_s)
-        return _Batches(self._member, max_records, wait_s)
+        check_max_records(max_records)
+        return _Batches(self._member, max_records, checked_wait_s("wait_s", wait_s))
 
-    def poll(self, timeout_s: float) -> Record | None:
+    def poll(self, timeout_s: float | dt.timedelta) -> Record | None:
         """Mark the previous record as finished, and return the next record, or None if none comes within `timeout_s`.
 
         It returns None earlier if the consumer is stopped, or if a rebalance waits for you to call `commit`.
         """
-        check_timeout("timeout_s", timeout_s)
-        records = run(self._member.take(timeout_s=timeout_s))
+        records = run(self._member.take(timeout_s=checked_wait_s("timeout_s", timeout_s)))
         return records[0] if records else None
 
     def commit(self) -> bool:

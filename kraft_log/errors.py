@@ -8,7 +8,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kraft_log._clock import in_seconds
+
 if TYPE_CHECKING:
+    import datetime as dt
+
     from kraft_log.api_types import Error
 
 DELAY_S_MAX: Final = 12 * 3600
@@ -80,13 +84,14 @@ class Reject(Exception):  # noqa: N818 - a verdict, not a fault
 class Retry(Exception):  # noqa: N818 - as above
     """Raise this in a handler to run the job again later. The current attempt counts as one of the job's deliveries."""
 
-    def __init__(self, reason: str = "", *, delay_s: float | None = None) -> None:
+    def __init__(self, reason: str = "", *, delay_s: float | dt.timedelta | None = None) -> None:
         """`delay_s` is the wait before the job runs again, up to 12 hours. The default is the group's retry delay."""
         if isinstance(reason, int | float) or hasattr(reason, "total_seconds"):
             raise TypeError(f"the first argument of Retry is the reason, not {reason!r}: write Retry(delay_s=SECONDS)")
-        if delay_s is not None and not hasattr(delay_s, "__float__"):  # a Decimal or a number of NumPy is fine too
-            raise TypeError(f"delay_s must be a number of seconds, not a {type(delay_s).__name__}")
-        if delay_s is not None and not 0 <= delay_s <= DELAY_S_MAX:
+        seconds = in_seconds(delay_s)
+        if seconds is not None and not hasattr(seconds, "__float__"):  # a Decimal or a number of NumPy is fine too
+            raise TypeError(f"delay_s must be a number of seconds or a timedelta, not a {type(delay_s).__name__}")
+        if seconds is not None and not 0 <= seconds <= DELAY_S_MAX:
             raise ValueError(f"delay_s must be from 0 to {DELAY_S_MAX}, not {delay_s}")
         super().__init__(reason)
-        self.delay_s = delay_s
+        self.delay_s = seconds

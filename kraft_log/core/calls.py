@@ -22,6 +22,7 @@ from typing import (
 from urllib.parse import quote, urlencode
 
 if TYPE_CHECKING:
+    import datetime as dt
     from collections.abc import Coroutine, Mapping
 
 T = TypeVar("T")
@@ -64,16 +65,9 @@ TokenKeeper: TypeAlias = Callable[[Callable[[], Awaitable[str]]], Awaitable[str]
 """Gets a token with the given function, and may return an earlier token if that function fails."""
 
 
-class Options(TypedDict, total=False):
-    """The options for sending a call, which `kraft.api.using` takes."""
+class CommonOptions(TypedDict, total=False):
+    """The options for sending a call, except those that an application may give as a `timedelta`."""
 
-    timeout_s: float
-    """How long the call keeps retrying, in place of the client's `timeout_s`."""
-    attempt_s: float
-    """How long to wait for one node's response before the client tries the next node.
-
-    The first attempt of a read gets at most half of the timeout.
-    """
     retry: bool
     """Whether to retry after a temporary refusal (429 or 503), which is the default.
 
@@ -95,6 +89,25 @@ class Options(TypedDict, total=False):
     """Set only by `LastingSession`."""
     _long_polls: Any
     """The `LongPolls` that sends the request if it is a long poll, so that the caller can end the wait."""
+
+
+class GivenOptions(CommonOptions, total=False):
+    """The options that `kraft.api.using` takes."""
+
+    timeout_s: float | dt.timedelta
+    """How long the call keeps retrying, in place of the client's `timeout_s`."""
+    attempt_s: float | dt.timedelta
+    """How long to wait for one node's response before the client tries the next node.
+
+    The first attempt of a read gets at most half of the timeout.
+    """
+
+
+class Options(CommonOptions, total=False):
+    """The options for sending a call: `GivenOptions` with all times in seconds."""
+
+    timeout_s: float
+    attempt_s: float
 
 
 class Answer(NamedTuple):

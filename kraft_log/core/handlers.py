@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from msgspec import Struct
 
+from kraft_log._clock import in_seconds
 from kraft_log.errors import Reject, Retry
 
 if TYPE_CHECKING:
@@ -160,7 +161,7 @@ def _verdict_after(error: BaseException, job: Job) -> Verdict:
     if isinstance(error, Retry):
         if job.is_last_delivery:
             log.warning("%s: given up, because it has no delivery left for a retry: %s", job_name(job), escaped(text))
-        delay_s = getattr(error, "delay_s", None)  # a subclass may not have called `Retry.__init__`
+        delay_s = in_seconds(getattr(error, "delay_s", None))  # a subclass may not have called `Retry.__init__`
         delay_ms = None if delay_s is None else round(delay_s * 1000)
         return Verdict("release", text or "its handler asked for a retry", delay_ms, is_ordinary_failure=True)
     log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=error)

@@ -16,7 +16,7 @@ import math
 import os
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kraft_log._clock import monotonic
+from kraft_log._clock import in_seconds, monotonic
 from kraft_log.core.error_codes import (
     DAMAGED,
     INSTANCE_NOT_FOUND,
@@ -33,6 +33,7 @@ from kraft_log.core.runtime import Background
 from kraft_log.errors import KraftError, OutcomeUnknown, Unavailable
 
 if TYPE_CHECKING:
+    import datetime as dt
     from collections.abc import Awaitable, Sequence
 
     from kraft_log.api_types import AtomicBatchRequestEntry, AtomicBatchResponse, ConsumedOffsets, Error, PositionReset
@@ -62,17 +63,17 @@ _NEEDS_NEW_INSTANCE: Final = frozenset({INSTANCE_NOT_FOUND, TOPIC_NOT_FOUND})
 """The errors of a poll or a commit after which the member joins again. A new instance waits for a missing topic."""
 
 
-def check_timeout(name: str, seconds: float) -> None:
-    """Raise ValueError unless the application's argument `name` is a time to wait."""
-    if not seconds >= 0:  # this also refuses NaN
+def checked_wait_s(name: str, wait: float | dt.timedelta) -> float:
+    """Return the seconds of the application's argument `name`. Raise ValueError unless it is a time to wait."""
+    if not (seconds := in_seconds(wait)) >= 0:  # this also refuses NaN
         raise ValueError(f"{name} must be 0 or more seconds, not {seconds}")
+    return seconds
 
 
-def check_batch_limits(max_records: int, wait_s: float) -> None:
-    """Raise ValueError unless these are valid arguments of `batches`."""
+def check_max_records(max_records: int) -> None:
+    """Raise ValueError unless this is a valid argument of `batches`."""
     if not isinstance(max_records, int) or max_records < 1:
         raise ValueError(f"max_records must be a whole number from 1 on, not {max_records!r}")
-    check_timeout("wait_s", wait_s)
 
 
 class Holder(Protocol):

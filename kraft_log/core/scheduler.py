@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from kraft_log._clock import in_seconds
 from kraft_log.core.foreign_answers import check_receipts
 from kraft_log.core.partition_writer import REQUEST_BYTES_MAX
 from kraft_log.core.rows import application_level
@@ -135,7 +136,7 @@ def _encode(message: ScheduledMessage, *, schema: bool) -> bytes:
     del entry["topic_name"]
     entry.pop("timestamp", None)  # a record that was read has one, but a scheduled record gets the time of its delivery
     for name in ("delay_s", "every_s"):
-        if (seconds := _seconds(getattr(message, name))) is not None:
+        if (seconds := in_seconds(getattr(message, name))) is not None:
             if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not math.isfinite(seconds):
                 raise ValueError(f"{name} must be a number of seconds or a timedelta, not {seconds!r}")
             entry[name] = float(seconds)
@@ -145,10 +146,6 @@ def _encode(message: ScheduledMessage, *, schema: bool) -> bytes:
         entry["at"] = at.astimezone(dt.UTC).isoformat()
     texts = {"id": message.id, "cron": message.cron, "timezone": _zone_name(message.timezone)}
     return msgspec.json.encode(entry | {name: text for name, text in texts.items() if text is not None})
-
-
-def _seconds(duration: float | dt.timedelta | None) -> float | None:
-    return duration.total_seconds() if isinstance(duration, dt.timedelta) else duration
 
 
 def _zone_name(zone: str | dt.tzinfo | None) -> str | None:
@@ -168,7 +165,7 @@ def _stored(topic: str, message: ScheduledMessage, receipt: Mapping[str, Any]) -
         topic=topic,
         id=receipt["id"],
         due=dt.datetime.fromisoformat(receipt["due"]),
-        every_s=_seconds(message.every_s),
+        every_s=in_seconds(message.every_s),
         cron=receipt.get("cron", message.cron),
         timezone=_zone_name(message.timezone),
         is_replacement=receipt["is_replacement"],

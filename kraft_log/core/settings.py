@@ -17,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
 
+from kraft_log._clock import in_seconds
 from kraft_log.core.access.addresses import FIRST_HTTP_PORT, Server
 from kraft_log.core.access.client_properties import ClientProperties, read_client_properties
 from kraft_log.core.access.local_cluster import (
@@ -32,6 +33,7 @@ from kraft_log.core.access.search import LoginSource, choose_login, encrypted_li
 from kraft_log.core.access.tokens import TokenFile, checked_token
 
 if TYPE_CHECKING:
+    import datetime as dt
     from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
     from kraft_log.core.calls import TokenKeeper
@@ -60,7 +62,7 @@ class BaseClient:
         certificate: File | tuple[File, File] | None = None,
         tls: ssl.SSLContext | None = None,
         config_file: File | None = None,
-        timeout_s: float = 30.0,
+        timeout_s: float | dt.timedelta = 30.0,
     ) -> None:
         """Create a client for a cluster. It connects only when you make the first call.
 
@@ -73,6 +75,8 @@ class BaseClient:
         - `tls` is an SSL context to use in place of `ca_file` and `certificate`.
         - `config_file` is a file from `kraft client-config`, with the servers, credentials and CA certificate.
         - `timeout_s` is how long a call keeps retrying. With `math.inf`, it waits for the cluster forever.
+
+        Each argument in seconds, here and in all methods, may also be a `timedelta`.
         """
         self._settings = Settings(
             servers,
@@ -85,7 +89,7 @@ class BaseClient:
             certificate=certificate,
             tls=tls,
             config_file=config_file,
-            timeout_s=timeout_s,
+            timeout_s=in_seconds(timeout_s),
             can_await=self._can_await,
         )
         self._parts_by_owner: dict[Any, Any] = {}

@@ -16,7 +16,7 @@ from typing import Any, Final, TypeAlias
 
 import kraft_log
 from kraft_log import testing
-from kraft_log.core.calls import Options
+from kraft_log.core.calls import CommonOptions, GivenOptions
 from kraft_log.core.routes import Routes
 from scripts.manual.markup import fenced, page, prose, table
 
@@ -63,7 +63,7 @@ def routes() -> str:
         table(("route", "method"), [(f"`{verb} {path}`", call) for path, verb, call in sorted(rows)]),
         "## Options of a call",
         "`kraft.api.using(...)` returns the same methods with other options:",
-        _attribute_table("option", _node(Options).body),
+        _attribute_table("option", _node(GivenOptions).body + _node(CommonOptions).body),
     ]
     return page("Python methods for routes", "the routes in api/http/", blocks)
 

@@ -95,7 +95,7 @@ def test_a_mistake_is_refused_and_writes_nothing(kraft, topic):
         (lambda: kraft.send(topic, "tea", headers=[("trace", b"7")]), TypeError, "headers must be a dict"),
         (lambda: Retry(60), TypeError, r"write Retry\(delay_s=SECONDS\)"),
         (lambda: Retry(dt.timedelta(minutes=1)), TypeError, r"write Retry\(delay_s=SECONDS\)"),
-        (lambda: Retry(delay_s=dt.timedelta(minutes=1)), TypeError, "a number of seconds"),
+        (lambda: Retry(delay_s="1m"), TypeError, "a number of seconds"),
     ]:
         with pytest.raises(error, match=text):
             mistake()

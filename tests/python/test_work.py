@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import threading
+from datetime import timedelta
 from functools import partial
 from urllib.parse import quote, quote_plus
 
@@ -325,3 +326,24 @@ def test_a_job_waits_for_the_thread_that_has_just_freed_its_slot():
     wait_until(lambda: len(threads) == 2)
     run(runtime.close())
     assert threads[0] is threads[1]
+
+
+def test_each_argument_in_seconds_takes_a_timedelta(connect, kraft_cluster, topic):
+    minute, moment = timedelta(minutes=1), timedelta(milliseconds=1)
+    kraft = connect(kraft_cluster.http_servers, timeout_s=minute)
+    kraft.send_many(topic, ["a", "b"])
+    assert kraft.api.using(timeout_s=minute, attempt_s=minute).get_topic(topic)
+    with kraft.consume(topic, group=f"{topic}-readers", rebalance_timeout_s=minute) as records:
+        assert "a" == records.poll(minute).text
+        assert ["b"] == [record.text for record in next(records.batches(wait_s=moment))]
+    stop = threading.Event()
+
+    def handle(_):
+        stop.set()
+        raise Retry(delay_s=timedelta(hours=1))
+
+    kraft.work(topic, handle, group=topic, stop=stop, time_limit_s=minute)
+    (job,) = kraft.api.list_share_group_jobs(topic, state="delayed")["jobs"]
+    assert 3_500_000 < job["next_try_ms"] <= 3_600_000
+    with pytest.raises(ValueError, match="from 0 to 43200"):
+        Retry(delay_s=timedelta(days=1))
