@@ -1,5 +1,6 @@
 """`kraft work`: run a command or a Python function for each record of a queue."""
 
+import math
 import os
 import shutil
 from functools import partial
@@ -65,8 +66,15 @@ class _WorkCommand(KraftCommand):
     "--time-limit",
     "time_limit_s",
     type=seconds,
-    metavar="SECONDS",
-    help="Stop a job that runs longer, and count a failed delivery.  [default: no limit]",
+    metavar="DURATION",
+    help="Stop a job that runs longer, such as 90s or 5m, and count a failed delivery.  [default: no limit]",
+)
+@click.option(
+    "--stop-timeout",
+    "stop_timeout_s",
+    type=seconds,
+    metavar="DURATION",
+    help="Act as at a second signal if jobs still run this long after the first.  [default: no limit]",
 )
 @click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
 @click.option(
@@ -95,6 +103,7 @@ def work(
     slots: int,
     drain: bool,
     time_limit_s: float | None,
+    stop_timeout_s: float | None,
     function: str | None,
     processes_count: int | None,
     jobs_max: int | None,
@@ -104,7 +113,7 @@ def work(
 
     \b
       kraft work mails -g senders -j 4 -- ./send-mail
-      kraft work mails -g senders --drain --time-limit 60 -- ./send-mail
+      kraft work mails -g senders --drain --time-limit 5m -- ./send-mail
       kraft work photos -g resizers --processes 4 --call app.photos:resize
 
     \b
@@ -161,7 +170,7 @@ def work(
     client.close()  # it has reported a wrong address or login with advice, and the workers have their own connections
     order = WorkOrder(topics, group_id, slots, drain, time_limit_s=time_limit_s, accept_late=accept_late)
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
-    pool = WorkerPool(invocation, access, order)
+    pool = WorkerPool(invocation, access, order, stop_timeout_s=stop_timeout_s or math.inf)
     if function is None:
         pool.run([partial(pool.work, CommandHandler(pool, arguments))])
     else:

@@ -6,11 +6,13 @@ command's own process. So they keep renewing their locks whatever a job does, ev
 
 import contextlib
 import logging
+import math
 import queue
 import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 from cli.client.http_client import RequestFailure
@@ -54,13 +56,20 @@ class _Notices(logging.Handler):
         self._invocation = invocation
 
     def emit(self, record: logging.LogRecord) -> None:
-        self._invocation.notice(f"kraft: {printable(record.getMessage())}")
+        _notify(self._invocation, record.getMessage())
+
+
+def _notify(invocation: Invocation, text: str) -> None:
+    invocation.notice(f"kraft: {printable(text)}")
 
 
 class WorkerPool:
     """The workers and the processes of one `kraft work`."""
 
-    def __init__(self, invocation: Invocation, access: ClusterAccess, order: WorkOrder) -> None:
+    def __init__(
+        self, invocation: Invocation, access: ClusterAccess, order: WorkOrder, *, stop_timeout_s: float = math.inf
+    ) -> None:
+        """`stop_timeout_s` after the first signal, the pool acts as at a second signal."""
         self.processes = GuardedProcesses()
         self.stop = threading.Event()
         """The event that lets all workers finish their jobs and end."""
@@ -74,6 +83,8 @@ class WorkerPool:
         self._failure: BaseException | None = None
         self._signals: list[int] = []
         self._echoes_end_s = 0.0
+        self._stop_timeout_s = stop_timeout_s
+        self._stop_deadline_s = math.inf
         self._news: queue.SimpleQueue[None] = queue.SimpleQueue()
         """What wakes the main thread. Unlike an event, this queue may be used by a signal handler."""
 
@@ -82,7 +93,8 @@ class WorkerPool:
         session, stop = WorkerSession(self._access), _Either(self.stop, *stops)
         handler = OutputCheck(handler, self.fail)
         with self._lock:
-            worker = Worker(session, self._order, handler, stop, advises=not self._has_advised, slots_count=slots_count)
+            on_ready = None if self._has_advised else partial(_notify, self._invocation)
+            worker = Worker(session, self._order, handler, stop, on_ready=on_ready, slots_count=slots_count)
             self._workers.add(worker)
             self._has_advised = True
         try:
@@ -117,7 +129,7 @@ class WorkerPool:
     def run(self, tasks: Sequence[Callable[[], None]]) -> None:
         """Run each task in a thread, and wait for all of them. When one task ends, the others are stopped.
 
-        Raise the first failure of a task, or KeyboardInterrupt after Ctrl-C or a second signal.
+        Raise the first failure of a task, or KeyboardInterrupt after Ctrl-C, a second signal or the stop timeout.
         """
         ended: list[Callable[[], None]] = []
 
@@ -133,16 +145,18 @@ class WorkerPool:
         with self._signals_and_notices(), contextlib.closing(self.processes):
             for task in tasks:
                 threading.Thread(target=run_task, args=(task,), daemon=True).start()
-            while len(ended) < len(tasks) and len(self._signals) < 2:
+            while len(ended) < len(tasks) and len(self._signals) < 2 and time.monotonic() < self._stop_deadline_s:
                 self._attend()
             if len(ended) < len(tasks):
+                if len(self._signals) < 2:
+                    log.warning("--stop-timeout has passed, so the running jobs are killed and returned to the queue")
                 self._abort()
                 deadline_s = time.monotonic() + GIVING_BACK_S
                 while len(ended) < len(tasks) and time.monotonic() < deadline_s:
                     self._attend()
         if self._failure is not None:
             raise self._failure
-        if signal.SIGINT in self._signals or len(self._signals) > 1:
+        if signal.SIGINT in self._signals or len(self._signals) > 1 or self.processes.is_aborted:
             raise KeyboardInterrupt
 
     @contextlib.contextmanager
@@ -172,6 +186,7 @@ class WorkerPool:
         if self._signals and not self.has_signal.is_set():
             self.stop.set()
             self.has_signal.set()
+            self._stop_deadline_s = time.monotonic() + self._stop_timeout_s
             if running_count := sum(worker.running_count for worker in workers):
                 log.warning("waiting for %s; another signal kills them", count(running_count, "running job"))
         for worker in workers:

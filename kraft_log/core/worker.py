@@ -168,10 +168,12 @@ class Worker:
         handler: Handler,
         stop: Stop | None,
         *,
-        advises: bool = True,
+        on_ready: Callable[[str], object] | None = log.info,
         slots_count: Callable[[], int] | None = None,
     ) -> None:
-        """With `advises`, the worker warns at its start of group settings that may surprise the user.
+        """`on_ready` gets a line for the log when the cluster has first responded to a request for jobs.
+
+        The worker then also warns of group settings that may surprise the user. With None it does neither.
 
         `slots_count` returns how many jobs may run now, if that can be less than the order's `concurrency`.
         """
@@ -181,7 +183,7 @@ class Worker:
         self._time_limit_s = order.time_limit_s or math.inf
         self._handler = handler
         self._stop = stop
-        self._advises = advises
+        self._on_ready = on_ready
         self._slots_count = slots_count or (lambda: order.concurrency)
         self._locks = JobLocks(session, order.group, start_jobs=self._start_jobs, on_failure=self._fail)
         self._long_polls = session.runtime.for_long_polls()
@@ -301,7 +303,7 @@ class Worker:
                 await locks.slot_freed.wait(WATCH_S)
                 continue
             # The first request may create the group. It does not wait, so that advice on the settings comes at once.
-            acquired = await self._acquire(free_count, is_busy=bool(jobs), waits=not (is_ahead or self._advises))
+            acquired = await self._acquire(free_count, is_busy=bool(jobs), waits=not (is_ahead or self._on_ready))
             records, now_s = [] if acquired is None else acquired.records, monotonic()
             if acquired is not None:
                 must_be_alone = acquired.must_run_alone and any(record.is_last_delivery for record in records)
@@ -314,9 +316,11 @@ class Worker:
             if acquired is None:
                 locks.wake()
                 continue
+            if self._on_ready is not None:
+                self._on_ready(f"worker of queue {self._order.group} is ready for jobs from {', '.join(self._topics)}")
             locks.add([_held_job(record, (acquired.lock_ms or 0) / 1000) for record in records])
-            if self._advises:
-                self._advises = False
+            if self._on_ready is not None:
+                self._on_ready = None
                 await self._advise()
             if self._order.drain and not records and not locks.held_jobs() and await self._is_drained():
                 return

@@ -46,7 +46,8 @@ def test_a_stopped_worker_ends_its_wait_and_locks_no_later_job(connect, closing_
         pass
     kraft.send(topic, "x")
     (job,) = kraft.api.acquire_share_group_records(topic, {"topics": [topic], "timeout": 20_000})["records"]
-    assert (1, []) == (job["delivery_count"], caplog.messages)
+    ready = f"worker of queue {topic} is ready for jobs from {topic}"
+    assert (1, [ready]) == (job["delivery_count"], caplog.messages)
 
 
 def test_a_stopped_worker_does_not_wait_for_a_node_that_stays_silent(connect, proxy, topic, monkeypatch):

@@ -58,7 +58,8 @@ def test_one_interpreter_runs_all_jobs(work, kraft_client, topic, function):
     kraft_client.send_many(topic, ["a", "bad", "b"])
     with work("--call", f"api:{function}", "-j", "2", "--drain") as worker:
         errors = worker.communicate(timeout=60)[1]
-    assert (0, f"kraft: {topic}-0 offset 1, delivery 1: rejected: no address\n") == (worker.returncode, errors)
+    ready = f"kraft: worker of queue {topic} is ready for jobs from {topic}\n"
+    assert (0, f"{ready}kraft: {topic}-0 offset 1, delivery 1: rejected: no address\n") == (worker.returncode, errors)
     first, second = (record.text for record in kraft_client.read(f"{topic}-done"))
     assert (first, "application") == (second, first.split()[0])
 
@@ -69,7 +70,7 @@ def test_failures_are_logged_in_spite_of_dict_config_and_without_the_escape_sequ
     kraft_client.api.update_group_config_batch(topic, {"data": [{"name": "share.delivery.count.limit", "value": "1"}]})
     kraft_client.send_many(topic, ["Zoë\x1b]0;title\x07\x9b\u202e\nkraft: forged"] * 3)
     with work("--call", "api:quotes", "--drain") as worker:
-        lines = worker.communicate(timeout=60)[1].split("\n")
+        _ready, *lines = worker.communicate(timeout=60)[1].split("\n")
     shown = r"Zoë\x1b]0;title\x07\x9b\u202e"
     assert all(line.isprintable() for line in lines)
     assert lines[0].endswith(rf"rejected: {shown}\nkraft: forged")

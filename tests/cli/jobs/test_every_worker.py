@@ -129,6 +129,29 @@ async def test_a_deployment_does_not_use_up_even_the_last_delivery(nodes, worker
     assert [("hold", 1)] == deliveries(await queue.acquire())
 
 
+@for_kinds("command", "call", "async-call")
+async def test_a_stop_timeout_gives_a_long_job_back_after_one_signal(nodes, worker, log):
+    queue = await HttpQueue(nodes).create("hold", share_delivery_count_limit=1)
+    async with worker(queue, stop_timeout_s=0.2) as process:
+        await said(process, f"worker of queue {queue.name} is ready for jobs from {queue.name}")
+        await until(log)
+        process.terminate()
+        assert "--stop-timeout has passed" in await ended(process, 130)
+    assert [("hold", 1)] == deliveries(await queue.acquire())
+
+
+@for_kinds("command")
+async def test_a_stop_timeout_lets_a_job_finish_that_ends_in_time(nodes, worker, log, go):
+    queue = await HttpQueue(nodes).create("hold")
+    async with worker(queue, stop_timeout_s="1m") as process:
+        await until(log)
+        process.terminate()
+        await said(process, "waiting for")
+        go()
+        await ended(process)
+    assert ["begin hold 1", "done hold 1"] == log()
+
+
 @pytest.mark.long
 @pytest.mark.ci
 @for_kinds("command", "call", "async-call", "AsyncClient", fast=["AsyncClient"])

@@ -30,6 +30,7 @@ KINDS = {
 }
 """The last arguments of `kraft work`, or the name of a client."""
 OPTIONS = {"concurrency": "-j", "time_limit_s": "--time-limit", "processes": "--processes", "jobs_max": "--max-jobs"}
+OPTIONS |= {"stop_timeout_s": "--stop-timeout"}
 
 
 def worker_of(queue, kind, folder, **options):
