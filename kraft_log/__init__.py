@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from kraft_log.async_client import AsyncBatch, AsyncClient, AsyncConsumer
     from kraft_log.client import Batch, Client, Consumer
     from kraft_log.errors import KraftError, OutcomeUnknown, Progress, Refused, Reject, Retry, Unavailable
-    from kraft_log.records import Job, Message, Receipt, Record, Schedule, ScheduledMessage
+    from kraft_log.records import Job, JobCounts, Message, Receipt, Record, Schedule, ScheduledMessage
 
 __version__ = _release.VERSION
 
@@ -35,6 +35,7 @@ __all__ = [
     "Client",
     "Consumer",
     "Job",
+    "JobCounts",
     "KraftError",
     "Message",
     "OutcomeUnknown",
@@ -52,7 +53,7 @@ __all__ = [
 _MODULES = {
     **dict.fromkeys(("AsyncBatch", "AsyncClient", "AsyncConsumer"), "async_client"),
     **dict.fromkeys(("Batch", "Client", "Consumer"), "client"),
-    **dict.fromkeys(("Job", "Message", "Receipt", "Record", "Schedule", "ScheduledMessage"), "records"),
+    **dict.fromkeys(("Job", "JobCounts", "Message", "Receipt", "Record", "Schedule", "ScheduledMessage"), "records"),
 }
 
 if not TYPE_CHECKING:  # a type checker would otherwise accept every misspelt name

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
     from kraft_log.core.reader import OtherPartitions, Start
     from kraft_log.core.worker import Stop
-    from kraft_log.records import Job, Receipt, Record
+    from kraft_log.records import Job, JobCounts, Receipt, Record
 
 
 class AsyncClient(BaseClient):
@@ -210,12 +210,12 @@ class AsyncClient(BaseClient):
         *,
         group: str,
         concurrency: int = 1,
-        drain: bool = False,
+        drain: bool | Literal["ready"] = False,
         stop: Stop | None = None,
         schema: bool = False,
         time_limit_s: float | dt.timedelta | None = None,
         accept_late: bool = False,
-    ) -> None:
+    ) -> JobCounts:
         """Await `handler` for each job of a queue, in up to `concurrency` tasks. See `Client.work`.
 
         A handler is cancelled if its job loses its lock, or runs longer than `time_limit_s`. If you cancel `work`, it
@@ -223,7 +223,7 @@ class AsyncClient(BaseClient):
         event `stop` instead, the running handlers finish first.
         """
         order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, in_seconds(time_limit_s), accept_late)
-        await work(self._parts.lasting_session(), order, handler, stop)
+        return await work(self._parts.lasting_session(), order, handler, stop)
 
 
 class _Items(Generic[Item]):

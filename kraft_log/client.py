@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from kraft_log.core.reader import OtherPartitions, Start
     from kraft_log.core.worker import Stop
-    from kraft_log.records import Job, Receipt, Record
+    from kraft_log.records import Job, JobCounts, Receipt, Record
 
 
 class Client(BaseClient):
@@ -247,19 +247,21 @@ class Client(BaseClient):
         *,
         group: str,
         concurrency: int = 1,
-        drain: bool = False,
+        drain: bool | Literal["ready"] = False,
         stop: Stop | None = None,
         schema: bool = False,
         time_limit_s: float | dt.timedelta | None = None,
         accept_late: bool = False,
-    ) -> None:
+    ) -> JobCounts:
         """Call `handler` for each job of a queue, in up to `concurrency` threads, and renew the jobs' locks meanwhile.
 
         If the handler returns, the job is done. If it raises `Reject`, the job becomes a dead letter. After `Retry`
         or any other exception, the job is retried later, until it has used up its deliveries.
 
-        `work` returns when the event `stop` is set, or with `drain` when the group has finished all jobs. In both
-        cases, and after Ctrl-C, the running jobs finish first.
+        `work` returns its `JobCounts` when the event `stop` is set, or with `drain=True` when the group has finished
+        all jobs. In both cases, and after Ctrl-C, the running jobs finish first. With `drain="ready"` it returns when
+        no job is running or available. That leaves jobs that are delayed, blocked or in a paused queue, but not those
+        that wait for a rate limit.
 
         If a job loses its lock, `job.has_lock` becomes False, and another worker may run the job too. The handler keeps
         running then, because Python can't kill a thread.
@@ -274,7 +276,7 @@ class Client(BaseClient):
         from kraft_log.core.worker import WorkOrder, work  # noqa: PLC0415 - inspect and logging are slow to import
 
         order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, in_seconds(time_limit_s), accept_late)
-        run(work(self._parts.lasting_session(), order, handler, stop))
+        return run(work(self._parts.lasting_session(), order, handler, stop))
 
 
 def _owner() -> tuple[int, type]:

@@ -144,6 +144,15 @@ class Job(Record, gc=False, kw_only=True):
     """Whether the job has run past its time limit. The handler should then give up by raising an exception."""
 
 
+class JobCounts(NamedTuple):
+    """How many deliveries one call of `work` has ended in each way. A job that has lost its lock is not counted."""
+
+    accepted: int
+    released: int
+    """The deliveries that have failed, even a last delivery, after which the job becomes a dead letter."""
+    rejected: int
+
+
 def _as_builtins(value: object) -> object:
     if hasattr(value, "model_dump"):  # Pydantic, whose schemas and parsers use the aliases too
         return value.model_dump(mode="json", by_alias=True)

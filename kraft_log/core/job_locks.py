@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import math
 import threading
+from collections import Counter
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
@@ -104,6 +105,8 @@ class JobLocks:
         """The time from which requests have `renews_first` and `is_ordinary_failure`, which release 0.4.0 refuses."""
         self.expects_jobs = False
         """Whether the worker replaces an accepted job at once, so that the accept may wait for `ACCEPT_WAIT_S`."""
+        self.verdict_counts = Counter[str]()
+        """How many verdicts of each name the cluster has confirmed."""
         self._session = session
         self._group = group
         self._start_jobs = start_jobs
@@ -286,7 +289,8 @@ class JobLocks:
     def _forget(self, jobs: list[HeldJob]) -> None:
         with self._mutex:
             for held in jobs:
-                self._jobs.pop(held.receipt, None)
+                if self._jobs.pop(held.receipt, None) is not None and held.verdict is not None and held.job.has_lock:
+                    self.verdict_counts[held.verdict.name] += 1
         if jobs:
             self.slot_freed.set()
 

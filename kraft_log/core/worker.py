@@ -17,7 +17,7 @@ import math
 import re
 import shlex
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, Literal, Protocol
 from urllib.parse import quote, quote_plus
 
 import msgspec
@@ -36,11 +36,12 @@ from kraft_log.core.handlers import (
     log,
 )
 from kraft_log.core.job_locks import JOBS_MAX, OLD_NODE_S, PAUSE_S, SLOW_ANSWER_S, HeldJob, JobLocks
+from kraft_log.core.queues.draining import is_drained
 from kraft_log.core.reader import JsonRecord, content_of
 from kraft_log.core.runtime import Background, WaitEndedError, jitter_s
 from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, Refused, Unavailable
-from kraft_log.records import Job
+from kraft_log.records import Job, JobCounts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -84,7 +85,7 @@ class WorkOrder(Struct, frozen=True):
     topics: Sequence[str]
     group: str
     concurrency: int = 1
-    drain: bool = False
+    drain: bool | Literal["ready"] = False
     schema: bool = False
     time_limit_s: float | None = None
     accept_late: bool = False
@@ -94,6 +95,8 @@ class WorkOrder(Struct, frozen=True):
             raise ValueError("work needs a topic and the name of a group")
         if not 1 <= self.concurrency <= JOBS_MAX:
             raise ValueError(f"concurrency must be from 1 to {JOBS_MAX}, not {self.concurrency}")
+        if isinstance(self.drain, str) and self.drain != "ready":
+            raise ValueError(f"drain must be False, True or 'ready', not {self.drain!r}")
         if self.time_limit_s is not None and not self.time_limit_s > 0:
             raise ValueError(f"time_limit_s must be above 0, or None for no limit, not {self.time_limit_s}")
 
@@ -116,13 +119,13 @@ class _Acquired(Struct):
 _decode_acquired: Final = msgspec.json.Decoder(_Acquired).decode
 
 
-async def work(session: Session, order: WorkOrder, function: Callable[[Job], object], stop: Stop | None) -> None:
+async def work(session: Session, order: WorkOrder, function: Callable[[Job], object], stop: Stop | None) -> JobCounts:
     """Call the function for each job. This implements `Client.work`."""
     # The function gets a runtime of its own, so that it uses no more threads, and so no more thread-local resources
     # such as database connections, than there are slots.
     runtime = session.runtime.for_jobs(order.concurrency)
     try:
-        await Worker(session, order, FunctionHandler(function, runtime), stop).run()
+        return await Worker(session, order, FunctionHandler(function, runtime), stop).run()
     finally:
         await runtime.close()
 
@@ -205,7 +208,7 @@ class Worker:
         """The group's settings as `_advise` has read them. It is empty in a worker that does not advise."""
         self._explained_deliveries: set[int] = set()
 
-    async def run(self) -> None:
+    async def run(self) -> JobCounts:
         """Work until the queue is drained, the worker is stopped or a request fails for good."""
         working = Background(self._session.runtime, self._work())
         try:
@@ -217,6 +220,8 @@ class Worker:
             await self._watch(working)
             raise
         await working.result()
+        counts = self._locks.verdict_counts
+        return JobCounts(accepted=counts["accept"], released=counts["release"], rejected=counts["reject"])
 
     @property
     def running_count(self) -> int:
@@ -406,15 +411,12 @@ class Worker:
         await self._session.runtime.sleep(PAUSE_S)
 
     async def _is_drained(self) -> bool:
-        """Whether the group has no unfinished job in any of the worker's topics, not even at other workers."""
-        began_s = monotonic()
+        began_s, order = monotonic(), self._order
         try:
-            group = await self._session.ask(CALLS.get_share_group(self._order.group), retry=False, patient=False)
+            return await is_drained(self._session, order.group, self._topics, only_ready=order.drain == "ready")
         except KraftError as error:
             await self._wait_out(error, began_s)
             return False
-        own = [partition for partition in group["partitions"] if partition["topic_name"] in self._topics]
-        return {*self._topics} == {entry["topic_name"] for entry in own} and all(entry["lag"] == 0 for entry in own)
 
     async def _advise(self) -> None:
         """Warn of group settings that may surprise the user, such as a missing topic for dead letters."""
@@ -424,7 +426,8 @@ class Worker:
         except KraftError:
             return  # the jobs matter more, and the next request for them meets the same failure if it lasts
         self._group_settings = settings
-        if settings.get("share.paused") == "true":  # a node of release 0.5.0 does not have the setting
+        # A node of release 0.5.0 does not have the setting.
+        if settings.get("share.paused") == "true" and self._order.drain != "ready":
             log.warning("queue %s is paused: this worker waits until kraft group resume is run", self._order.group)
         letters_topic = settings["errors.deadletterqueue.topic.name"]
         if letters_topic in self._topics:

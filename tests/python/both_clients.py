@@ -35,7 +35,7 @@ class Blocking:
         return self._run(self._twin.atomic, commit=commit and commit._twin)
 
     def work(self, topics, handler, **keywords):
-        self._run(self._twin.work, topics, lambda job: asyncio.to_thread(handler, job), **keywords)
+        return self._run(self._twin.work, topics, lambda job: asyncio.to_thread(handler, job), **keywords)
 
     def __enter__(self):
         return self._run(self._twin.__aenter__)

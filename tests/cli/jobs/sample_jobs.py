@@ -78,7 +78,8 @@ def main(kind, servers, name, options):
     if kind == "AsyncClient":
         return asyncio.run(work_async(servers, name, json.loads(options)))
     with kraft_log.Client(servers, timeout_s=120) as kraft:
-        return kraft.work(name, blocking, group=name, stop=stop_at_signals(sys.exit), **json.loads(options))
+        kraft.work(name, blocking, group=name, stop=stop_at_signals(sys.exit), **json.loads(options))
+    return 0
 
 
 if __name__ == "__main__":
