@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import logging
+from traceback import format_exception
 from types import CoroutineType
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
@@ -38,6 +39,8 @@ class Verdict(Struct, frozen=True, array_like=True):
     """Whether the handler is unusable, so that the worker must raise `UnusableHandlerError` with the reason."""
     is_ordinary_failure: bool = False
     """Whether a released job has failed in a way that can't harm the jobs beside it."""
+    traceback: str | None = None
+    """The traceback of a function whose job becomes a dead letter. It has no local variables."""
 
 
 ACCEPT: Final = Verdict("accept")
@@ -154,19 +157,29 @@ def _verdict_after(error: BaseException, job: Job) -> Verdict:
     text = ""
     with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case
         text = str(error)[:REASON_LENGTH_MAX].encode(errors="replace").decode()
+    traceback = _traceback_of(error) if isinstance(error, Reject) or job.is_last_delivery else None
     enable_log()
     if isinstance(error, Reject):
         log.warning("%s: rejected: %s", job_name(job), escaped(text))
-        return Verdict("reject", text or "rejected")
+        return Verdict("reject", text or "rejected", traceback=traceback)
     if isinstance(error, Retry):
         if job.is_last_delivery:
             log.warning("%s: given up, because it has no delivery left for a retry: %s", job_name(job), escaped(text))
         delay_s = in_seconds(getattr(error, "delay_s", None))  # a subclass may not have called `Retry.__init__`
         delay_ms = None if delay_s is None else round(delay_s * 1000)
-        return Verdict("release", text or "its handler asked for a retry", delay_ms, is_ordinary_failure=True)
+        reason = text or "its handler asked for a retry"
+        return Verdict("release", reason, delay_ms, is_ordinary_failure=True, traceback=traceback)
     log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=error)
     reason = f"{type(error).__name__}: {text}".removesuffix(": ")
-    return Verdict("release", reason, is_ordinary_failure=not isinstance(error, MemoryError))
+    return Verdict("release", reason, is_ordinary_failure=not isinstance(error, MemoryError), traceback=traceback)
+
+
+def _traceback_of(error: BaseException) -> str | None:
+    """Return the whole traceback, because the worker must mask its secrets before it may shorten the text."""
+    with contextlib.suppress(Exception):  # as for the reason
+        frames = error.__traceback__ and error.__traceback__.tb_next  # the first frame is this module's own call
+        return "".join(format_exception(type(error), error, frames)).encode(errors="replace").decode()
+    return None
 
 
 def enable_log() -> None:

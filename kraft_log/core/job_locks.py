@@ -68,6 +68,7 @@ class HeldJob(Struct, eq=False):
     job: Job
     receipt: str
     lock_s: float
+    traceback_bytes_max: int = 0
     renewal_due_s: float = 0.0
     """The time at which the lock must next be renewed. It is 0 until the cluster has confirmed the first renewal."""
     started_s: float | None = None
@@ -301,7 +302,7 @@ def _next_request(
     """Return the next request with verdicts and renewals, and the jobs that the request names.
 
     It has all accepts and all renewals that are due. Of the other verdicts it has only those that are equal to the
-    first, because a request has only one reason and one delay.
+    first, because a request has only one reason, one traceback and one delay.
     """
     request: AcknowledgeRequest = {}
     receipts: dict[str, list[str]] = {"accept": [], "renew": [], "other": []}
@@ -327,6 +328,8 @@ def _next_request(
         request[other.name], request["delay_ms"] = receipts["other"], other.delay_ms
         if other.reason is not None:
             request["reason"] = other.reason
+        if other.traceback is not None:
+            request["traceback"] = other.traceback
         if other.is_ordinary_failure:
             request["is_ordinary_failure"] = True
     return request, named

@@ -12,16 +12,13 @@ Invariants (Q7):
 
 from __future__ import annotations
 
-import json
 import math
-import re
 import shlex
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, Protocol
-from urllib.parse import quote, quote_plus
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from kraft_log._clock import monotonic
 from kraft_log.core.handlers import (
@@ -37,6 +34,7 @@ from kraft_log.core.handlers import (
 )
 from kraft_log.core.job_locks import JOBS_MAX, OLD_NODE_S, PAUSE_S, SLOW_ANSWER_S, HeldJob, JobLocks
 from kraft_log.core.queues.draining import is_drained
+from kraft_log.core.queues.failure_texts import stored_reason, stored_traceback
 from kraft_log.core.reader import JsonRecord, content_of
 from kraft_log.core.runtime import Background, WaitEndedError, jitter_s
 from kraft_log.core.session import CALLS
@@ -44,7 +42,7 @@ from kraft_log.errors import KraftError, Refused, Unavailable
 from kraft_log.records import Job, JobCounts
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from kraft_log.api_types import AcquireRequest
     from kraft_log.core.handlers import Handler
@@ -69,8 +67,6 @@ GATHER_S_MAX: Final = 0.01
 """The longest wait for the end of one more short job, before the worker asks for new jobs."""
 QUIET_S: Final = 5.0
 """The worker reports that the cluster is unavailable only when that has lasted this long."""
-STORED_LENGTH_MAX: Final = 500
-MASK: Final = "***"
 
 
 class Stop(Protocol):
@@ -114,6 +110,8 @@ class _Acquired(Struct):
     last_delivery_waits: bool
     must_run_alone: bool = True
     """Whether a job at its last delivery must run alone. A node of release 0.4.0 does not say, because each must."""
+    traceback_bytes_max: int = 0
+    """How much of a traceback a dead letter takes. A node of release 0.6.0 does not say, and refuses any."""
 
 
 _decode_acquired: Final = msgspec.json.Decoder(_Acquired).decode
@@ -321,14 +319,18 @@ class Worker:
             if acquired is None:
                 locks.wake()
                 continue
-            if self._on_ready is not None:
-                self._on_ready(f"worker of queue {self._order.group} is ready for jobs from {', '.join(self._topics)}")
-            locks.add([_held_job(record, (acquired.lock_ms or 0) / 1000) for record in records])
-            if self._on_ready is not None:
-                self._on_ready = None
-                await self._advise()
+            await self._hold(acquired)
             if self._order.drain and not records and not locks.held_jobs() and await self._is_drained():
                 return
+
+    async def _hold(self, acquired: _Acquired) -> None:
+        """Pass the acquired jobs on. At the first response, report readiness before that, and advise afterwards."""
+        on_ready, self._on_ready = self._on_ready, None
+        if on_ready is not None:
+            on_ready(f"worker of queue {self._order.group} is ready for jobs from {', '.join(self._topics)}")
+        self._locks.add([_held_job(record, acquired) for record in acquired.records])
+        if on_ready is not None:
+            await self._advise()
 
     async def _gather_short_jobs(self) -> None:
         """Wait for the jobs that have just begun, if jobs are about as short as a request, and while they keep ending.
@@ -487,8 +489,9 @@ class Worker:
         elif verdict.name == "give_back" or (verdict.name == "release" and self._is_cancelled):
             verdict = GIVE_BACK
         else:
-            reason = stored_reason(verdict.reason or "", self._session.secrets())
-            verdict = Verdict(verdict.name, reason, verdict.delay_ms, is_ordinary_failure=verdict.is_ordinary_failure)
+            reason = stored_reason(verdict.reason or "", secrets := self._session.secrets())
+            traceback = stored_traceback(verdict.traceback, secrets, held.traceback_bytes_max)
+            verdict = structs.replace(verdict, reason=reason, traceback=traceback)
         if verdict.name == "release" and verdict.delay_ms is None and not held.job.is_last_delivery:
             self._explain_delay(held.job)
         self._locks.settle(held, verdict, now_s)
@@ -523,7 +526,7 @@ class Worker:
             log.warning("%s: %s, %s%s", job_name(job), self._overdue_reason, fate_after_failure(job), unless)
 
 
-def _held_job(record: _AcquiredRecord, lock_s: float) -> HeldJob:
+def _held_job(record: _AcquiredRecord, acquired: _Acquired) -> HeldJob:
     job = Job(
         topic=record.topic_name,
         partition=record.partition_id,
@@ -535,38 +538,4 @@ def _held_job(record: _AcquiredRecord, lock_s: float) -> HeldJob:
         delivery_count=record.delivery_count,
         is_last_delivery=record.is_last_delivery,
     )
-    return HeldJob(job, record.receipt, lock_s)
-
-
-def stored_reason(text: str, secrets: Iterable[str]) -> str:
-    """Prepare the reason of a failed job for the cluster, which stores it in the job's dead letter.
-
-    Readers of the dead letters and every backup get that text, so it must not contain the worker's own login.
-
-    Return the text with each secret masked, shortened, and without characters that UTF-8 can't encode.
-
-    A secret is also found with the escapes of Python's `repr`, of JSON, of a URL and of a shell. The text is shortened
-    only afterwards, because the cut could go through a secret.
-    """
-    forms = {form for secret in secrets if secret for form in _forms(secret)}
-    for form in sorted(forms, key=len, reverse=True):  # a short secret may be part of a longer one
-        text = text.replace(form, MASK)
-    return text[:STORED_LENGTH_MAX].encode(errors="replace").decode()
-
-
-def _forms(secret: str) -> tuple[str, ...]:
-    encoded = secret.encode(errors="replace")
-    return (
-        secret,
-        repr(secret)[1:-1],
-        repr(f'"{secret}')[2:-1],  # inside a longer text, whose double quote makes `repr` escape single quotes
-        repr(encoded)[2:-1],
-        json.dumps(secret)[1:-1],
-        json.dumps(secret, ensure_ascii=False)[1:-1],
-        quote(encoded, safe=""),
-        quote(encoded),
-        quote_plus(encoded),
-        secret.replace("'", "'\\''"),  # as in bash's `set -x`
-        secret.replace("'", "'\"'\"'"),  # as in dash and `shlex`
-        re.sub(r'(["$`\\])', r"\\\1", secret),  # as in bash's `export -p`
-    )
+    return HeldJob(job, record.receipt, (acquired.lock_ms or 0) / 1000, acquired.traceback_bytes_max)

@@ -20,8 +20,9 @@ from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer
 from kraft_log.core.handlers import ACCEPT
 from kraft_log.core.job_locks import HeldJob, JobLocks
+from kraft_log.core.queues.failure_texts import stored_reason, stored_traceback
 from kraft_log.core.session import Session
-from kraft_log.core.worker import LoneJobWait, stored_reason
+from kraft_log.core.worker import LoneJobWait
 from tests.waiting import wait_until
 
 
@@ -347,3 +348,27 @@ def test_each_argument_in_seconds_takes_a_timedelta(connect, kraft_cluster, topi
     assert 3_500_000 < job["next_try_ms"] <= 3_600_000
     with pytest.raises(ValueError, match="from 0 to 43200"):
         Retry(delay_s=timedelta(days=1))
+
+
+@pytest.mark.parametrize("copies_record", [True, False])
+def test_a_traceback_is_sent_only_for_a_dead_letter_that_takes_it(connect, proxy, topic, copies_record):
+    kraft, settings = connect(proxy.address), {"errors_deadletterqueue_copy_record_enable": str(copies_record).lower()}
+    configure(kraft, topic, share_delivery_count_limit=2, share_retry_delays_ms=0, **settings)
+    kraft.send_many(topic, ["bad", "broken"])
+
+    def send_mail(job):
+        local_variable = f"private {job.text}"
+        raise Reject("no address") if local_variable.endswith("bad") else KeyError("to")
+
+    kraft.work(topic, send_mail, group=topic, drain=True)
+    assert 2 * copies_record == proxy.sent.count(b'"traceback"')
+    if copies_record:
+        bad, broken = (letter["traceback"] for letter in kraft.api.list_share_group_dead_letters(topic)["letters"])
+        assert (True, True) == (bad.endswith("Reject: no address\n"), broken.endswith("KeyError: 'to'\n"))
+        assert ("in send_mail" in broken, "private broken" in broken) == (True, False)
+
+
+def test_a_traceback_is_masked_before_it_is_shortened_to_its_end():
+    text = "é" * 20 + "open-sesame" + "é" * 3
+    shortened = [stored_traceback(text, ["open-sesame"], size) for size in (0, 5, 8, 12)]
+    assert [None, "éé", "**ééé", "é***ééé"] == shortened

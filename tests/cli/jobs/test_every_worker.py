@@ -55,7 +55,7 @@ def go(tmp_path):
 
 @pytest.mark.sampled(1)
 @for_kinds(fast=KINDS)
-async def test_the_end_of_a_job_decides_and_drain_waits_for_every_retry(nodes, worker, log):
+async def test_the_end_of_a_job_decides_and_drain_waits_for_every_retry(nodes, kind, worker, log):
     settings = {"share_retry_delays_ms": 50, "share_delivery_count_limit": 3}
     queue = await HttpQueue(nodes).create("fine", "flaky", "bad", "broken", **settings)
     async with worker(queue, concurrency=3, drain=True) as process:
@@ -68,6 +68,9 @@ async def test_the_end_of_a_job_decides_and_drain_waits_for_every_retry(nodes, w
     stored = await reasons(queue, 2)
     assert (True, True) == (stored[2].endswith("no address"), stored[3].endswith(": no login with ***")), stored
     assert PASSWORD in errors
+    letters = (await queue.api("GET", f"{queue.path}/dead-letters")).body["letters"]
+    (traceback,) = (letter["traceback"] for letter in letters if letter["job_offset"] == 3)
+    assert traceback is None if kind == "command" else traceback.endswith("OSError: no login with ***\n")
 
 
 @for_kinds()
