@@ -14,6 +14,7 @@ from kraft_log.core.batch import OpenBatch
 from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.member import Member, check_max_records, checked_wait_s
 from kraft_log.core.parts import Parts, topic_names
+from kraft_log.core.queues.declaration import QueueSettings, declare
 from kraft_log.core.reader import Item, Pages, Reader
 from kraft_log.core.settings import BaseClient
 from kraft_log.core.worker import WorkOrder, work
@@ -202,6 +203,26 @@ class AsyncClient(BaseClient):
         `Client.atomic` explains the batch and the argument `commit`.
         """
         return AsyncBatch(self._parts.writers, None if commit is None else commit._member)  # noqa: SLF001 - this module's
+
+    async def declare_queue(
+        self,
+        group: str,
+        *,
+        topics: str | Sequence[str],
+        partitions: int | None = None,
+        max_deliveries: int | None = None,
+        retry_delays_s: Sequence[float | dt.timedelta] | None = None,
+        rate_limit: str | None = None,
+        order: Literal["none", "key"] | None = None,
+        urgent_topics: str | Sequence[str] | None = None,
+        configs: Mapping[str, object] | None = None,
+        overwrite: bool = False,
+    ) -> None:
+        """Create a queue with its topics and settings. See `Client.declare_queue`."""
+        settings = QueueSettings(max_deliveries, retry_delays_s, rate_limit, order, urgent_topics, configs)
+        await declare(
+            self._parts.session, group, topic_names(topics), settings, partitions=partitions, overwrite=overwrite
+        )
 
     async def work(
         self,

@@ -15,6 +15,7 @@ from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.member import Member, check_max_records, checked_wait_s
 from kraft_log.core.parts import Parts, topic_names
+from kraft_log.core.queues.declaration import QueueSettings, declare
 from kraft_log.core.reader import Item, Pages, Reader
 from kraft_log.core.settings import BaseClient
 from kraft_log.records import Message, Schedule, ScheduledMessage
@@ -239,6 +240,36 @@ class Client(BaseClient):
         writes nothing and raises nothing, and its `is_written` stays False.
         """
         return Batch(self._parts.writers, None if commit is None else commit._member)  # noqa: SLF001 - this module's
+
+    def declare_queue(
+        self,
+        group: str,
+        *,
+        topics: str | Sequence[str],
+        partitions: int | None = None,
+        max_deliveries: int | None = None,
+        retry_delays_s: Sequence[float | dt.timedelta] | None = None,
+        rate_limit: str | None = None,
+        order: Literal["none", "key"] | None = None,
+        urgent_topics: str | Sequence[str] | None = None,
+        configs: Mapping[str, object] | None = None,
+        overwrite: bool = False,
+    ) -> None:
+        """Create a queue with its presets, and its missing topics with `partitions`. Call it at every start.
+
+        `max_deliveries` limits a job's attempts, and `retry_delays_s` has the waits between them, of which the last
+        repeats. `rate_limit` is a text such as `"100/min"`. With `order="key"`, the jobs of a key run in their order.
+        The jobs of `urgent_topics` go first. `configs` has any other group settings.
+
+        A setting that the group has already keeps its value, with a warning in the log if that differs, so a restart
+        does not undo an operator's change. `overwrite` replaces it. Only a change needs the permission `alter-configs`.
+        """
+        settings = QueueSettings(max_deliveries, retry_delays_s, rate_limit, order, urgent_topics, configs)
+        run(
+            declare(
+                self._parts.session, group, topic_names(topics), settings, partitions=partitions, overwrite=overwrite
+            )
+        )
 
     def work(
         self,

@@ -67,7 +67,16 @@ def routes() -> list[Route]:
     from api.http.openapi import served_documents
     from api.http.schedules import changes, owners, views
     from api.http.schemas import registry_copies, registry_settings, subjects
-    from api.http.shares import acknowledge, acquire, dead_letters, job_actions, jobs, restore, share_groups
+    from api.http.shares import (
+        acknowledge,
+        acquire,
+        dead_letters,
+        declaration,
+        job_actions,
+        jobs,
+        restore,
+        share_groups,
+    )
     from api.http.topics import topic_summaries
     from api.http.transactions import hanging_transactions, transactional_ids
 
@@ -77,7 +86,7 @@ def routes() -> list[Route]:
         batches, mirrored_groups, named_groups, state, consumer_groups, group_configs, group_lags, group_listing,
         group_offsets, topic_lags, broker_rates, rack_reads, topic_rates, served_documents, changes, owners, views,
         registry_copies, registry_settings, subjects, topic_summaries, hanging_transactions, transactional_ids,
-        v2_topics, manual_pages,
+        v2_topics, manual_pages, declaration,
     )  # fmt: skip
     return [*_state_and_record_routes(), *other_routes]
 

@@ -136,3 +136,16 @@ def test_the_client_in_a_called_function_has_the_login_of_its_command(cluster, m
         address = f"localhost:{cluster.nodes[0]['http_port']}"
         cluster.run("work", "shouts", "-g", "walls", "--drain", "-b", address, "--call", "echo:echo")
         assert ["hello"] == values(kraft.read("echoes"))
+
+
+@pytest.mark.long
+def test_a_declaration_needs_alter_configs_only_to_change_a_setting(admin, as_user):
+    name, connect_as = as_user
+    worker = connect_as()
+    admin.declare_queue(name, topics=name, rate_limit="1/h")
+    worker.declare_queue(name, topics=name, rate_limit="1/h", overwrite=True)
+    worker.declare_queue(name, topics=name, rate_limit="9/s")
+    for change in ({"rate_limit": "9/s", "overwrite": True}, {"max_deliveries": 2}):
+        with pytest.raises(Refused, match="needs ALTER_CONFIGS on group"):
+            worker.declare_queue(name, topics=name, **change)
+    assert "1/h" == admin.api.get_share_group(name)["settings"]["share.rate.limit"]

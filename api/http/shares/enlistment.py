@@ -1,7 +1,7 @@
-"""Sets up a share group at its first acquire over HTTP, with its presets and its topic of dead letters."""
+"""Sets up a share group at its declaration or its first acquire over HTTP, with its presets and dead-letter queue."""
 
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 
 from api.http.access.quotas import changing_partitions
 from api.http.access.rights import client_rights
@@ -14,7 +14,6 @@ from broker.shares.calls import EnlistWorkers
 from broker.shares.context import ShareContext
 from broker.shares.presets import dead_letter_creation
 from metadata.image import Topic
-from metadata.requests import CreateTopicRequest
 from metadata.topic_configs import TAKES_DEAD_LETTERS
 from wire.errors import ErrorCode, RefusedError
 
@@ -29,21 +28,35 @@ async def enlist(context: Context, group_id: str, topics: Sequence[Topic]) -> Pr
     if not node.groups.has_topic:
         await node.groups.make_topic()
     ask = node.shares.context.ask_coordinator
-    try:
+    with _group_errors():
         presets = await ask(group_id, EnlistWorkers(group_id, topic_ids, None))
         if presets is None:
             # The group has no presets yet. The presets name the topic of dead letters, so that topic is created first.
-            if (creation := dead_letter_creation(node.image, group_id)) is not None:
-                await _make_dead_letter_topic(context, group_id, creation)
+            await make_dead_letter_topic(context, group_id)
             presets = await ask(group_id, EnlistWorkers(group_id, topic_ids, safe_presets(group_id)))
+    assert presets is not None
+    return presets
+
+
+async def check_group_type(context: Context, group_id: str, topics: Sequence[Topic]) -> None:
+    """Raise as `enlist` does if a group of another type has this name, but change nothing."""
+    ask = context.node.shares.context.ask_coordinator
+    with _group_errors():
+        # Only a call with topics is refused for another type, and it changes nothing in a group without presets.
+        if context.node.groups.has_topic and await ask(group_id, EnlistWorkers(group_id, [], None)) is None:
+            await ask(group_id, EnlistWorkers(group_id, [topic.topic_id for topic in topics], None))
+
+
+@contextmanager
+def _group_errors() -> Iterator[None]:
+    try:
+        yield
     except RefusedError as refused:
         if refused.code is ErrorCode.GROUP_ID_NOT_FOUND:
             raise ApiError(409, OTHER_PROTOCOL, refused.message) from None
         if refused.code is ErrorCode.INVALID_GROUP_ID:
             raise bad_request(refused.message) from None
         raise
-    assert presets is not None
-    return presets
 
 
 async def add_topics(shares: ShareContext, group_id: str, topics: Sequence[Topic]) -> None:
@@ -55,7 +68,10 @@ async def add_topics(shares: ShareContext, group_id: str, topics: Sequence[Topic
         await shares.ask_coordinator(group_id, EnlistWorkers(group_id, [topic.topic_id for topic in topics], None))
 
 
-async def _make_dead_letter_topic(context: Context, group_id: str, creation: CreateTopicRequest) -> None:
+async def make_dead_letter_topic(context: Context, group_id: str) -> None:
+    """Create `dlq.GROUP` if it is missing, unless the group's own setting names another topic or none."""
+    if (creation := dead_letter_creation(context.node.image, group_id)) is None:
+        return
     name = creation.name
     if context.node.image.topic(name) is None:
         client_rights().check_creation(name)

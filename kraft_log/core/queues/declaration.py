@@ -1,0 +1,92 @@
+"""Implements `declare_queue` for both clients."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from kraft_log._clock import in_seconds
+from kraft_log.core.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.parts import topic_names
+from kraft_log.core.session import CALLS, setting_text
+from kraft_log.errors import Refused
+
+if TYPE_CHECKING:
+    import datetime as dt
+    from collections.abc import Mapping, Sequence
+
+    from kraft_log.core.session import Session
+
+
+class QueueSettings(NamedTuple):
+    """The arguments of `Client.declare_queue` that become group settings."""
+
+    max_deliveries: int | None
+    retry_delays_s: Sequence[float | dt.timedelta] | None
+    rate_limit: str | None
+    order: Literal["none", "key"] | None
+    urgent_topics: str | Sequence[str] | None
+    configs: Mapping[str, object] | None
+
+    def texts(self, topics: Sequence[str]) -> dict[str, str]:
+        """Return the named settings as a node takes them. Raises ValueError for a mistake that a node can't notice."""
+        urgent = None if self.urgent_topics is None else topic_names(self.urgent_topics)
+        if strays := [name for name in urgent or () if name not in topics]:
+            raise ValueError(f"the urgent topic {strays[0]!r} is not one of the queue's topics: name it in topics too")
+        named = {
+            "share.delivery.count.limit": self.max_deliveries,
+            "share.retry.delays.ms": None if self.retry_delays_s is None else _delays_text(self.retry_delays_s),
+            "share.rate.limit": self.rate_limit,
+            "share.order": self.order,
+            "share.urgent.topics": None if urgent is None else ",".join(urgent),
+        }
+        configs = self.configs or {}
+        if twice := [name for name in configs if named.get(name) is not None]:
+            raise ValueError(f"{twice[0]} is given in configs and by its own argument: leave out one of them")
+        return {name: setting_text(value) for name, value in [*named.items(), *configs.items()] if value is not None}
+
+
+def _delays_text(delays: object) -> str:
+    if isinstance(delays, Iterable) and not isinstance(delays, str | bytes):
+        delays_s = [in_seconds(delay) for delay in delays]
+        if all(isinstance(delay_s, int | float) and math.isfinite(delay_s) for delay_s in delays_s):
+            return ",".join(str(round(delay_s * 1000)) for delay_s in delays_s)
+    raise ValueError(f"retry_delays_s must be a list of seconds or timedeltas, such as [1, 10, 60], not {delays!r}")
+
+
+async def declare(
+    session: Session,
+    group: str,
+    topics: Sequence[str],
+    settings: QueueSettings,
+    *,
+    partitions: int | None,
+    overwrite: bool,
+) -> None:
+    """Create the missing topics, declare the queue, and warn of each setting that keeps another value."""
+    if not topics or not group:
+        raise ValueError("declare_queue needs the name of a group and a topic")
+    configs = settings.texts(topics)
+    for topic in topics:
+        # The topic is looked up first, so that a user who may not create it causes no refusal at each start.
+        try:
+            session.forget_size(topic)
+            await session.size(topic)
+        except Refused as error:
+            if error.code != TOPIC_NOT_FOUND:
+                raise
+            await session.create_topic(topic, partitions, None, {}, exist_ok=True)
+    call = CALLS.declare_share_group(group, {"topics": [*topics], "configs": configs, "overwrite": overwrite})
+    try:
+        kept = (await session.ask(call))["kept_configs"]
+    except Refused as error:
+        if error.status == 405:
+            raise Refused("declare_queue needs nodes of release 0.7.0: upgrade them", 405, error.details) from None
+        raise
+    for name, value in kept.items():
+        logging.getLogger("kraft_log").warning(
+            "queue %s keeps %s=%s, although %r is declared. To change it, use kraft group config or overwrite=True.",
+            *(group, name, value, configs[name]),
+        )

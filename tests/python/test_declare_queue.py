@@ -1,0 +1,121 @@
+"""`declare_queue` creates a queue before its first worker, and leaves an operator's settings alone."""
+
+from datetime import timedelta
+
+import pytest
+
+from kraft_log import Refused, Reject
+from kraft_log.core.session import Session
+
+
+def test_a_declared_queue_has_its_topics_settings_and_presets_before_any_worker(kraft, topic):
+    urgent = f"{topic}-urgent"
+    kraft.declare_queue(
+        topic,
+        topics=[topic, urgent],
+        partitions=2,
+        max_deliveries=3,
+        retry_delays_s=[0.5, timedelta(minutes=1)],
+        rate_limit="100/m",
+        order="key",
+        urgent_topics=urgent,
+        configs={"share.paused": True},
+    )
+    queue = kraft.api.get_share_group(topic)
+    expected = {
+        "share.delivery.count.limit": "3",
+        "share.retry.delays.ms": "500,60000",
+        "share.rate.limit": "100/min",
+        "share.order": "key",
+        "share.urgent.topics": urgent,
+        "share.paused": "true",
+        "share.auto.offset.reset": "earliest",
+    }
+    assert expected == {name: queue["settings"][name] for name in expected}
+    assert [topic, urgent, urgent] == sorted(row["topic_name"] for row in queue["partitions"])
+    assert kraft.api.get_topic(f"dlq.{topic}")
+
+
+def test_a_restart_keeps_an_operators_setting_unless_it_overwrites(kraft_client, topic, caplog):
+    def declare(**more):
+        kraft_client.declare_queue(topic, topics=topic, rate_limit="100/m", **more)
+        settings = kraft_client.api.get_share_group(topic)["settings"]
+        return settings["share.rate.limit"], settings["share.delivery.count.limit"]
+
+    assert ("100/min", "5") == declare() == declare()
+    assert [] == caplog.messages
+    kraft_client.api.update_group_config(topic, "share.rate.limit", {"value": "1/h"})
+    assert ("1/h", "9") == declare(max_deliveries=9)
+    assert ["keeps share.rate.limit=1/h, although '100/m'" in line for line in caplog.messages] == [True]
+    assert ("100/min", "9") == declare(overwrite=True)
+
+
+def test_the_settings_apply_before_the_queue_starts(kraft_client, topic):
+    kraft_client.send(topic, "old")
+    configs = {"share.auto.offset.reset": "latest", "errors.deadletterqueue.topic.name": ""}
+    kraft_client.declare_queue(topic, topics=topic, configs=configs)
+    assert 0 == kraft_client.api.get_share_group(topic)["lag"]
+    assert f"dlq.{topic}" not in kraft_client.api.list_topics_v2()
+
+
+@pytest.mark.long
+def test_a_declaration_recreates_deleted_topics_with_the_dead_letter_queue(kraft_client, kraft_cluster, topic):
+    def reject(_):
+        raise Reject
+
+    for text in ("first", "second"):
+        kraft_client.declare_queue(topic, topics=topic)
+        kraft_client.send(topic, text)
+        assert (0, 0, 1) == kraft_client.work(topic, reject, group=topic, drain="ready")
+        assert [text] == [letter.text for letter in kraft_client.read(f"dlq.{topic}")]
+        for name in (topic, f"dlq.{topic}"):
+            kraft_cluster.delete_topic(name)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error", "words"),
+    [
+        ({"retry_delays_s": 5}, ValueError, "a list of seconds"),
+        ({"retry_delays_s": ["5m"]}, ValueError, "a list of seconds"),
+        ({"urgent_topics": "typo"}, ValueError, "not one of the queue's topics"),
+        ({"max_deliveries": 2, "configs": {"share.delivery.count.limit": 3}}, ValueError, "leave out one"),
+        ({"rate_limit": 20}, Refused, "such as 20/s"),
+        ({"configs": {"share.pause": True}}, Refused, "did you mean"),
+    ],
+)
+def test_a_wrong_declaration_creates_no_queue(kraft_client, topic, arguments, error, words):
+    with pytest.raises(error, match=words):
+        kraft_client.declare_queue(topic, topics=topic, **arguments)
+    assert topic not in [row["share_group_id"] for row in kraft_client.api.list_share_groups()["data"]]
+
+
+def test_a_consumer_group_of_that_name_gets_no_setting(kraft_client, topic):
+    with kraft_client.consume(topic, group=topic), pytest.raises(Refused) as refusal:
+        kraft_client.declare_queue(topic, topics=topic, max_deliveries=2)
+    assert 409 == refusal.value.status
+    assert kraft_client.api.get_group_config(topic, "share.delivery.count.limit")["is_default"]
+
+
+def test_a_node_without_the_route_is_named_as_too_old(kraft_client, topic, monkeypatch):
+    ask = Session.ask
+
+    async def ask_older_node(session, call, **options):
+        return await ask(session, call._replace(method="PATCH") if call.method == "PUT" else call, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Session, "ask", ask_older_node)
+        with pytest.raises(Refused, match="upgrade them"):
+            kraft_client.declare_queue(topic, topics=topic)
+
+
+def test_a_group_shows_its_future_presets_until_it_is_a_queue(kraft_client, topic):
+    def future_presets():
+        rows = kraft_client.api.list_group_configs(topic)["data"]
+        return {row["name"]: row["future_preset"] for row in rows if row["future_preset"]}
+
+    kraft_client.api.update_group_config(topic, "share.retry.delays.ms", {"value": "5"})
+    announced = future_presets()
+    kraft_client.declare_queue(topic, topics=topic)
+    presets = kraft_client.api.get_share_group(topic)["presets"]
+    del presets["share.retry.delays.ms"]
+    assert (presets, {}) == (announced, future_presets())
