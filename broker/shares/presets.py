@@ -28,6 +28,10 @@ _TOPIC_CONFIGS: Final = {
 _WITHOUT_CONTROLLER: Final = (ErrorCode.BROKER_NOT_AVAILABLE, ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 
 
+class UndecidedPresets(Presets):
+    """The empty presets of a group that has had no worker yet, so that its first worker still decides them."""
+
+
 def dead_letter_creation(image: Image, group_id: str) -> CreateTopicRequest | None:
     """Return the request that creates the group's topic of dead letters, `dlq.GROUP`.
 
@@ -78,7 +82,7 @@ async def read_presets(context: ShareContext, group_id: str, timeout_s: float) -
     may_exist = groups.has_topic and image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
     if may_exist and (stored := await _ask_coordinator(context, group_id, timeout_s)) is not None:
         return stored
-    return safe_presets(group_id) if presets_are_for_all(image, groups.settings) else {}
+    return safe_presets(group_id) if presets_are_for_all(image, groups.settings) else UndecidedPresets()
 
 
 async def _ask_coordinator(context: ShareContext, group_id: str, timeout_s: float) -> Presets | None:

@@ -12,10 +12,17 @@ from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_rows
 from kraft_log.api_types import AlteredConfig, GroupConfigData, TopicConfigData
 
+
+def _source_text(row: TopicConfigData | GroupConfigData) -> str:
+    if row.get("future_preset"):
+        return "preset, unless a Kafka client starts the queue"
+    return str(row["source"]).removesuffix("_CONFIG").lower().replace("_", " ")
+
+
 _COLUMNS: Final[Columns[TopicConfigData | GroupConfigData]] = (
     Column("SETTING", lambda row: row["name"]),
-    Column("VALUE", lambda row: row["value"]),
-    Column("SOURCE", lambda row: str(row["source"]).removesuffix("_CONFIG").lower().replace("_", " ")),
+    Column("VALUE", lambda row: row.get("future_preset") or row["value"]),
+    Column("SOURCE", _source_text),
 )
 
 

@@ -295,6 +295,9 @@ def test_a_group_has_settings_before_it_exists(cluster):
     assert "from 100 to" in refusal(cluster, "group", "config", "later", "-c", "consumer.session.timeout.ms=5")[1]
     assert 0 == here(cluster, "group", "config", "later", "-d", "consumer.session.timeout.ms")[0]
     assert {} == own()
+    shown = [line.split()[:3] for line in here(cluster, "group", "config", "later")[1].splitlines()]
+    assert ["share.auto.offset.reset", "earliest", "preset,"] in shown
+    assert ["errors.deadletterqueue.topic.name", "dlq.later", "preset,"] in shown
 
 
 @pytest.mark.long

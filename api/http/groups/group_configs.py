@@ -26,7 +26,9 @@ from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from broker.configuration.group_configs import describe_group
+from broker.groups.share.settings import safe_presets
 from broker.node import Node
+from broker.shares.presets import UndecidedPresets
 from metadata.access.acls import Operation
 from metadata.group_configs import find_config, topic_to_write
 from metadata.requests import AlterGroupConfigsRequest
@@ -39,6 +41,8 @@ _A_SETTING: Final = {"config": "consumer.session.timeout.ms"}
 
 class GroupConfigData(ConfigData, tag="KafkaGroupConfig"):
     group_id: str
+    future_preset: str | None
+    """The value that replaces `value` when the group becomes a queue, unless a Kafka client is its first worker."""
 
 
 class GroupConfigDataList(Listing, tag="KafkaGroupConfigList"):
@@ -56,7 +60,15 @@ class GroupConfigs(ConfigRoutes[str, GroupConfigData]):
         name = request.match_info.get("config")
         presets = await node.shares.presets_of(owner, [] if name is None else [name])
         entries = describe_group(owner, presets, node.config, node.image)
-        return [GroupConfigData(group_id=owner, **fields_of(links, path, entry)) for entry in entries]
+        own = node.image.group_configs.get(owner, {})
+        future = safe_presets(owner) if isinstance(presets, UndecidedPresets) else {}
+        future = {key: value for key, value in future.items() if key not in own}
+        return [
+            GroupConfigData(
+                group_id=owner, future_preset=future.get(entry.config.name), **fields_of(links, path, entry)
+            )
+            for entry in entries
+        ]
 
     def admin_request(self, node: Node, /, owner: str, alteration: Alteration) -> AlterGroupConfigsRequest:
         changes, validate_only = alteration
