@@ -97,3 +97,10 @@ def test_only_a_leaders_counts_end_the_wait(facts, expected):
 def test_a_mistyped_drain_is_refused(kraft_client, topic):
     with pytest.raises(ValueError, match="'ready'"):
         kraft_client.work(topic, handle, group=topic, drain="redy")
+
+
+def test_a_move_by_no_time_waits_for_a_job_that_is_scheduled_for_now(kraft_client, kraft_cluster, topic, drain):
+    assert (0, 0, 0) == drain()
+    kraft_client.schedule(topic, "fine", delay_s=0)
+    kraft_cluster.move_time(timedelta(0))
+    assert (1, 0, 0) == drain()
