@@ -137,10 +137,13 @@ class AsyncClient(BaseClient):
         every_s: float | dt.timedelta | None = None,
         cron: str | None = None,
         timezone: str | dt.tzinfo | None = None,
+        deduplication_id: str | None = None,
         schema: bool = False,
     ) -> Schedule:
         """Have the cluster write a record later, exactly once and never early. See `Client.schedule`."""
-        message = ScheduledMessage(value, key, headers, partition, id, delay_s, at, every_s, cron, timezone)
+        message = ScheduledMessage(
+            value, key, headers, partition, id, delay_s, at, every_s, cron, timezone, deduplication_id
+        )
         return await scheduler.schedule(self._parts.session, topic, message, schema=schema)
 
     async def schedule_many(

@@ -128,6 +128,7 @@ class Client(BaseClient):
         every_s: float | dt.timedelta | None = None,
         cron: str | None = None,
         timezone: str | dt.tzinfo | None = None,
+        deduplication_id: str | None = None,
         schema: bool = False,
     ) -> Schedule:
         """Have the cluster write a record later, exactly once and never early. Return when the schedule is stored.
@@ -139,8 +140,13 @@ class Client(BaseClient):
 
         A schedule replaces the topic's pending schedule with the same `id`. A repeating schedule needs an id, and keeps
         its next time if you declare it again with the same times. The other arguments are those of `send`.
+
+        Nothing is stored if the topic got the same `deduplication_id` within ten minutes, or if that schedule is still
+        pending. The result then has `is_duplicate`. With `delay_s=0`, this enqueues a job once.
         """
-        message = ScheduledMessage(value, key, headers, partition, id, delay_s, at, every_s, cron, timezone)
+        message = ScheduledMessage(
+            value, key, headers, partition, id, delay_s, at, every_s, cron, timezone, deduplication_id
+        )
         return run(scheduler.schedule(self._parts.session, topic, message, schema=schema))
 
     def schedule_many(

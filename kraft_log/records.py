@@ -48,6 +48,7 @@ class ScheduledMessage(Struct, frozen=True):
     every_s: float | dt.timedelta | None = None
     cron: str | None = None
     timezone: str | dt.tzinfo | None = None
+    deduplication_id: str | None = None
 
 
 class Schedule(Struct, frozen=True, kw_only=True, gc=False):
@@ -63,6 +64,8 @@ class Schedule(Struct, frozen=True, kw_only=True, gc=False):
     timezone: str | None = None
     is_replacement: bool = False
     """Whether this call of `schedule` has replaced a pending schedule, which will write no further record."""
+    is_duplicate: bool = False
+    """Whether this call has stored nothing because of its `deduplication_id`. `due` is the first schedule's time."""
     missed_count: int = 0
     """How many records a repeating schedule has skipped, because a later time was already due."""
     obstacle: str | None = None

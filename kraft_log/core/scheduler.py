@@ -145,6 +145,7 @@ def _encode(message: ScheduledMessage, *, schema: bool) -> bytes:
             raise ValueError(f"at must be a datetime with a time zone, such as datetime(..., tzinfo=UTC), not {at!r}")
         entry["at"] = at.astimezone(dt.UTC).isoformat()
     texts = {"id": message.id, "cron": message.cron, "timezone": _zone_name(message.timezone)}
+    texts["deduplication_id"] = message.deduplication_id
     return msgspec.json.encode(entry | {name: text for name, text in texts.items() if text is not None})
 
 
@@ -169,5 +170,6 @@ def _stored(topic: str, message: ScheduledMessage, receipt: Mapping[str, Any]) -
         cron=receipt.get("cron", message.cron),
         timezone=_zone_name(message.timezone),
         is_replacement=receipt["is_replacement"],
+        is_duplicate=receipt.get("is_duplicate", False),  # a node of release 0.6.0 does not have the field
         missed_count=receipt["missed_count"],
     )

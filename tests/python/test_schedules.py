@@ -84,3 +84,14 @@ def test_a_line_from_celery_is_stored_in_the_standard_form_with_a_warning(kraft,
         made = kraft.schedule(topic, "v", id="a", cron="0 23-1 1-7 * MON", timezone=ZoneInfo("Asia/Tokyo"))
     assert ("0 23,0-1 1-7 * MON", "Asia/Tokyo") == (made.cron, made.timezone)
     assert [made] == list(kraft.schedules(topic))
+
+
+def test_a_deduplication_id_enqueues_a_job_once_and_a_lost_response_is_no_duplicate(connect, proxy, topic):
+    kraft = connect(proxy.address)
+    proxy.losses.append("/schedules")
+    first, second = (kraft.schedule(topic, text, delay_s=0, deduplication_id="order-17") for text in "ab")
+    assert (False, True, []) == (first.is_duplicate, second.is_duplicate, proxy.losses)
+    messages = [ScheduledMessage(name, delay_s=0, deduplication_id=name) for name in ("order-17", "c", "c")]
+    assert [True, False, True] == [one.is_duplicate for one in kraft.schedule_many(topic, messages)]
+    wait_until(lambda: not list(kraft.schedules(topic)))
+    assert ["a", "c"] == sorted(values(kraft.read(topic)))
