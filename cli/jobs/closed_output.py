@@ -36,7 +36,7 @@ class OutputCheck:
             return verdict
         # Only a function writes to the worker's standard error itself, and the worker's log does so without an error.
         if _is_closed(STDOUT) or ((verdict.reason or "").startswith("BrokenPipeError") and _is_closed(STDERR)):
-            problem = f"{job_name(job)} has failed while the worker's output is closed, so the worker has stopped"
+            problem = f"{job_name(job)} has failed while the worker's output is closed, so it was given back"
             self._on_failure(Failure(problem, advice="Send the output to a file, or to a program that keeps reading."))
             return GIVE_BACK
         return verdict
