@@ -263,12 +263,12 @@ class Client(BaseClient):
     ) -> None:
         """Create a queue with its presets, and its missing topics with `partitions`. Call it at every start.
 
-        `max_deliveries` limits a job's attempts, and `retry_delays_s` has the waits between them, of which the last
-        repeats. `rate_limit` is a text such as `"100/min"`. With `order="key"`, the jobs of a key run in their order.
-        The jobs of `urgent_topics` go first. `configs` has any other group settings.
+        `retry_delays_s` has the waits between a job's deliveries, and its last item repeats. `rate_limit` is a text
+        like `"100/min"`. With `order="key"`, the jobs of a key run in order. Jobs of `urgent_topics` go first.
+        `configs` has other group settings.
 
-        A setting that the group has already keeps its value, with a warning in the log if that differs, so a restart
-        does not undo an operator's change. `overwrite` replaces it. Only a change needs the permission `alter-configs`.
+        Without `overwrite`, a setting that the group already has stays, and is logged if it differs. Only a change
+        needs the permission `alter-configs`.
         """
         settings = QueueSettings(max_deliveries, retry_delays_s, rate_limit, order, urgent_topics, configs)
         run(
@@ -300,13 +300,8 @@ class Client(BaseClient):
         no job is running or available. That leaves jobs that are delayed, blocked or in a paused queue, but not those
         that wait for a rate limit.
 
-        If a job loses its lock, `job.has_lock` becomes False, and another worker may run the job too. The handler keeps
-        running then, because Python can't kill a thread.
-
-        A job that runs longer than `time_limit_s` counts as failed, and `job.is_overdue` becomes True. Its thread can't
-        be killed either, so the job keeps its lock and its slot until the handler returns. To end jobs that hang, use
-        `AsyncClient.work` or `kraft work --call`. With `accept_late`, a job is done if its handler returns, even after
-        the limit.
+        A job that runs longer than `time_limit_s` counts as failed, unless you pass `accept_late` and its handler
+        returns. Python can't kill a thread, so a long handler should check `job.is_overdue` and `job.has_lock`.
 
         With `schema`, a key or value that was encoded with a schema arrives as JSON.
         """
