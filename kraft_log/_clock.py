@@ -1,16 +1,7 @@
-"""The clock of the client's deadlines, and the conversion of the application's durations to seconds."""
+"""The clock of the client's deadlines, which goes on while an application's test has stopped the time."""
 
-import datetime as dt
 import sys
 import time
-from typing import TypeVar
-
-Other = TypeVar("Other")
-
-
-def in_seconds(duration: dt.timedelta | Other) -> float | Other:
-    """Return the seconds of a `timedelta`, and any other value as it is, for the caller to check."""
-    return duration.total_seconds() if isinstance(duration, dt.timedelta) else duration
 
 
 def monotonic() -> float:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 
-from kraft_log._clock import in_seconds
+from kraft_log._durations import in_seconds
 from kraft_log.core.routes import Routes
 
 if TYPE_CHECKING:

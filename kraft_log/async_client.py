@@ -7,7 +7,7 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
-from kraft_log._clock import in_seconds
+from kraft_log._durations import in_seconds
 from kraft_log.api import AsyncApi
 from kraft_log.core import scheduler
 from kraft_log.core.batch import OpenBatch

@@ -7,7 +7,7 @@ import socket
 import sys
 from typing import TYPE_CHECKING, Generic, Literal, Self
 
-from kraft_log._clock import in_seconds
+from kraft_log._durations import in_seconds
 from kraft_log.api import Api
 from kraft_log.core import scheduler
 from kraft_log.core.batch import OpenBatch

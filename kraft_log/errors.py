@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kraft_log._clock import in_seconds
+from kraft_log._durations import in_seconds
 
 if TYPE_CHECKING:
     import datetime as dt

@@ -5,5 +5,5 @@ a `Runtime` (`runtime.py`). With the asyncio runtime, these coroutines suspend a
 thread instead, so a coroutine runs to its end in one step and needs no event loop.
 
 `access/` finds the cluster and logs in. The command line shares its search (`access/search.py`), and nodes share its
-reader of properties files.
+reader of properties files. `queues/` declares queues, and has the parts of a worker that need none of its loops.
 """

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from msgspec import Struct
 
-from kraft_log._clock import in_seconds
+from kraft_log._durations import in_seconds
 from kraft_log.errors import Reject, Retry
 
 if TYPE_CHECKING:

@@ -16,7 +16,8 @@ import math
 import os
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kraft_log._clock import in_seconds, monotonic
+from kraft_log._clock import monotonic
+from kraft_log._durations import in_seconds
 from kraft_log.core.error_codes import (
     DAMAGED,
     INSTANCE_NOT_FOUND,

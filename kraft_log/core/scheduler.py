@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from kraft_log._clock import in_seconds
+from kraft_log._durations import in_seconds
 from kraft_log.core.foreign_answers import check_receipts
 from kraft_log.core.partition_writer import REQUEST_BYTES_MAX
 from kraft_log.core.rows import application_level

@@ -17,7 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
 
-from kraft_log._clock import in_seconds
+from kraft_log._durations import in_seconds
 from kraft_log.core.access.addresses import FIRST_HTTP_PORT, Server
 from kraft_log.core.access.client_properties import ClientProperties, read_client_properties
 from kraft_log.core.access.local_cluster import (

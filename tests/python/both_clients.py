@@ -117,3 +117,8 @@ class LossyProxy:
 
 def values(records):
     return [record.text for record in records]
+
+
+def configure(kraft, group, **settings):
+    changes = [{"name": key.replace("_", "."), "value": str(value)} for key, value in settings.items()]
+    kraft.api.update_group_config_batch(group, {"data": changes})

@@ -8,7 +8,7 @@ import pytest
 from kraft_log import JobCounts, Message, Reject
 from kraft_log.core.blocking_runtime import run
 from kraft_log.core.queues.draining import is_drained
-from tests.python.test_work import configure
+from tests.python.both_clients import configure
 
 
 def handle(job):

@@ -23,12 +23,8 @@ from kraft_log.core.job_locks import HeldJob, JobLocks
 from kraft_log.core.queues.failure_texts import stored_reason, stored_traceback
 from kraft_log.core.session import Session
 from kraft_log.core.worker import LoneJobWait
+from tests.python.both_clients import configure
 from tests.waiting import wait_until
-
-
-def configure(kraft, group, **settings):
-    changes = [{"name": key.replace("_", "."), "value": str(value)} for key, value in settings.items()]
-    kraft.api.update_group_config_batch(group, {"data": changes})
 
 
 def test_returns_accept_and_exceptions_retry_or_reject(kraft, topic):

@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from kraft_log._clock import in_seconds
+from kraft_log._durations import in_seconds
 from kraft_log.core.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.parts import topic_names
 from kraft_log.core.session import CALLS, setting_text
