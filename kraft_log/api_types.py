@@ -877,6 +877,20 @@ class UserData(TypedDict):
     """For each of the user's mechanisms, how many iterations the password's hash takes."""
 
 
+class QueueDeclaration(TypedDict):
+    topics: Sequence[str]
+    """The topics from which the queue takes jobs, besides those that it has already."""
+    configs: NotRequired[Mapping[str, str]]
+    """The group settings to set, unless the group has its own value."""
+    overwrite: NotRequired[bool]
+    """Whether `configs` also replaces the group's own values."""
+
+
+class DeclaredQueue(TypedDict):
+    kept_configs: dict[str, str]
+    """The group's own values that differ from `configs`, and were not replaced."""
+
+
 class AclDataList(TypedDict):
     kind: Literal["KafkaAclList"]
     metadata: ListMetadata
@@ -1503,6 +1517,8 @@ class GroupConfigData(TypedDict):
     synonyms: list[ConfigSynonymData]
     """The values that the setting has from each source. The value that applies comes first."""
     group_id: str
+    future_preset: str | None
+    """The value that replaces `value` when the group becomes a queue, unless a Kafka client is its first worker."""
 
 
 class ConditionData(TypedDict):

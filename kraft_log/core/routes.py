@@ -393,6 +393,16 @@ class Routes:
         return build("POST /v3/clusters/-/users", body=body, is_repeatable=False, shapes=("kind metadata cluster_id",))
 
     @route
+    def declare_share_group(self, group: str, body: api_types.QueueDeclaration) -> Call[api_types.DeclaredQueue]:
+        """Declare a queue with its topics and settings.
+
+        A new queue gets the presets and its dead-letter queue, as at its first acquire. The request needs
+        `ALTER_CONFIGS` on the group only if it changes a setting. After a failure the settings may be changed
+        already, and a retry is safe.
+        """
+        return build(f"PUT /v3/clusters/-/share-groups/{segment(group)}", body=body, shapes=("kept_configs",))
+
+    @route
     def delete_acls(
         self,
         *,
