@@ -4,8 +4,9 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, Self
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
@@ -15,6 +16,7 @@ from cli.records.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
 from cli.records.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template
 from cli.terminal.durations import Duration
 from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
+from cli.terminal.interruption import Interruption
 from cli.terminal.invocation import FORMATS, Invocation, command, current
 from cli.terminal.offsets import END, START, Span, parse_span
 from cli.terminal.output import check_reader
@@ -140,6 +142,7 @@ def consume(
       --format json | ndjson   one array, or one document per line
       --format csv             a row for each record
       --json-values            keep JSON values as JSON, not as escaped text
+      After Ctrl-C or SIGTERM, the file is valid and has all records read so far.
 
     On a terminal, control characters of records appear as escapes such as \\x1b.
     """  # noqa: D301 - click's mark for "keep these lines"
@@ -163,7 +166,9 @@ def consume(
             rebalance_timeout_s=rebalance_timeout_s,
             decoded=decoded,
         )
-        with printer:
+        # Treat SIGTERM like Ctrl-C, so that the consumer leaves its group in both cases.
+        signal.signal(signal.SIGTERM, _interrupt)
+        with printer.printing():
             _print_group(invocation, member, printer, limit, hint=GROUP_WAITING if is_default_start else None)
         return
     if rebalance_timeout_s is not None:
@@ -183,7 +188,7 @@ def consume(
     if all(consumer.is_outside for consumer in consumers):
         raise Failure(f"-o {span_text}: no record is in this range: {next(iter(consumers[0].outside.values()))}")
     _say_waiting(invocation, WAITING if is_default_start else None)
-    with printer:
+    with printer.printing():
         _print_all(invocation, consumers, printer, limit, ends=ends)
     if skipped := [clause for consumer in consumers for clause in consumer.skipped.summaries(consumer.topic)]:
         raise Failure(f"{', '.join(skipped)}; the rest was printed")
@@ -248,8 +253,6 @@ def _print_group(
     invocation: Invocation, member: "CommandMember", printer: "Printer", limit: int | None, *, hint: str | None
 ) -> None:
     printed = 0
-    # Treat SIGTERM like Ctrl-C, so that the consumer leaves its group in both cases.
-    signal.signal(signal.SIGTERM, _interrupt)
     hint_timer = threading.Timer(GROUP_WAITING_AFTER_S, _say_waiting, (invocation, hint))
     with member:
         hint_timer.start()
@@ -316,6 +319,7 @@ class Printer:
         self._table: CsvTable | None = None
         self._is_array = invocation.format == "json" and template_text is None
         self._written = False
+        self._interruption = Interruption()
         self._format: Formatter
         if is_csv:
             from cli.records import table_output  # noqa: PLC0415 - other formats are printed sooner without it
@@ -344,23 +348,34 @@ class Printer:
     def write(self, records: ConsumedRecords) -> None:
         """Print records; raises OutputClosed if the reader of stdout has left."""
         out = sys.stdout.buffer
-        if self._is_array:
-            out.write(b",\n" if self._written else b"[")
-        out.write(self._format(records))
-        out.flush()
-        self._written = True
+        with self._interruption.deferred():
+            if self._is_array:
+                out.write(b",\n" if self._written else b"[")
+            out.write(self._format(records))
+            out.flush()
+            self._written = True
         check_reader()
 
-    def __enter__(self) -> Self:
-        return self
+    @contextmanager
+    def printing(self) -> Iterator[None]:
+        """Close the JSON array or the table at the end of the block, also after a failure, Ctrl-C or SIGTERM."""
+        if self._table is None and not self._is_array:
+            yield
+            return
+        with self._interruption:
+            try:
+                yield
+            finally:
+                with self._interruption.deferred():
+                    self._close()
 
-    def __exit__(self, *_: object) -> None:
-        """Close the JSON array or the table, also after a failure."""
+    def _close(self) -> None:
+        out = sys.stdout.buffer
         if self._table is not None:
-            for piece in self._table.finish(self._notice):
-                sys.stdout.buffer.write(piece)
-        if self._is_array:
-            sys.stdout.buffer.write(b"]\n" if self._written else b"[]\n")
+            out.writelines(self._table.finish(self._notice))
+        else:
+            out.write(b"]\n" if self._written else b"[]\n")
+        out.flush()
 
 
 def _array_items(records: ConsumedRecords) -> bytes:

@@ -5,11 +5,13 @@ each record to or from JSON. If such a fetch fails, the error is ignored, becaus
 
 Invariants: only records within the range are returned. A position moves only past records that were returned, or past
 records that the cluster has deleted or lost, which is reported. Positions are not stored, because there is no group.
-They belong to the topic's id, and never apply to a recreated topic (S17).
+They belong to the topic's id, and never apply to a recreated topic (S17). A consumer of all partitions whose range has
+no end also reads the partitions that are added later, from their start.
 """
 
 from __future__ import annotations
 
+import contextlib
 import math
 import time
 from bisect import bisect_left
@@ -44,6 +46,8 @@ ATTEMPT_S: Final = 5.0
 STAY_S: Final = 3.0
 """How long the command stays with a node that serves some partitions but not others."""
 AHEAD_PATIENCE_S: Final = 10.0
+COUNT_AGE_S: Final = 2.0
+"""After this time, the consumer asks again how many partitions the topic has, between two polls."""
 OUT_OF_RANGE: Final = 416
 SERVER_ERROR: Final = 500
 READ_COMMITTED: Final = "read_committed"
@@ -105,6 +109,8 @@ class TopicConsumer:
         self._readable_ends: dict[int, int] = {}  # as the last answer had them; none after a failed fetch of batches
         self._fetches_batches = False
         listed = self._list_partitions()
+        self._first_count = self._partitions_count = len(listed)
+        self._count_due_s = time.monotonic() + COUNT_AGE_S
         wrong = [partition for partition in partitions or () if partition not in listed]
         if wrong:
             raise Failure(
@@ -148,6 +154,8 @@ class TopicConsumer:
         if self._without_position:
             self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
             self._set_positions(self._list_partitions(), notice)
+        if self._partitions is None and self._span.until is None and time.monotonic() >= self._count_due_s:
+            self._add_new_partitions()
         has_moved = set[int]()
         for partition in self._with_backlog(max_records):
             position = self.positions[partition]
@@ -160,6 +168,17 @@ class TopicConsumer:
         self._drop_finished()
         if others := [partition for partition in self.positions if partition not in has_moved]:
             yield from filter(None, self._poll(others, None if has_moved else wait_ms, max_records, notice))
+
+    def _add_new_partitions(self) -> None:
+        """Start to read the partitions that were added to the topic. If the request fails, the poll reports why."""
+        with contextlib.suppress(Failure):
+            topic = self._api.using(retry=False, attempt_s=ATTEMPT_S).get_topic(self.topic)
+            self._check_topic_id(topic.get("topic_id"))
+            if added := range(self._partitions_count, topic["partitions_count"]):
+                self._partitions_count = added.stop
+                self._without_position.update(added)
+                self._set_positions(self._list_partitions())
+        self._count_due_s = time.monotonic() + COUNT_AGE_S
 
     def _with_backlog(self, max_records: int | None) -> list[int]:
         """Return the partitions that have so many unread records that fetching batches is cheaper than polling JSON."""
@@ -282,17 +301,18 @@ class TopicConsumer:
 
     def _set_positions(self, listed: Mapping[int, PartitionData], notice: Notice | None = None) -> None:
         """Set the first position of each partition whose leader has reported its offsets."""
-        for partition in sorted(self._without_position):
+        # A node that the command has just switched to may not list an added partition yet.
+        for partition in sorted(self._without_position & listed.keys()):
             entry = listed[partition]
             earliest, latest = entry["log_start_offset"], entry["high_watermark"]
             if self._isolation is None:
                 latest = entry.get("last_stable_offset", latest)
             if earliest is None or latest is None:
                 if notice is not None:  # at the first attempt the leader may just be busy
-                    self._mark_unreadable(partition, "its leader does not respond", notice)
+                    self._mark_unreadable(partition, _why_without_offsets(entry), notice)
                 continue
             bounds = (int(earliest), int(latest))
-            start = self._offset(self._span.start, entry, bounds)
+            start = self._offset(self._span.start if partition < self._first_count else START, entry, bounds)
             self._readable_ends[partition] = bounds[1]
             self._floors[partition] = max(bounds[0], start)
             self.positions[partition] = min(self._floors[partition], bounds[1])
@@ -409,3 +429,15 @@ class TopicConsumer:
     def _may_still_appear(self, partition: int) -> bool:
         since_s = self._ahead_since_s.setdefault(partition, time.monotonic())
         return partition in self._has_read and time.monotonic() - since_s < AHEAD_PATIENCE_S
+
+
+def _why_without_offsets(entry: PartitionData) -> str:
+    """Return why the cluster does not say up to which offset this partition can be read."""
+    if entry["leader_id"] is None:
+        return "it has no leader"
+    if entry["log_end_offset"] is None:
+        return "its leader does not respond"
+    if entry.get("is_under_min_isr"):
+        present, needed = len(entry["in_sync_replica_ids"]), entry["min_in_sync_replicas"]
+        return f"it waits for in-sync replicas: it has {present}, and min.insync.replicas is {needed}"
+    return "its new leader waits for its followers to confirm which records are committed"

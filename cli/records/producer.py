@@ -47,6 +47,8 @@ LEADERS_AGE_S_MIN: Final = 0.2
 LEADERS_AGE_S_MAX: Final = 5.0
 LOOK_UP_SHARE: Final = 0.03
 """The share of its time that the command may spend on asking which partitions take records, within these two ages."""
+COUNT_AGE_S: Final = 1.0
+"""After this time, the producer asks again how many partitions the topic has, before its next write."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +131,7 @@ class Producer:
         self._options = options
         listed = client.api.list_partitions(options.topic)["data"]
         self._partitions_count = len(listed)
+        self._count_due_s = time.monotonic() + COUNT_AGE_S
         self._partitions = self._choose(listed)
         self._look_up_due_s = time.monotonic() + LEADERS_AGE_S_MIN
         # start at a random partition: small inputs must not all go to partition 0
@@ -187,6 +190,8 @@ class Producer:
         partitions: Sequence[int | None]
         if self._options.partition is not None:
             return {None: run}
+        if time.monotonic() >= self._count_due_s:
+            self._count_partitions()
         if run.others is not None:
             partitions = list(map(self._partition_of, run.others))
         elif run.keys is not None:
@@ -198,12 +203,22 @@ class Producer:
             indexes[partition].append(index)
         return {partition: run.select(some) for partition, some in indexes.items()}
 
+    def _count_partitions(self) -> None:
+        """Ask how many partitions the topic has now, so that a key goes where other producers send it.
+
+        The request is retried like a write, and raises Failure, because an old number would misplace keys silently.
+        """
+        topic = self._client.api.using(patient=True).get_topic(self._options.topic)
+        self._partitions_count, self._count_due_s = topic["partitions_count"], time.monotonic() + COUNT_AGE_S
+
     def _partition_of(self, line: Line) -> int | None:
         if line.partition is not None and not self._options.by_key:
             return self._check_partition(line.partition, line)
         return None if line.key is None else partition_for_key(line.key, self._partitions_count)
 
     def _check_partition(self, partition: int, line: Line) -> int:
+        if partition >= self._partitions_count:  # it may have just been added
+            self._count_partitions()
         if partition < self._partitions_count:
             return partition
         options, last = self._options, self._partitions_count - 1
