@@ -17,7 +17,7 @@ from cli.client.node_servers import add_nodes
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.offsets import Point, parse_span
+from cli.terminal.offsets import Point, as_unix_time_ms, parse_span
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, Document, age, print_rows
@@ -389,6 +389,7 @@ _SEEK_COLUMNS: Final[Columns[ResetOffsetData]] = (
     metavar="WHERE",
     help="Move the offsets to start, end, an offset such as 47, or a time such as @-1h.",
 )
+@click.option("--is-offset", is_flag=True, hidden=True)  # for --to-offset of Kafka's tool, which is never a time
 @click.option("--by", "shift", type=int, metavar="N", help="Move the offsets forward by N, or back with -N.")
 @click.option(
     *("-t", "--topics", "topics_text"),
@@ -405,7 +406,14 @@ _SEEK_COLUMNS: Final[Columns[ResetOffsetData]] = (
 )
 @click.option("--dry-run", is_flag=True, help="Show the new offsets without changing them.")
 def seek(
-    *, name: str, to_text: str | None, shift: int | None, topics_text: tuple[str, ...], is_queue: bool, dry_run: bool
+    *,
+    name: str,
+    to_text: str | None,
+    is_offset: bool,
+    shift: int | None,
+    topics_text: tuple[str, ...],
+    is_queue: bool,
+    dry_run: bool,
 ) -> None:
     """Reset a group's committed offsets, to replay or skip records. Stop its consumers first.
 
@@ -417,7 +425,7 @@ def seek(
       kraft group seek senders --to end -t mails --queue
 
     Times are as for kraft consume: @-1h, @2025-01-31T08:00, @1735689600000. An offset that is out of range becomes the
-    partition's start or end.
+    partition's start or end, but a number beyond the end that looks like a Unix time is refused.
 
     If the group does not exist, a seek with -t creates it as a consumer group, which the workers of a queue can't use.
     Add --queue to create a share group instead, whose workers then start at these offsets.
@@ -428,6 +436,8 @@ def seek(
     request: GroupOffsetReset = {"dry_run": dry_run}
     request |= {"shift": shift} if to_text is None else _parse_target(to_text)
     request |= _parse_topics(client, topics_text)
+    if (offset := request.get("offset")) is not None and not is_offset:
+        _refuse_unix_time(client, name, request, offset, is_queue=is_queue)
     rows = [without_links(offset) for offset in reset_offsets(client, name, request, is_queue=is_queue)]
     if rows or invocation.is_machine_readable:
         print_rows(invocation, _SEEK_COLUMNS, rows)
@@ -437,6 +447,18 @@ def seek(
         invocation.notice("Dry run: nothing was changed.")
     elif not is_queue and all(row["old_offset"] is None for row in rows):  # the group may be new
         _advise_queue(invocation, client, name)
+
+
+def _refuse_unix_time(client: HttpClient, name: str, request: GroupOffsetReset, offset: int, *, is_queue: bool) -> None:
+    """Refuse an offset beyond a partition's end that was probably meant as a time. It would skip all records."""
+    if (time_ms := as_unix_time_ms(offset, now_s=time.time())) is None:
+        return
+    for row in reset_offsets(client, name, request | {"dry_run": True}, is_queue=is_queue):
+        if row["new_offset"] < offset:
+            raise click.UsageError(
+                f"--to {offset} is beyond the end of {name_of(row)}, and looks like a Unix time. "
+                f"For that time, write --to @{time_ms}. To skip all records, write --to end."
+            )
 
 
 def _advise_queue(invocation: Invocation, client: HttpClient, name: str) -> None:

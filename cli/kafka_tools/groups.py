@@ -106,7 +106,8 @@ def kafka_consumer_groups(
         ("--to", None if by_duration is None else f"@-{_seconds(by_duration)}s"),
         ("--by", None if shift_by is None else str(shift_by)),
     ]
-    return [*arguments, "group", "seek", *_seek(chosen, topics, execute=execute), "--", groups[0]]
+    exact = [] if to_offset is None else ["--is-offset"]
+    return [*arguments, "group", "seek", *_seek(chosen, topics, execute=execute), *exact, "--", groups[0]]
 
 
 @click.command(context_settings=CONTEXT_SETTINGS)

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from broker.configuration.units import AmbiguousUnitError, parse_milliseconds
 
 _SECONDS_MAX: Final = 100_000_000_000  # a larger number is milliseconds: as seconds it would be the year 5138
+_YEAR_S: Final = 365 * 86_400
 
 
 class Point(NamedTuple):
@@ -86,6 +87,17 @@ def parse_moment_ms(text: str, now_ms: int) -> int | None:
     """
     point = _parse_time(text, now_ms)
     return point.value if point is not None and point.kind == "timestamp" else None
+
+
+def as_unix_time_ms(number: int, *, now_s: float) -> int | None:
+    """Return the time in milliseconds that a number may stand for, or None if it is no plausible Unix time.
+
+    It is plausible if, in seconds or in milli-, micro- or nanoseconds, it is within the last 20 years or the next year.
+    """
+    for per_second in (1, 10**3, 10**6, 10**9):
+        if now_s - 20 * _YEAR_S <= number / per_second <= now_s + _YEAR_S:
+            return number * 1000 // per_second
+    return None
 
 
 def _parse_time(text: str, now_ms: int) -> Point | None:

@@ -5,6 +5,7 @@ import io
 import json
 import signal
 import threading
+import time
 
 import pytest
 from confluent_kafka import Consumer
@@ -82,6 +83,39 @@ def test_a_group_continues_at_its_committed_offsets_and_shows_its_lag(cluster):
     ]
     assert "billing\n" == here(cluster, "group", "list", "-q")[1]
     assert [] == rows(cluster, "list", "--state", "stable")
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_seek_refuses_a_unix_time_as_an_offset(cluster):
+    make(cluster, "dated", "-p", "1")
+    cluster.run("produce", "dated", stdin=b"a\nb\n")
+    now_s = int(time.time()) - 3600
+    seek = "seek", "by-time", "-t", "dated", "--to"
+    assert [0] == [row["new_offset"] for row in rows(cluster, *seek, "0")]
+    for number in (now_s, now_s * 1000, now_s * 10**9):
+        code, err = refusal(cluster, "group", *seek, str(number))
+        assert (2, True) == (code, f"--to @{now_s}000" in err), err
+    for target in (["9999999999"], ["1000000"], [str(now_s), "--is-offset"]):
+        (row,) = rows(cluster, *seek, *target, "--dry-run")
+        assert (0, 2) == (row["old_offset"], row["new_offset"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", [("consume", "-n", "2", "--timeout", "60"), ("work", "--", "awk", "1")])
+def test_a_running_member_or_worker_reads_an_added_partition(cluster, command):
+    topic = f"growing-{command[0]}"
+    make(cluster, topic, "-p", "1")
+    cluster.run("produce", topic, "old")
+    here(cluster, "group", "seek", topic, "-t", topic, "--to", "start", *["--queue"] * (command[0] == "work"))
+    with cluster.open(command[0], topic, "-g", topic, *command[1:]) as process:
+        try:
+            assert b"old\n" == process.stdout.readline()
+            here(cluster, "topic", "add-partitions", topic, "-p", "2")
+            cluster.run("produce", topic, "added", "-p", "1")
+            assert b"added\n" == process.stdout.readline()
+        finally:
+            process.terminate()
 
 
 @pytest.mark.long

@@ -88,6 +88,7 @@ def test_options_of_the_console_consumer_are_translated(options, meant):
         ("--describe --all-groups --members --verbose", "group describe --members --format wide --"),
         ("--delete --group g --group h", "group delete -- g h"),
         ("--reset-offsets --group g --all-topics --to-earliest --execute", "group seek --to=start -- g"),
+        ("--reset-offsets --group g --all-topics --to-offset 7 --execute", "group seek --to=7 --is-offset -- g"),
         ("--reset-offsets --group g --topic t:0,1 --shift-by -5", "group seek --by=-5 -t t:0,1 --dry-run -- g"),
         (
             "--reset-offsets --group g --topic t --by-duration P1DT2H --dry-run",
