@@ -35,6 +35,7 @@ from cli.copying.checkpoint_texts import (
 from cli.copying.cluster_state import read_cluster_state
 from cli.copying.earlier_backups import note_how_backups_go_on
 from cli.copying.left_groups import groups_behind, left_by_earlier_run, running_groups
+from cli.copying.left_settings import note_left_out_settings
 from cli.copying.restore_outcome import RestoreOutcome
 from cli.copying.schedule_copies import restore_schedules, schedules_to_restore
 from cli.copying.schema_restore import schemas_to_restore, with_only_highest_id, with_schemas_of, without_schemas
@@ -65,7 +66,8 @@ class _Source:
     *("--topics", "pattern"),
     type=topic_pattern,
     metavar="REGEX",
-    help="Restore only the topics whose whole name matches, with their groups' offsets. Users and ACLs are left out.",
+    help="Restore only the topics whose whole name matches, with their groups' offsets. Users, ACLs and the "
+    "settings of groups and queues are left out. It prints the commands that restore those settings.",
 )
 @click.option(
     "--prefix",
@@ -253,6 +255,8 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
     if outcome.has_only_groups:
         text = f"Restored the offsets of {count(len(restored.groups), 'group')} from {_name(checkpoint)}."
     print_document(invocation, facts, [text + (f" This cluster owns {store.url} now." if takes_over else "")])
+    if not choices.prefix:
+        await note_left_out_settings(store, checkpoint, is_selection=source.pattern is not None)
     await note_how_backups_go_on(client, store, checkpoint)
     outcome.problems += [
         f"the rest of topic {topic.name}: the checkpoint was made while that topic was being restored"

@@ -1,6 +1,7 @@
 """A restored share group has the jobs that were unfinished, without their locks, and none beyond the copy."""
 
 import asyncio
+import shlex
 
 from msgspec.structs import replace
 
@@ -42,6 +43,30 @@ async def test_a_restored_queue_is_still_paused_and_limited(source, target, kraf
     assert {} == await acquire(target)
     await kraft(target, "group", "resume", "q")
     assert [(4, 1)] == list(await acquire(target, timeout=30_000))
+
+
+async def test_a_restore_of_some_topics_prints_the_settings_that_it_leaves_out(source, target, kraft, folder):
+    await source.create("t")
+    await source.write(records(*[b"job"] * 6))
+    await acknowledge(source, accept=list((await acquire(source)).values()))
+    await kraft(source, "group", "config", "q", "-c", "share.rate.limit=100/s")
+    await kraft(source, "group", "config", "unrelated", "-c", "share.rate.limit=1/h")
+    await kraft(source, "group", "pause", "q")
+    await kraft(source, "backup", folder)
+    _, command = (await kraft(target, "restore", folder, "--topics", "t", "--quiet")).err.splitlines()
+    assert "100/s" not in (await kraft(target, "group", "config", "q")).out
+    await kraft(target, *shlex.split(command)[1:])
+    assert "100/s" in (await kraft(target, "group", "config", "q")).out
+    assert {} == await acquire(target)
+    assert "group config" not in (await kraft(target, "restore", folder, "--topics", "t", "--prefix", "old-")).err
+
+
+async def test_a_restore_says_that_a_backup_of_some_topics_has_no_settings_of_queues(source, target, kraft, folder):
+    await source.create("t")
+    await source.write(records(b"job"))
+    await acknowledge(source, accept=list((await acquire(source)).values()))
+    await kraft(source, "backup", folder, "--topics", "t")
+    assert "check these with kraft group config: q" in (await kraft(target, "restore", folder)).err
 
 
 async def test_a_queue_is_never_ahead_of_the_copy_of_its_records(source, target, kraft, folder, monkeypatch):
