@@ -1,16 +1,17 @@
 """Writes a stream of v3 records, and sends their receipts in order while the request is still open.
 
-If the first document turns out to be the only document, its outcome decides the HTTP status. Otherwise the status is
-200, and each failure is a receipt with an error code. Records that arrive together are appended together. The stream
-holds at most one document and one read in memory, and these count as bytes in flight. The stream ends when the client's
-login or its right to write ends.
+If the first document turns out to be the only document, its outcome decides the HTTP status. A short body in which no
+document is a record is refused as a whole. Otherwise the status is 200, and each failure is a receipt with an error
+code, as Confluent's clients expect. Records that arrive together are appended together. The stream holds at most one
+document and one read in memory, and these count as bytes in flight. The stream ends when the client's login or its
+right to write ends.
 """
 
 from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from aiohttp import web
@@ -22,6 +23,7 @@ from api.http.protocol.bodies import stream_body
 from api.http.protocol.errors import ApiError, Outcome, bad_request
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.list_limits import RECORDS_AND_HEADERS_MAX, too_many_records_error
+from api.http.protocol.media import NDJSON
 from api.http.protocol.replies import JSON
 from api.http.writes.document_stream import DocumentStream
 from api.http.writes.one_record import named_partition, write_one
@@ -35,6 +37,8 @@ if TYPE_CHECKING:
 
     from api.http.writes.records_v3 import RecordV3
 
+READ_AHEAD_BYTES: Final = 256 * 1024
+"""How much of a chunked body that begins without a record is read before the response, to see whether it has any."""
 _encode = msgspec.json.Encoder().encode
 _encode_lines = msgspec.json.Encoder().encode_lines
 
@@ -54,6 +58,28 @@ async def split_documents(body: bytes, *, count_max: int) -> list[bytes]:
     except ApiError:
         return []
     return found
+
+
+async def error_if_no_record(documents: Sequence[bytes]) -> ApiError | None:
+    """Return the error for a body in which none of the documents is a record, or None if one of them is.
+
+    Such a body usually consists of plain lines of JSON, whose sender has left out their content type.
+    """
+    first, pace = None, Pace()
+    for document in documents:
+        await pace.pause_if_due()
+        try:
+            await decode_record(document)
+        except ApiError as error:
+            first = first or error
+        else:
+            return None
+    assert first is not None, "there are documents"
+    first.message = (
+        f"no document of the body is a record; to write each line as a value, send Content-Type: {NDJSON}. "
+        f"In the first document, {first.message}"
+    )
+    return first
 
 
 async def receipts_of(produce: Produce, partition: int | None, documents: Sequence[bytes]) -> bytes:
@@ -130,9 +156,13 @@ async def post_stream(produce: Produce, partition: int | None) -> web.StreamResp
     held = request_bytes()
     pieces = stream_body(request, settings)
     first = await _first_documents(documents, pieces, held.set_body)
-    if len(first) == 1 and await _ends_with(request, first, documents, pieces, settings.first_receipt_wait_s):
+    ends = partial(_ends_with, request, first, documents, pieces, settings.first_receipt_wait_s)
+    if len(first) == 1 and await ends(bytes_max=0):
         record = await decode_record(first[0])
         return await write_one(produce, partition, record, body_bytes=len(first[0]))
+    may_have_no_record = await error_if_no_record(first) is not None and await ends(bytes_max=READ_AHEAD_BYTES)
+    if may_have_no_record and (refusal := await error_if_no_record(first)) is not None:
+        raise refusal
     answer = web.StreamResponse(headers={"Content-Type": JSON})
     await answer.prepare(request)
     found, rights = first, client_rights()
@@ -171,9 +201,15 @@ async def _first_documents(documents: DocumentStream, pieces: AsyncIterator[byte
 
 
 async def _ends_with(
-    request: web.Request, first: list[bytes], documents: DocumentStream, pieces: AsyncIterator[bytes], wait_s: float
+    request: web.Request,
+    first: list[bytes],
+    documents: DocumentStream,
+    pieces: AsyncIterator[bytes],
+    wait_s: float,
+    *,
+    bytes_max: int,
 ) -> bool:
-    """Return whether the body ends after its first document, waiting up to `wait_s` for that end.
+    """Return whether the body ends within `wait_s`, and has no more than one document or `bytes_max` of documents.
 
     Further documents that are read meanwhile are appended to `first`.
     """
@@ -185,11 +221,11 @@ async def _ends_with(
     try:
         async for piece in pieces:
             first += await documents.feed_in_steps(piece)
-            if len(first) > 1:
+            if len(first) > 1 and sum(map(len, first)) > bytes_max:
                 return False
         documents.finish()
     except ApiError as error:
-        # The first document is still valid, so the error is kept and reported after that document's receipt.
+        # The documents before it are complete, so the error is kept and reported after their receipts.
         documents.fail(error)
         return False
     return True

@@ -35,7 +35,7 @@ from api.http.routing.route import SecondCopy
 from api.http.writes.idempotence import ABOUT_HEADERS, PRODUCER_SEQ, not_as_stream
 from api.http.writes.leader_appends import RECORD_OVERHEAD_BYTES, append_batches
 from api.http.writes.one_record import named_partition, write_fields, write_one
-from api.http.writes.record_stream import post_stream, receipts_of, split_documents
+from api.http.writes.record_stream import error_if_no_record, post_stream, receipts_of, split_documents
 from api.http.writes.records_v2 import (
     OffsetsV2,
     PackedRecords,
@@ -199,6 +199,8 @@ async def _post_json(produce: Produce, partition: int | None) -> web.StreamRespo
         documents = await split_documents(body, count_max=context.settings.batch_records_max)
         if len(documents) < 2:
             raise error from None
+        if (refusal := await error_if_no_record(documents)) is not None:
+            raise refusal from None
         if is_idempotent:
             raise not_as_stream() from None
         check_count(produce, len(documents), "the body")

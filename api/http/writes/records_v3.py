@@ -205,7 +205,10 @@ class ProduceRequest(Struct, forbid_unknown_fields=True, kw_only=True):
     key: ProduceRequestData | None = None
     value: ProduceRequestData | None = None
     timestamp: TimestampField | dt.datetime | None = None
-    """The record's time, in ms since the epoch or as RFC 3339 text. The default is the time of the request."""
+    """The record's time, in ms since the epoch or as RFC 3339 text.
+
+    Without it, or with `0001-01-01T00:00:00Z`, the record gets the time of the request.
+    """
 
 
 class ProduceBatchRequestEntry(ProduceRequest, forbid_unknown_fields=True, kw_only=True):

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from api.http.protocol.errors import ApiError
+from api.http.protocol.media import JSON_V2
 from api.http.writes.document_stream import DocumentStream
 from tests.api.http.conftest import quick
 from tests.api.http.raw_connection import RawConnection
@@ -92,6 +93,43 @@ async def test_a_bad_record_of_a_stream_fails_alone(api):
         assert [200, 40002, 200, 40402, 413, 200] == [receipt["error_code"] for receipt in answer.body]
         assert {"not_written"} == {r["outcome"] for r in answer.body if r["error_code"] != 200}
         assert [b"a", b"b", b"d"] == [record.value for record in api.cluster.records("t")[before:]]
+
+
+@pytest.mark.parametrize("settings", [quick(first_receipt_wait_s=5.0)], ids=[""])
+async def test_lines_of_json_without_their_content_type_get_an_error_status(api):
+    await api.topic()
+    lines = [b'{"lamps":1}\n', b'{"value":2}\n']
+    for data in (b"".join(lines), chunked(*lines), chunked(b"".join(lines))):
+        answer = await api("POST", RECORDS, data=data, headers=JSON)
+        assert (400, "not_written") == (answer.status, answer.body["outcome"])
+        assert "Content-Type: application/x-ndjson. In the first document, lamps is not" in answer.body["message"]
+    lines.append(document("a"))
+    for data in (b"".join(lines), chunked(*lines)):
+        answer = await api("POST", RECORDS, data=data, headers=JSON)
+        assert (200, [40002, 40002, 200]) == (answer.status, [receipt["error_code"] for receipt in answer.body])
+
+
+async def test_an_open_stream_that_begins_without_a_record_continues(api, cluster):
+    await api.topic()
+    async with RawConnection(cluster.listeners[0].port) as connection:
+        await connection.send_head("POST", RECORDS, "Transfer-Encoding: chunked", "Content-Type: application/json")
+        await connection.send_chunk(b'{"lamps":1}')
+        assert 200 == (await connection.read_head()).status
+        assert 40002 == json.loads(await connection.read_chunk())["error_code"]
+        await connection.send_chunk(document("a"))
+        assert 0 == json.loads(await connection.read_chunk())["offset"]
+
+
+async def test_the_zero_time_of_go_means_no_timestamp(api):
+    await api.topic()
+    unset = {"timestamp": "0001-01-01T00:00:00Z"}
+    await api("POST", RECORDS, json={})
+    await api("POST", RECORDS, json=unset)
+    await api("POST", f"{RECORDS}:batch", json={"entries": [{"id": "1", **unset}]})
+    await api("POST", "/topics/t", json={"records": [unset]}, headers={"Content-Type": JSON_V2})
+    await api("POST", RECORDS, json={"timestamp": "1969-12-31T23:59:58Z"})
+    now_ms, *dated, early = [record["timestamp"] for record in (await api.fetch(query="offset=0")).body["records"]]
+    assert ([True] * 3, -2000) == ([time_ms >= now_ms for time_ms in dated], early)
 
 
 async def test_what_came_before_garbage_is_written_and_the_garbage_ends_the_stream(api, cluster):
