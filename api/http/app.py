@@ -52,7 +52,7 @@ from api.http.routing.paths import is_forwarded
 from api.http.routing.route import READING_METHODS, route_of
 from api.http.routing.without_metadata import doubt_absence, doubt_login
 from api.http.schemas.foreign_registry import RegistryOverHttp
-from api.http.streams.events import HEADERS, LAST_EVENT_ID, try_again_event
+from api.http.streams.events import HEADERS, last_event_id, try_again_event
 from api.http.streams.search import SEARCHES, Searches
 from api.http.streams.tails import TAILS, Tails
 from api.http.writes.joined_writes import JOINED_WRITES, JoinedWrites
@@ -228,7 +228,7 @@ def try_again_reply(request: web.Request, error: ApiError) -> web.Response | Non
     is_event_source = request.method == "GET" and request.headers.get("Accept", "").lower().startswith(EVENT_STREAM)
     if error.status not in PASSING_STATUSES or route is None or not route.is_stream or not is_event_source:
         return None
-    position = request.headers.get(LAST_EVENT_ID, "")
+    position = last_event_id(request)
     body = try_again_event(
         error.body(),
         position if _POSITION.fullmatch(position) else "",

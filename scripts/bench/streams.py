@@ -167,7 +167,7 @@ def memory_of_streams(node: Node) -> dict[str, object]:
             expect(connection.ask(fill_one), 200)
     for stream in streams:
         received = b""
-        while received.count(b"\ndata: ") < 2000:
+        while received.count(b'\ndata: {"') < 2000:
             received += stream.recv(1 << 20)
     mebibytes = (node.rss_bytes() - before) / (1 << 20)
     for stream in streams:

@@ -12,7 +12,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import unquote, unquote_to_bytes
 
-from msgspec import Struct, inspect
+from msgspec import Meta, Struct, inspect
 
 from api.http.protocol.errors import bad_request
 from metadata.integers import MAX_INT64
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 INTEGER_DIGITS_MAX: Final = 20
 SHOWN_MAX: Final = 64
+REQUIRED_IN_DOCUMENT: Final = Meta(extra={"is_required_in_document": True})
+"""Marks an optional parameter without which the response has another type than generated clients expect."""
 _IS_PLAIN: Final = re.compile(r"[\w=&,.-]*", re.ASCII).fullmatch
 
 
@@ -56,15 +58,16 @@ def parse_query(kind: type[Q], request: web.Request) -> Q:
         else:
             pairs = [(name, "=", text) for name, text in request.query.items()]
         for name, _, text in pairs:
-            if name in values:
-                raise bad_request(f"the query parameter {name[:SHOWN_MAX]!r} is given twice: give it once")
             if name not in readers:
                 raise unknown_parameter(name, readers)
-            values[name] = readers[name](name, text, raw)
+            attribute, read = readers[name]
+            if attribute in values:
+                raise bad_request(f"the query parameter {name[:SHOWN_MAX]!r} is given twice: give it once")
+            values[attribute] = read(name, text, raw)
     try:
         return kind(**values)
     except TypeError:
-        missing = [name for name, field in fields_of(kind).items() if field.required and name not in values]
+        missing = [name for name, field in fields_of(kind).items() if field.required and field.name not in values]
         raise bad_request(f"the query must have {' and '.join(missing)}") from None
 
 
@@ -72,11 +75,11 @@ def parse_lenient_query(kind: type[Q], request: web.Request) -> Q:
     """Parse the request's query into a `LenientQuery`. A flag may be in any case here, such as `True` or `False`."""
     if not request.rel_url.raw_query_string:
         return kind()
-    readers, given = _readers(kind), request.query
+    given = request.query
     return kind(
         **{
-            field.name: readers[name](name, given[name].lower() if readers[name] is _flag else given[name], "")
-            for name, field in fields_of(kind).items()
+            attribute: read(name, given[name].lower() if read is _flag else given[name], "")
+            for name, (attribute, read) in _readers(kind).items()
             if name in given
         }
     )
@@ -114,9 +117,9 @@ def integer_limits(kind: inspect.IntType) -> tuple[int, int]:
 
 
 @cache
-def _readers(kind: type[Query]) -> dict[str, Reader]:
-    """Return the function that parses each parameter of `kind`, keyed by the parameter's name."""
-    return {name: _reader_of(field) for name, field in fields_of(kind).items()}
+def _readers(kind: type[Query]) -> dict[str, tuple[str, Reader]]:
+    """Return the attribute of each parameter of `kind` and the function that parses it, by the parameter's name."""
+    return {name: (field.name, _reader_of(field)) for name, field in fields_of(kind).items()}
 
 
 def _reader_of(field: inspect.Field) -> Reader:

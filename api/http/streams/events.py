@@ -2,7 +2,8 @@
 
 In Server-Sent Events a record is an event without a name, so that a browser's `onmessage` gets it. All other events
 have a name. The `id` of an event is the stream's offsets after that event, and a browser sends it back as
-`Last-Event-ID`. An event that has nothing but an id only updates that position.
+`Last-Event-ID`. Every event has data, even if it only states the position: common libraries forget the id of an event
+without data, and others deliver such an event as an empty message.
 
 In lines of JSON a record looks as in a fetch, and every other event is an object with `event` and `id`. An empty line
 keeps the connection open.
@@ -19,12 +20,15 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.media import EVENT_STREAM, NDJSON
 
 if TYPE_CHECKING:
+    from aiohttp import web
+
     from api.http.reads.record_rendering import FetchedRecord
 
 _encode: Final = msgspec.json.Encoder().encode
 RETRY_MS: Final = 1000
 """How long a browser should wait before it reconnects to a stream."""
 LAST_EVENT_ID: Final = "Last-Event-ID"
+LAST_EVENT_ID_PARAMETER: Final = "lastEventId"
 HEADERS: Final = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 """The headers of every stream, which keep proxies from caching or buffering it."""
 
@@ -70,10 +74,10 @@ class EventFormat(Protocol):
 
 class ServerSentEvents:
     def begin(self, position: str) -> bytes:
-        return f"retry: {RETRY_MS}\nid: {position}\n\n".encode()
+        return b"retry: %d\n%b" % (RETRY_MS, self.event("start", {}, position))
 
     def heartbeat(self, position: str) -> bytes:
-        return f"id: {position}\n\n".encode()
+        return self.event("heartbeat", {}, position)
 
     def records(self, records: list[FetchedRecord], around: tuple[str, str]) -> bytes:
         before, after = around[0].encode(), around[1].encode()
@@ -100,6 +104,14 @@ class Lines:
 
 
 FORMATS: Final[dict[str, EventFormat]] = {EVENT_STREAM: ServerSentEvents(), NDJSON: Lines()}
+
+
+def last_event_id(request: web.Request) -> str:
+    """Return the position at which a client resumes, or "" if it sent none.
+
+    The header wins over the query, because a browser reconnects with the same URL and a newer header.
+    """
+    return request.headers.get(LAST_EVENT_ID) or request.query.get(LAST_EVENT_ID_PARAMETER, "")
 
 
 def try_again_event(error: dict[str, Any], position: str, *, retry_ms: int) -> bytes:

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Annotated, Any, Final, NamedTuple
 
 from aiohttp import web
-from msgspec import Meta, structs
+from msgspec import Meta, field, structs
 
 from api.http.access.needs import READ_TOPIC
 from api.http.access.quotas import READS, ClientQuota
@@ -37,7 +37,7 @@ from api.http.routing.declaration import Details, route
 from api.http.routing.path_templates import PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_TOPIC_ID, check_topic_id, find_partition, topic_id_header
 from api.http.streams import events
-from api.http.streams.events import LAST_EVENT_ID
+from api.http.streams.events import LAST_EVENT_ID, LAST_EVENT_ID_PARAMETER, last_event_id
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
 from api.http.streams.reader import Gap, Piece, StreamReader
 from api.http.streams.record_filter import RecordFilter, SearchQuery
@@ -81,6 +81,8 @@ class StreamQuery(SearchQuery):
     """Cut each key and value to this many bytes. If one is cut, its full length is given in `size`."""
     topic_id: str | None = None
     """Refuse with 404 unless the topic has this id, so that a stream never resumes in a recreated topic."""
+    last_event_id: str | None = field(default=None, name=LAST_EVENT_ID_PARAMETER)
+    """The same as the header `Last-Event-ID`, for libraries that send it in the query. The header overrides it."""
 
 
 class StreamOptions(NamedTuple):
@@ -150,7 +152,7 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
         wanted=RecordFilter(query, decode, is_stored=query.format != "schema") if query.is_search else None,
         decoder=RecordDecoder(context.node.schemas) if query.format == "schema" else None,
     )
-    is_resumed = bool(request.headers.get(LAST_EVENT_ID))
+    is_resumed = bool(last_event_id(request))
     offsets = await find_offsets(
         context, topic, offsets, query.isolation, timestamp_ms=timestamp_ms, is_resumed=is_resumed
     )
@@ -173,11 +175,11 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
 def _parse_start(request: web.Request, query: StreamQuery, partitions: list[int]) -> tuple[Offsets, int | None]:
     """Return the offsets at which the stream starts, and the timestamp to start at instead, if the client gave one.
 
-    The `Last-Event-ID` header of a browser that reconnects overrides the query.
+    The last event's id, which a client sends when it reconnects, overrides `offset` and `timestamp`.
     """
     if query.offset is not None and query.timestamp is not None:
         raise bad_request("offset and timestamp are both given: leave one out")
-    if last_id := request.headers.get(LAST_EVENT_ID):
+    if last_id := last_event_id(request):
         return parse_offsets(last_id, partitions, name=LAST_EVENT_ID, may_lack=True), None
     return parse_offsets(query.offset or LATEST, partitions, name="offset", may_lack=False), query.timestamp
 

@@ -20,20 +20,28 @@ class Events:
         self.last_id = None
 
     async def next(self):
-        """The next event that a page would get: its name and content."""
-        name, data = "message", None
+        """The next event other than a start or a heartbeat: its name and content."""
+        while (event := await self.next_of_any_kind())[0] in ("start", "heartbeat"):
+            pass
+        return event
+
+    async def next_of_any_kind(self):
+        """Like common libraries, this takes an id only from an event that has data."""
+        name, data, last_id = "message", None, self.last_id
         async with asyncio.timeout(20):
             while True:
                 line = await self.response.content.readline()
                 assert line, "the stream ended"
                 field, _, text = line.decode().rstrip("\n").partition(": ")
                 if field == "id":
-                    self.last_id = text
+                    last_id = text
                 elif field == "event":
                     name = text
                 elif field == "data":
                     data = msgspec.json.decode(text)
-                elif not field and data is not None:
+                elif not field:
+                    assert data is not None, "libraries drop such an event, or deliver it as an empty message"
+                    self.last_id = last_id
                     msgspec.convert(data, FetchedRecord if name == "message" else StreamEvent)
                     return name, data
 
@@ -43,7 +51,5 @@ class Events:
         return [record["value"]["data"] for _, record in found]
 
     async def begun(self):
-        while not self.last_id:
-            line = await self.response.content.readline()
-            self.last_id = line.decode().strip().partition("id: ")[2]
+        assert ("start", {}) == await self.next_of_any_kind()
         return self

@@ -22,6 +22,8 @@ async def check_asked_to_try_again(api, status: int) -> int:
         events = Events(response)
         name, end = await events.next()
         assert ("end", "try again", "0", b"") == (name, end["reason"], events.last_id, await response.content.read())
+    async with api.cluster.client.get(api.cluster.url(f"{STREAM}?lastEventId=0"), headers=SSE) as response:
+        assert b"\nid: 0\n" in await response.read(), "an empty id would make the library forget its position"
     for other in (NDJSON, {"Accept": "*/*"}):
         refused = await api("GET", STREAM, headers=other)
         assert (status, refused.body["error_code"]) == (refused.status, end["error_code"])

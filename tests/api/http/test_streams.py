@@ -97,6 +97,16 @@ async def test_a_client_that_has_got_nothing_yet_resumes_too(api):
         assert ["meanwhile"] == await events.values(1)
 
 
+async def test_a_stream_resumes_at_the_id_in_the_query_unless_the_header_has_one(api):
+    await api.topic()
+    await send(api, b"a", b"b", b"c")
+    async with stream_of(api, "offset=earliest&lastEventId=1") as events:
+        assert ["b"] == await events.values(1)
+    async with stream_of(api, "lastEventId=1", **{"Last-Event-ID": "2"}) as events:
+        assert ["c"] == await events.values(1)
+    assert "twice" in (await api("GET", f"{TOPIC}/records:stream?lastEventId=1&lastEventId=2")).body["message"]
+
+
 @waits_for_leaders
 async def test_a_leader_change_does_not_end_a_stream(cluster, two_nodes):
     api = two_nodes
@@ -246,10 +256,9 @@ async def test_an_idle_stream_shows_that_it_lives(api, monkeypatch):
     monkeypatch.setattr(stream, "HEARTBEAT_S", 0.05)
     await api.topic()
     async with stream_of(api) as events, asyncio.timeout(20):
-        assert b"\n" == await events.response.content.readline()
         for _ in range(3):
-            assert b"id: 0\n" == await events.response.content.readline()
-            assert b"\n" == await events.response.content.readline()
+            events.last_id = None
+            assert (("heartbeat", {}), "0") == (await events.next_of_any_kind(), events.last_id)
 
 
 async def test_a_slow_reader_is_waited_for(api, monkeypatch):
