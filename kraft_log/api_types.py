@@ -2661,7 +2661,10 @@ class ProduceRequest(TypedDict):
     key: NotRequired[ProduceRequestData | None]
     value: NotRequired[ProduceRequestData | None]
     timestamp: NotRequired[int | str | None]
-    """The record's time, in ms since the epoch or as RFC 3339 text. The default is the time of the request."""
+    """The record's time, in ms since the epoch or as RFC 3339 text.
+
+    Without it, or with `0001-01-01T00:00:00Z`, the record gets the time of the request.
+    """
 
 
 class ProduceResponseData(TypedDict):
@@ -2739,7 +2742,10 @@ class AtomicBatchRequestEntry(TypedDict):
     key: NotRequired[ProduceRequestData | None]
     value: NotRequired[ProduceRequestData | None]
     timestamp: NotRequired[int | str | None]
-    """The record's time, in ms since the epoch or as RFC 3339 text. The default is the time of the request."""
+    """The record's time, in ms since the epoch or as RFC 3339 text.
+
+    Without it, or with `0001-01-01T00:00:00Z`, the record gets the time of the request.
+    """
     topic_name: str
     id: NotRequired[str | None]
     """A name that the client gives the entry, and that the response repeats. The default is the entry's index."""
@@ -2822,7 +2828,10 @@ class ProduceBatchRequestEntry(TypedDict):
     key: NotRequired[ProduceRequestData | None]
     value: NotRequired[ProduceRequestData | None]
     timestamp: NotRequired[int | str | None]
-    """The record's time, in ms since the epoch or as RFC 3339 text. The default is the time of the request."""
+    """The record's time, in ms since the epoch or as RFC 3339 text.
+
+    Without it, or with `0001-01-01T00:00:00Z`, the record gets the time of the request.
+    """
     id: str
     """The client's id for the record, by which the response names it. It must be unique in the request."""
 

@@ -1643,7 +1643,7 @@ class Routes:
             is_write=True,
             is_repeatable=False,
             wait_s=(timeout or 0) / 1000,
-            shapes=("[]topic key value", "partition_data_list"),
+            shapes=("partition_data_list", "[]topic key value"),
         )
 
     @route
@@ -2062,6 +2062,7 @@ class Routes:
         format: Literal["auto", "binary", "decoded", "json", "schema", "string"] | None = None,
         max_value_bytes: int | None = None,
         topic_id: str | None = None,
+        last_event_id: str | None = None,
     ) -> Call[bytes]:
         """Follow or search the records of a partition.
 
@@ -2083,6 +2084,7 @@ class Routes:
                 "format": format,
                 "max_value_bytes": max_value_bytes,
                 "topic_id": topic_id,
+                "lastEventId": last_event_id,
             },
             accept="application/x-ndjson",
             wait_s=(timeout or 0) / 1000,
@@ -2107,6 +2109,7 @@ class Routes:
         format: Literal["auto", "binary", "decoded", "json", "schema", "string"] | None = None,
         max_value_bytes: int | None = None,
         topic_id: str | None = None,
+        last_event_id: str | None = None,
     ) -> Call[bytes]:
         """Follow or search the records of a topic.
 
@@ -2128,6 +2131,7 @@ class Routes:
                 "format": format,
                 "max_value_bytes": max_value_bytes,
                 "topic_id": topic_id,
+                "lastEventId": last_event_id,
             },
             accept="application/x-ndjson",
             wait_s=(timeout or 0) / 1000,

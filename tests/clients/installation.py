@@ -127,6 +127,23 @@ def kafka_servers() -> list[str]:
     return [*JAVA, "-Xmx512m", "-cp", str(folder / "lib/*")]
 
 
+def event_source_libraries() -> Path:
+    """The folder with npm's EventSource libraries, and our script that follows a topic with one of them."""
+    files = ["package.json", "package-lock.json", "follow.mjs"]
+    return _installed("event-source", files, _npm_install, needs=("node", "npm"))
+
+
+def typescript_generator() -> Path:
+    """The folder whose `node_modules` has openapi-typescript, openapi-fetch and TypeScript's compiler."""
+    files = ["package.json", "package-lock.json"]
+    return _installed("generated-typescript", files, _npm_install, needs=("node", "npm"))
+
+
+def java_generator() -> Path:
+    """The folder whose `lib` has openapi-generator, and the libraries that its Java client needs."""
+    return _installed("generated-java", ["pom.xml"], _maven_jars, needs=("java", "javac", "mvn"))
+
+
 def _maven_jars(folder: Path) -> None:
     _run(["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=lib"], folder)
 

@@ -38,6 +38,7 @@ from api.http.protocol.errors import (
 )
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, WITH_SCHEMA_V2, negotiate
+from api.http.protocol.query import REQUIRED_IN_DOCUMENT
 from api.http.protocol.replies import body_reply
 from api.http.reads.answer_records import AnswerRecords
 from api.http.reads.leader_reads import RecordsLeft
@@ -74,10 +75,11 @@ PullResult = dict["TopicPartition", "Batches | ApiError"]
 
 
 class PollQuery(NumberedQuery):
-    format: FormatName | None = None
+    format: Annotated[FormatName | None, REQUIRED_IN_DOCUMENT] = None
     """The format of keys and values. With it, the response has the form of `records:consume`.
 
-    That response is grouped by partition, and has headers and timestamps.
+    That response is grouped by partition, and has headers and timestamps. Generated clients expect it, and so must
+    send this parameter. Clients of Confluent's API v2 leave it out, and get a list of records.
     """
     timeout: PollTimeoutField | None = None
     """How many milliseconds to wait for records. The default is the instance's `consumer.request.timeout.ms`."""

@@ -33,10 +33,13 @@ class PolledPartitions(Answer):
 
 
 CONTENT: Final = {
+    JSON: PolledPartitions,
     JSON_V2: list[JsonFetchedRecordV2],
     BINARY_V2: list[BinaryFetchedRecordV2],
     **dict.fromkeys(WITH_SCHEMA_V2, list[JsonFetchedRecordV2]),
     MSGPACK: list[PolledPackedRecord],
-    JSON: PolledPartitions,
 }
-"""The type of a poll's answer for each media type. Plain JSON is the answer to a request with `format`."""
+"""The type of a poll's answer for each media type. Plain JSON is the answer to a request with `format`.
+
+It comes first, because a generated Java client expects the first type.
+"""

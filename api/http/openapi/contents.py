@@ -53,5 +53,5 @@ def _event_with(data: Schema) -> Schema:
             "data": {"type": "string", "contentMediaType": JSON, "contentSchema": data},
         },
         "required": [],
-        "additionalProperties": False,
+        "additionalProperties": True,
     }

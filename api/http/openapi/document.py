@@ -1,8 +1,8 @@
 """Builds the OpenAPI 3.1 document of the HTTP API from the declarations of its routes.
 
 The document describes the product, and says nothing about the cluster except how clients log in. Every object in it
-forbids additional properties and lists the fields that it always has, so that generated clients know all fields. Only a
-record's own data may be any JSON.
+lists the fields that it always has. Requests forbid unknown fields, while responses allow the fields and values that a
+later release may add. Only a record's own data may be any JSON.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import NODEFAULT, UNSET, inspect
 
 from api.http.openapi.field_texts import texts_of_fields
-from api.http.protocol.query import fields_of, integer_limits, type_of
+from api.http.protocol.query import REQUIRED_IN_DOCUMENT, fields_of, integer_limits, type_of
 from api.http.routing.path_templates import PATH_PARTS
 from metadata.integers import MAX_INT32
 
@@ -57,7 +57,8 @@ def _part(name: str, example: str | int) -> dict[str, Any]:
     if not part.is_text:
         schema = {"type": "integer", "format": "int32", "minimum": 0}
         if isinstance(example, str):  # such as the partition `-`, which is all of them
-            schema = {"anyOf": [schema, {"type": "string", "const": example}]}
+            # For a union of a number and a text, a generated Java client would put a class's name into the path.
+            schema = {"type": "string", "pattern": f"^([0-9]+|{example})$"}
     return {
         "name": name,
         "in": "path",
@@ -75,7 +76,7 @@ def _of_query(kind: type[Query]) -> Iterator[dict[str, Any]]:
         if field.default not in (NODEFAULT, UNSET, None):
             schema["default"] = field.default
         parameter: dict[str, Any] = {"name": name, "in": "query", "schema": schema}
-        if field.required:
+        if field.required or getattr(field.type, "extra", None) == REQUIRED_IN_DOCUMENT.extra:
             parameter["required"] = True
         if field.encode_name in texts:
             parameter["description"] = texts[field.encode_name]

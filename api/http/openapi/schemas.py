@@ -4,6 +4,7 @@ msgspec generates the schemas, and this module refines them:
 - Each field gets the docstring that stands under it in the source.
 - Each integer gets its width, because typed clients would otherwise cut offsets to 32 bits.
 - The schema of an answer lists the fields that the answer always has as required.
+- A response allows unknown fields and enum values, so that a generated client survives an upgrade of the cluster.
 - A default in a request body moves into the field's description. If it stayed a `default`, generators for TypeScript
   would demand the field from every caller.
 """
@@ -30,13 +31,15 @@ class Schemas:
     """The JSON schemas of the API's types, indexed by type. `components` has the schemas of the structs by name."""
 
     def __init__(self, *, bodies: Iterable[Any], answers: Iterable[Any]) -> None:
-        parsed = list(dict.fromkeys(bodies))
-        wanted = list(dict.fromkeys([*parsed, *answers]))
+        parsed, sent = list(dict.fromkeys(bodies)), list(dict.fromkeys(answers))
+        wanted = list(dict.fromkeys([*parsed, *sent]))
         schemas, components = msgspec.json.schema_components(wanted, ref_template=REFERENCE)
         self.components: dict[str, Schema] = {name: _refined(schema) for name, schema in sorted(components.items())}
         in_bodies = {*structs_in(parsed)}
         for kind in structs_in(wanted):
             _describe_fields(self.components[kind.__name__], kind, is_answer=kind not in in_bodies)
+        for kind in structs_in(sent):
+            _allow_growth(self.components[kind.__name__], kind, self.components)
         self._schemas: dict[Any, Schema] = {
             kind: _refined(schema) for kind, schema in zip(wanted, schemas, strict=True)
         }
@@ -78,6 +81,33 @@ def _describe_fields(schema: Schema, kind: type[msgspec.Struct], *, is_answer: b
             field["description"] = " ".join(said)
 
 
+def _allow_growth(schema: Schema, kind: type[msgspec.Struct], components: dict[str, Schema]) -> None:
+    """Let the schema of a struct in a response accept unknown fields, and unknown values in its enums except its tag.
+
+    Generated clients throw at a value that an `enum` lacks, so the known values move to the field's description.
+    """
+
+    def opened(part: Any, values: list[str]) -> Any:
+        if isinstance(part, list):
+            return [opened(one, values) for one in part]
+        if not isinstance(part, dict):
+            return part
+        named = components[part["$ref"].rpartition("/")[2]] if "$ref" in part else part
+        if named.get("type") == "string" and {"enum", "const"} & named.keys():
+            values += named.get("enum") or [named["const"]]
+            return {key: one for key, one in part.items() if key not in ("$ref", "enum", "const")} | {"type": "string"}
+        return {key: opened(one, values) for key, one in part.items()}
+
+    schema["additionalProperties"] = True  # openapi-generator refuses unknown fields unless this is stated
+    properties = schema["properties"]
+    for name in properties.keys() - {kind.__struct_config__.tag_field}:
+        known: list[str] = []
+        field = properties[name] = opened(properties[name], known)
+        if known:
+            listed = ", ".join(f"`{value}`" for value in known)
+            field["description"] = f"{field.get('description', '')} Known values: {listed}.".lstrip()
+
+
 def _is_object_or_null(field: Schema) -> bool:
     """Return whether a field holds an object or null.
 
@@ -110,7 +140,7 @@ def _refined(schema: Any) -> Any:
     refined = {key: value if key in ("default", "enum") else _refined(value) for key, value in schema.items()}
     if isinstance(refined.get("description"), str):  # not a property of this name
         refined["description"] = in_one_line(refined["description"])
-    # Clients see only closed objects, although some structs accept more fields from nodes of other versions.
+    # Clients must send only known fields, although some structs accept more from nodes of other versions.
     if "properties" in refined and refined.get("type") == "object":
         refined.setdefault("additionalProperties", False)
     if refined.get("type") == "integer":

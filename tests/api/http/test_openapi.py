@@ -94,15 +94,40 @@ def test_only_the_data_of_a_record_may_be_anything(document):
     assert RECORD_DATA == {place for place in anything if not place.endswith("/application/x-ndjson")}
 
 
-def test_every_object_is_closed_and_names_the_fields_that_it_always_has(document):
-    loose = [
-        place
-        for place, schema in schemas_in(document)
-        if schema.get("type") == "object"
-        and not (schema.get("additionalProperties") is False and "required" in schema)
-        and not isinstance(schema.get("additionalProperties"), dict)
-    ]
-    assert [] == loose
+def reached_from(part, document):
+    """The schemas that this part of the document refers to, at any depth, by name."""
+    found, waiting = {}, [part]
+    while waiting:
+        for name in set(re.findall(r"#/components/schemas/(\w+)", repr(waiting.pop()))) - found.keys():
+            found[name] = document["components"]["schemas"][name]
+            waiting.append(found[name])
+    return found
+
+
+def operations_in(document):
+    return [operation for path in document["paths"].values() for operation in path.values()]
+
+
+def test_responses_allow_new_fields_and_values_but_requests_do_not(document):
+    responses = reached_from([one["responses"] for one in operations_in(document)], document)
+    requests = reached_from([one.get("requestBody") for one in operations_in(document)], document)
+    for name, schema in (requests | responses).items():
+        if "properties" in schema:
+            assert (name in responses, True) == (schema["additionalProperties"], "required" in schema), name
+    closed = [place for place, schema in schemas_in({"schemas": responses}) if {"enum", "const"} & schema.keys()]
+    assert [] == [place for place in closed if not place.endswith(".kind")]
+    assert "`CREATE_TIME`" in responses["FetchedRecord"]["properties"]["timestamp_type"]["description"]
+    assert "STRING" in requests["ProduceRequestData"]["properties"]["type"]["enum"]
+
+
+def test_generated_clients_can_write_each_parameter_and_parse_each_response(document):
+    for operation in operations_in(document):
+        assert not [one for one in operation.get("parameters", ()) if "anyOf" in one.get("schema", ())]
+        for response in operation["responses"].values():
+            types = [name for name in response.get("content", ()) if name.endswith("json")]
+            assert "application/json" not in types[1:], "Java asks for the first type, and TypeScript for this one"
+    poll = document["paths"]["/consumers/{group}/instances/{instance}/records"]["get"]
+    assert ["format"] == [one["name"] for one in poll["parameters"] if one.get("required")]
 
 
 def test_the_text_under_a_field_describes_it(document):
