@@ -5,9 +5,9 @@
 --jobs N            with --seeds: the number of processes, by default one per processor
 --shrink            after a finding: leave out the faults that it does not need, and list the others
 --kind NAME         what fails: replication (the default), clocks, slow-disks, late-joins, flapping, operator,
-                    transactions, one-failure, groups, queues, backups, mirrors, tiering, tiered-transactions,
-                    schedules, few-producers, everything, progress, racks, rack-transactions, rack-tiering,
-                    rack-everything, a scenario
+                    transactions, one-failure, groups, queues, ordered-queues, backups, mirrors, tiering,
+                    tiered-transactions, schedules, few-producers, everything, progress, racks, rack-transactions,
+                    rack-tiering, rack-everything, a scenario
 --without 3,joins-2 leave these faults out
 --mutants           inject one bug after another, all or those named, and print how soon each is found
 --record            with --mutants: store the seeds that found them, so that later searches begin there

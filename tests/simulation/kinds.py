@@ -22,6 +22,7 @@ from tests.simulation.operator.mistakes import Mistakes
 from tests.simulation.outages import OutageCourse
 from tests.simulation.progress.course import LastingCut, ProgressCourse
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
+from tests.simulation.queues.ordering import KeyedCluster, OrderedCourse, OrderedEverythingCourse, OrderedNemesis
 from tests.simulation.queues.throttling import ThrottledCourse
 from tests.simulation.racks.course import (
     RackedCluster,
@@ -57,6 +58,8 @@ BACKUPS: Final = "backups"
 MIRRORS: Final = "mirrors"
 QUEUES: Final = "queues"
 THROTTLED_QUEUES: Final = "throttled-queues"
+ORDERED_QUEUES: Final = "ordered-queues"
+ORDERED_EVERYTHING: Final = "ordered-everything"
 SCHEDULES: Final = "schedules"
 TIERING: Final = "tiering"
 TIERED_TRANSACTIONS: Final = "tiered-transactions"
@@ -94,6 +97,8 @@ KINDS: Final = {
     BACKUPS: Kind(BackupCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
     QUEUES: Kind(QueueCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
     THROTTLED_QUEUES: Kind(ThrottledCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
+    ORDERED_QUEUES: Kind(OrderedCourse, OrderedNemesis, ((3, 3), (3, 3), (4, 3)), KeyedCluster),
+    ORDERED_EVERYTHING: Kind(OrderedEverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), WholeCluster),
     SCHEDULES: Kind(ScheduleCourse, ScheduleNemesis, ((3, 3), (3, 3), (4, 3))),
     TIERING: Kind(TieredCourse, TieredNemesis, ((3, 3), (4, 3), (4, 3), (5, 3)), TieredCluster),
     TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),

@@ -19,13 +19,16 @@ NOT_KNOWN: Final[Record] = (-1, -1)
 """A record hidden by damage."""
 BROKERS_VALUE_MAX: Final = -2
 """Markers, dead letters and the records of coordinators have a digest of their batch as their value, at most this."""
+CLIENT_KEY: Final = b"key of a client "
+"""The beginning of each key that a client sends."""
 
 
 @lru_cache(maxsize=4096)
 def _values(batch: bytes) -> tuple[int, ...]:
     (one,) = iterate_batches(batch)
     records = one.records()
-    if records[0].key is not None or records[0].headers:  # clients send neither
+    key = records[0].key
+    if not (key is None or key.startswith(CLIENT_KEY)) or records[0].headers:  # clients send no headers
         return (BROKERS_VALUE_MAX - zlib.crc32(batch),) * one.record_count
     return tuple(int(record.value or b"-1") for record in records)
 

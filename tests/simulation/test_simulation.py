@@ -29,6 +29,8 @@ from tests.simulation.kinds import (
     MIRRORS,
     ONE_FAILURE,
     OPERATOR,
+    ORDERED_EVERYTHING,
+    ORDERED_QUEUES,
     PROGRESS,
     QUEUES,
     RACK_EVERYTHING,
@@ -44,6 +46,7 @@ from tests.simulation.kinds import (
     TRANSACTIONS,
 )
 from tests.simulation.progress.course import CUTS
+from tests.simulation.queues.ordering import KEPT_OPEN, RETRIED, SAME_KEY, SEEKS
 from tests.simulation.racks.course import FOLLOWER_READS, SENT_BACK
 from tests.simulation.run import RunResult, run
 from tests.simulation.series import RecordCounts, few, many
@@ -161,6 +164,18 @@ def test_a_paused_and_limited_queue_keeps_its_rate_and_loses_no_job_whatever_fai
     counts = checked(seed, THROTTLED_QUEUES).transactions
     assert 1 == counts["pauses"]
     record_counts(counts)
+
+
+@each_seed(
+    few(range(2), means={SAME_KEY: 10}), many(range(2, 22), means={SAME_KEY: 10}, occur=(RETRIED, SEEKS, KEPT_OPEN))
+)
+def test_an_ordered_queue_keeps_the_order_of_each_key_whatever_fails(seed: int, record_counts: RecordCounts) -> None:
+    record_counts(checked(seed, ORDERED_QUEUES).transactions)
+
+
+@each_seed(many(range(4), means={SAME_KEY: 10}))
+def test_an_ordered_queue_keeps_its_order_with_compaction_and_runbooks(seed: int, record_counts: RecordCounts) -> None:
+    record_counts(checked(seed, ORDERED_EVERYTHING).transactions)
 
 
 @each_seed(

@@ -88,12 +88,12 @@ class ShareQueue(JobQueue):
         super().__init__(server, server.port)
         self.name = kafka_loads.create_topic(server, name, retention_bytes=-1)
         self._topic_id = Leaders(("127.0.0.1", server.port), name).topic_id
-        self._configure(ConfigResource.Type.GROUP, name, "share.auto.offset.reset", "earliest")
+        self.configure(ConfigResource.Type.GROUP, name, "share.auto.offset.reset", "earliest")
         self._join()
         if server.name == "Kafka":
-            self._configure(ConfigResource.Type.TOPIC, "__share_group_state", "flush.messages", "1")
+            self.configure(ConfigResource.Type.TOPIC, "__share_group_state", "flush.messages", "1")
 
-    def _configure(self, kind: Any, name: str, key: str, value: str) -> None:
+    def configure(self, kind: Any, name: str, key: str, value: str) -> None:
         admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{self.server.port}"})
         entry = ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
         for answer in admin.incremental_alter_configs(

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.faults.checker import Violation
-from tests.faults.everything.evidence import STATE, Due, Evidence, Logs, Survey, key_of, load, texts_of
+from tests.faults.everything.evidence import QUEUE, STATE, Due, Evidence, Logs, Survey, key_of, load, texts_of
 from tests.faults.history import Outcome
 from tests.faults.queue_workers import check_jobs
 
@@ -83,7 +83,7 @@ def check(evidence: Evidence) -> list[Violation]:
     facts = _Facts(evidence)
     rules = (
         *(_writes, _readers, _offsets, _losses, _isolation, _watermarks),
-        *(_jobs, _schedules, _copies, _schemas, _health, _replicas),
+        *(_jobs, _job_order, _schedules, _copies, _schemas, _health, _replicas),
     )
     return [violation for rule in rules for violation in rule(facts)]
 
@@ -241,6 +241,18 @@ def _jobs(facts: _Facts) -> Iterator[Violation]:
     written = {text for text in texts_of(evidence.surveys[-1].logs) & calm if key_of(text) == text}
     for name, what in check_jobs(jobs, written, evidence.dead_letters, 0):
         yield Violation(name, "the queue", what)
+
+
+def _job_order(facts: _Facts) -> Iterator[Violation]:
+    """Q9, for the same records. The queue has one worker, so its deliveries are in the order of its requests."""
+    last_offsets, late = dict[tuple[str, str], int](), []
+    for got in facts.evidence.deliveries:
+        if got.reader == QUEUE and facts.is_calm(facts.sent_s.get(got.text, -inf), inf):
+            line = got.partition, key_of(got.text)
+            if got.offset < last_offsets.get(line, 0):
+                late.append(Sighting(got.partition, got.offset, got.text, got.at_s, got.at_s))
+            last_offsets[line] = got.offset
+    yield from _report("job-out-of-order", "delivered after a later job with their key", late)
 
 
 def _schedules(facts: _Facts) -> Iterator[Violation]:

@@ -24,6 +24,7 @@ from tests.faults.everything import records
 from tests.faults.everything.evidence import (
     EVENTS,
     PARTITIONS,
+    QUEUE,
     STATE,
     TOPICS,
     Delivery,
@@ -43,7 +44,6 @@ from tests.faults.transactions.producers import LIBRDKAFKA, LibrdkafkaProducer, 
 THINK_S = 0.5
 REGISTRATION_PAUSE_S = 5.0
 DELIVERY_TIMEOUT_S = 15
-QUEUE = "queue"
 PYTHON_GROUPS = ("python", "python-async")
 RACK_GROUPS = ("rack-committed", "rack-uncommitted")
 """The groups that always have a rack, and so read most partitions from a follower."""
@@ -374,7 +374,8 @@ class Queue(QueueWorkers):
     """A worker of the other campaigns. It knows a job by its text, since an offset may get another record."""
 
     workers = 1
-    pause_s = 2 * THINK_S
+    pause_s = THINK_S / 2
+    """The queue is ordered, so a round gets only one job of each of the shared keys."""
 
     def __init__(self, shared: Shared, chance: random.Random) -> None:
         super().__init__(shared.nodes, QUEUE, chance)

@@ -18,6 +18,7 @@ EVENTS, STATE = TOPICS = ("events", "state")
 """Both are stored and validate their schema. The disks keep nothing of `events`, and `state` is compacted."""
 PARTITIONS = 2
 SHARED_KEYS = 8
+QUEUE = "queue"
 
 Logs = dict[str, dict[int, str]]
 """For each partition, the texts of its committed records by offset."""

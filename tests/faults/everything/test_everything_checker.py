@@ -141,6 +141,10 @@ PLANTED = {
     ),
     "a job is neither accepted nor dead": ("lost-job", {"dead_letters": set()}),
     "a job comes after its accept": ("job-after-its-end", {"jobs": {NEW: Job(18, 17, was_accepted=True)}}),
+    "a job comes after a later one with its key": (
+        "job-out-of-order",
+        {"deliveries": [Delivery("queue", STATE, 2, SUCCESSOR, 16), Delivery("queue", STATE, 0, REPLACED, 17)]},
+    ),
     "a backup lacks a record": ("incomplete-backup", {"copies": [Copy("backup", "1", 6, served({0: KEPT}, {}))]}),
     "a backup can't be restored": ("broken-backup", {"copies": [Copy("backup", "1", 6, {}, "a file is missing")]}),
     "a backup has an aborted record": (

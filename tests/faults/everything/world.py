@@ -111,6 +111,7 @@ class World:
         for topic, own in ((EVENTS, ()), (STATE, ("cleanup.policy=compact", "min.cleanable.dirty.ratio=0.1"))):
             options = [word for setting in (*TOPIC_SETTINGS, *own) for word in ("-c", setting)]
             self.advisor.complete("topic", "create", topic, "-p", str(PARTITIONS), *options)
+        self.advisor.complete("group", "config", QUEUE, "-c", "share.order=key")
         self.advisor.wait(lambda: self.shared.register_topics(self.nodes[0]), "the schemas are registered")
         self.resume(WRITERS, QUEUE, *GROUPS)
         self.mirror.start()

@@ -64,6 +64,9 @@ class QueueCourse(MixedFaultsCourse):
 
     async def _run_and_check(self) -> None:
         await super().run()
+        await self._finish_jobs()
+
+    async def _finish_jobs(self) -> None:
         for worker in self._workers:
             worker.is_calm = True
         await self._cluster.until(self._has_no_lag, "all jobs finished", self._time_to_finish_s(), promise="Q2")

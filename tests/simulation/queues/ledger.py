@@ -22,6 +22,8 @@ class Delivery(NamedTuple):
     worker: object
     asked_s: float
     received_s: float
+    has_receipt: bool = False
+    """Whether an HTTP worker has got it."""
 
 
 @dataclass

@@ -11,10 +11,11 @@ from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import RecordState, Verdict
 from broker.shares import context, queue
 from broker.shares.job_log import JobLog
+from broker.shares.key_order import KeyOrder
 from broker.shares.partition import Form, SharePartition
 from broker.shares.rate_limit import PermitBucket
 from broker.shares.state_writer import StateWriter
-from tests.simulation.kinds import QUEUES, THROTTLED_QUEUES
+from tests.simulation.kinds import ORDERED_QUEUES, QUEUES, THROTTLED_QUEUES
 from tests.simulation.mutant import Mutants
 from wire.errors import RefusedError
 
@@ -131,4 +132,24 @@ def rate_divided_among_leaders() -> Iterator[None]:
         return take(own, broker_id, count, rate_per_s=rate_per_s / 2, now_ms=now_ms)
 
     with patch.object(PermitBucket, "take", take_half):
+        yield
+
+
+@mutant("a new leader does not read the keys of the unfinished jobs", "Q9", kind=ORDERED_QUEUES)
+def keys_forgotten_after_failover() -> Iterator[None]:
+    begin = KeyOrder.__init__
+    with patch.object(KeyOrder, "__init__", lambda order, _unread: begin(order, range(0))):
+        yield
+
+
+@mutant("a job that waits for its retry frees its key", "Q9", kind=ORDERED_QUEUES)
+def retries_lose_their_position() -> Iterator[None]:
+    release = SharePartition._release
+
+    def release_and_free(core: SharePartition, runs: Any, *more: Any) -> None:
+        release(core, runs, *more)
+        for run in runs if core.order is not None else ():
+            core._unblock(core.order.remove(run.first, run.end))
+
+    with patch.object(SharePartition, "_release", release_and_free):
         yield

@@ -81,7 +81,7 @@ class Worker(Client, ABC):
         values = {one.offset: int(one.value) for batch in iterate_batches(batches) for one in batch.records()}
         now_s, key = self.cluster.loop.time(), key_of(source)
         held = [
-            Delivery(key, offset, count, self.os_process.address, asked_s, now_s)
+            Delivery(key, offset, count, self.os_process.address, asked_s, now_s, isinstance(self, HttpWorker))
             for first, end, count in spans
             for offset in range(first, end)
         ]

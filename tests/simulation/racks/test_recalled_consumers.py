@@ -9,7 +9,7 @@ from broker.fetches import rack_reader
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
 from tests.simulation.process import http_port_of
-from tests.simulation.racks.zones import FAR, LEADER, NEAR, WRITTEN, Consumer, WholeInRacks, scenario
+from tests.simulation.racks.zones import FAR, LEADER, NEAR, WRITTEN, Consumer, WholeInRacks, election_of, scenario
 from tests.simulation.virtual_loop import MACHINE_EPOCH_MS
 from tests.simulation.watch import TOPIC
 from wire.errors import RefusedError
@@ -67,14 +67,18 @@ async def test_a_queue_keeps_its_locks_when_a_follower_without_consumers_dies(zo
 @pytest.mark.long
 @pytest.mark.ci
 @scenario("offsets.topic.num.partitions=1", make=WholeInRacks)
-async def test_only_renewed_locks_survive_a_recall(zones):
+async def test_q3_a_queue_keeps_its_locks_in_a_recall_and_the_next_leader_knows_the_jobs_of_the_new_epoch(zones):
     assert NEAR == await zones.fetch(LEADER, 0)
-    renewed, *_ = await lock_jobs(zones)
-    await ask_queue(zones, "acknowledge", renew=[renewed])
+    receipts = await lock_jobs(zones)
     assert 1 == await lose(zones, NEAR)
+    await zones.write(b"new")
+    (new,) = (await ask_queue(zones, "acquire", topics=[TOPIC], max_records=END, timeout=5_000))["records"]
+    assert [] == (await ask_queue(zones, "acknowledge", accept=[*receipts, new["receipt"]]))["failures"]
+
+    await zones.admin(election_of(FAR))
+    await zones.write(b"last")
     again = await ask_queue(zones, "acquire", topics=[TOPIC], max_records=END, timeout=5_000)
-    assert [1, 2] == [job["offset"] for job in again["records"]]
-    assert [] == (await ask_queue(zones, "acknowledge", accept=[renewed]))["failures"]
+    assert (FAR, [END + 1]) == (zones.state.leader, [job["offset"] for job in again["records"]])
 
 
 @scenario()
