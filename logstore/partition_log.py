@@ -206,6 +206,7 @@ class PartitionLog(LogState):
             is_current = is_in_sync and checked.placed[0].base_offset >= leader_high_watermark
             is_young = is_current and not self.config.mirror_source
             self.producers.learn(self.segments, checked.batches, checked.placed, self.high_watermark, is_young=is_young)
+        self.producers.note_hole(checked.holes_end)
         return AppendResult(checked.placed[0].base_offset, checked.next_offset - 1, checked.size_bytes, NO_TIMESTAMP)
 
     def write(self, buffer: bytearray | memoryview, placed: list[PlacedBatch], next_offset: int) -> None:

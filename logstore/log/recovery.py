@@ -287,7 +287,8 @@ class Recovery:
     def _note(self, segment: Segment, position: int, batch: RecordBatch, due_offset: int) -> None:
         segment.note_batch(position, batch.last_offset, batch.max_timestamp)
         self._epoch_scan.add(batch.partition_leader_epoch, due_offset)
-        self.producers.add_scanned(batch, is_after_hole=batch.base_offset > due_offset)
+        is_after_hole = batch.base_offset > due_offset
+        self.producers.add_scanned(batch, is_after_hole=is_after_hole, may_have_holes=segment.may_have_holes)
 
     def _next_base(self, index: int) -> int | None:
         return self.segments[index + 1].base_offset if index + 1 < len(self.segments) else None

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 class ReplicatedBatches:
     """The checked batches of a fetch answer, which are the first `size_bytes` of its buffer.
 
-    `placed` is empty if the buffer has no whole batch. `is_after_hole` says whether any of the batches follows a hole.
+    `placed` is empty if the buffer has no whole batch.
     """
 
     placed: list[PlacedBatch]
@@ -40,7 +40,12 @@ class ReplicatedBatches:
     """The (epoch, start offset) of each leader epoch that begins in these batches."""
     size_bytes: int
     next_offset: int
-    is_after_hole: bool
+    holes_end: int
+    """The base offset of the last batch that follows a hole, or 0 if none does."""
+
+    @property
+    def is_after_hole(self) -> bool:
+        return self.holes_end > 0
 
 
 def start_of_whole_batch(log: LogState, buffer: bytes | bytearray | memoryview) -> int | None:
@@ -63,14 +68,15 @@ def check_replicated(log: LogState, buffer: bytearray | bytes | memoryview) -> R
     placed: list[PlacedBatch] = []
     batches: list[RecordBatch] = []
     starts: list[tuple[int, int]] = []
-    position, offset, is_after_hole = 0, log.log_end_offset, False
+    position, offset, holes_end = 0, log.log_end_offset, 0
     for batch in iterate_batches(buffer):
         if batch.base_offset < offset or batch.partition_leader_epoch < epoch or not batch.crc_is_valid():
             raise _refusal(log, batch, offset, epoch)
-        # Only the first hole is checked, because a log that accepts one hole may have any number of holes.
-        if batch.base_offset > offset and not is_after_hole:
-            is_after_hole = True
-            _check_hole(log, batch, offset, epoch)
+        if batch.base_offset > offset:
+            # Only the first hole is checked, because a log that accepts one hole may have any number of holes.
+            if not holes_end:
+                _check_hole(log, batch, offset, epoch)
+            holes_end = batch.base_offset
         if batch.partition_leader_epoch != epoch:
             epoch = batch.partition_leader_epoch
             starts.append((epoch, offset))
@@ -78,7 +84,7 @@ def check_replicated(log: LogState, buffer: bytearray | bytes | memoryview) -> R
         batches.append(batch)
         position += batch.size_bytes
         offset = batch.next_offset
-    return ReplicatedBatches(placed, batches, starts, position, offset, is_after_hole)
+    return ReplicatedBatches(placed, batches, starts, position, offset, holes_end)
 
 
 def _check_hole(log: LogState, batch: RecordBatch, offset: int, epoch: int) -> None:

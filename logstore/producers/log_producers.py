@@ -140,7 +140,8 @@ class LogProducers:
         """
         known_from = segments[0].base_offset if segments else 0
         is_whole = not known_from or self.is_unused
-        if self.is_unused and any(segment.may_have_holes for segment in segments):
+        may_have_holes = any(segment.may_have_holes for segment in segments)
+        if self.is_unused and may_have_holes:
             is_whole = False  # compaction may have removed all batches of a producer, here or at the leader
         state = ProducerState(forgotten_up_to=NOTHING_FORGOTTEN if is_whole else ANYTHING_FORGOTTEN)
         for offset in reversed(snapshots):
@@ -148,6 +149,8 @@ class LogProducers:
             if found is not None:
                 if offset < min(known_from, end_offset):
                     found.accept_unknown_producers()  # the batches between were deleted
+                if may_have_holes and found.forgotten_up_to == ANYTHING_FORGOTTEN:
+                    found.note_hole(min(offset, end_offset))  # a snapshot does not say where its last hole was
                 state, known_from = found, offset
                 break
         replay = Replay(state, known_from, segments, now_ms=self._disk.uptime_ms)
@@ -228,6 +231,16 @@ class LogProducers:
             self.has_transactions = True
             state.transactions.settle(high_watermark)
 
+    def note_hole(self, next_offset: int) -> None:
+        """Note that the log has got a hole from compaction, and the batch after it at `next_offset`. 0 means no hole.
+
+        `end_offset` moves past the hole, so that a replay meets the hole too.
+        """
+        if next_offset and not self.is_unused:
+            self.end_offset = max(self.end_offset, next_offset)
+            if self._state is not None:
+                self._state.note_hole(next_offset)
+
     def _index(self, active: Segment, abort: Abort) -> None:
         transactions = self.transactions
         if transactions is not None and transactions.first_abort_offset == abort.marker_offset:
@@ -248,13 +261,15 @@ class LogProducers:
         if self._snapshots or not self.is_unused:
             self._make_state(segments, position)
 
-    def add_scanned(self, batch: RecordBatch, *, is_after_hole: bool) -> None:
+    def add_scanned(self, batch: RecordBatch, *, is_after_hole: bool, may_have_holes: bool) -> None:
         """Update the state with the next batch that recovery has scanned.
 
         After a hole, unknown producers may continue with any sequence, because the hole may have held their batches.
         """
         if is_after_hole and self._state is not None:
             self._state.accept_unknown_producers()
+        if is_after_hole and may_have_holes:
+            self.note_hole(batch.base_offset)
         if batch.producer_id < 0:
             return
         self.end_offset = max(self.end_offset, batch.next_offset)

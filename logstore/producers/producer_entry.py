@@ -93,6 +93,14 @@ class ProducerEntry:
         return tuple(ProducedBatch(*one) for one in _BATCH.iter_unpack(self.packed[_HEAD_BYTES : self.batches_end]))
 
     @property
+    def last_batch_offset(self) -> int:
+        """The last offset of the producer's own newest batch, or UNPLACED if it has no batch in the log."""
+        if not self.batch_count:
+            return UNPLACED
+        offset: int = _BATCH.unpack_from(self.packed, self.batches_end - _BATCH_BYTES)[3]
+        return offset
+
+    @property
     def coordinated(self) -> CoordinatorWrites:
         if len(self.packed) == self.batches_end:
             return NO_WRITES

@@ -8,6 +8,10 @@ An unknown producer must begin with sequence 0, unless this log may have forgott
 producer expires, when memory is short (`producer_table.py`), or when its records were deleted before this replica was
 made. Then any sequence is accepted, as in Kafka since KIP-360.
 
+Compaction may keep an older batch of a forgotten producer and remove its last one. A state that is learned from such a
+log then expects a sequence that was used long ago. So a known producer may skip ahead, but only if this state has met a
+hole after that producer's last batch (`holes_end`). Its next batch ends the exception.
+
 Kafka accepts any sequence from every unknown producer. Here that would let the log refuse the first of two batches in
 flight and write the second. The first batch would then be refused for ever, or librdkafka would take it for written
 (S1). For the same reason, a producer that may have been forgotten can't begin above a sequence that was refused.
@@ -38,6 +42,7 @@ from crc32c import crc32c
 from logstore.producers.producer_entry import (
     BATCHES_REMEMBERED,
     NO_WRITES,
+    RUN_MAX,
     UNKNOWN_RUN,
     UNPLACED,
     CoordinatorWrites,
@@ -52,6 +57,7 @@ from logstore.producers.producer_entry import (
 from logstore.producers.producer_table import NEVER, ProducerTable
 from logstore.producers.transactions import Transactions
 from wire.errors import ErrorCode, RefusedError
+from wire.record_batch import SEQUENCE_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -124,10 +130,12 @@ class RefusedBatch(NamedTuple):
 class ProducerState:
     """The producers that one log remembers."""
 
-    __slots__ = ("_refused", "entries", "transactions")
+    __slots__ = ("_refused", "entries", "holes_end", "transactions")
 
     def __init__(self, *, forgotten_up_to: int = NOTHING_FORGOTTEN) -> None:
         self.entries = ProducerTable({}, forgotten_up_to=forgotten_up_to)
+        self.holes_end = 0
+        """The offset below which compaction may have removed batches that this state has never learned."""
         self.transactions: Transactions | None = None
         """The log's transactions, or None until the log has a transactional batch."""
         self._refused: dict[int, RefusedBatch] = {}
@@ -153,7 +161,23 @@ class ProducerState:
         known = self.entries.get(producer_id)
         if known is None:
             return producer_id <= self.forgotten_up_to
-        return known.epoch == epoch and known.run == UNKNOWN_RUN
+        if known.epoch == epoch and known.run == UNKNOWN_RUN:
+            return True
+        return known.epoch <= epoch and self._may_be_outdated(producer_id, known)
+
+    def _may_be_outdated(self, producer_id: int, known: ProducerEntry) -> bool:
+        """Return whether compaction may have removed later batches of the producer than those in its entry."""
+        if not self.holes_end or self.is_in_transaction(producer_id):
+            return False
+        return UNPLACED < known.last_batch_offset < self.holes_end
+
+    def _skips_removed_batches(self, batch: RecordBatch, known: ProducerEntry) -> bool:
+        """Return whether the batch is ahead of its producer's entry, and compaction may have removed those between."""
+        if batch.base_sequence <= 0 or not self._may_be_outdated(batch.producer_id, known):
+            return False
+        if batch.producer_epoch != known.epoch:
+            return batch.producer_epoch > known.epoch
+        return 0 < (batch.base_sequence - known.next_sequence) & SEQUENCE_MAX <= RUN_MAX
 
     def lacks_batches_of(self, producer_id: int, epoch: int) -> bool:
         """Return whether the log knows no batch of the producer, or only markers of its present epoch."""
@@ -331,7 +355,7 @@ class ProducerState:
         """
         if batch.producer_id < 0:
             return None
-        if known is None:
+        if known is None or (self.holes_end and self._skips_removed_batches(batch, known)):
             if batch.base_sequence > 0 and batch.producer_id > self.forgotten_up_to and not self._is_invited(batch):
                 raise _out_of_order(f"{_producer_name(batch)} is not known here: its first sequence must be 0")
             self._check_overtakes_none(batch)
@@ -428,6 +452,11 @@ class ProducerState:
     def accept_unknown_producers(self) -> None:
         """Accept any sequence from unknown producers (KIP-360), because their batches may have been removed."""
         self.entries.forgotten_up_to = ANYTHING_FORGOTTEN
+
+    def note_hole(self, end_offset: int) -> None:
+        """Note that compaction has removed batches just below `end_offset`, before this state could learn them."""
+        self.accept_unknown_producers()
+        self.holes_end = max(self.holes_end, end_offset)
 
     # ---- snapshots
 

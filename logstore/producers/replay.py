@@ -99,7 +99,7 @@ class Replay:
         for segment, head in _heads(self._segments, due_offset, end_offset, end_position):
             if head.base_offset > due_offset:
                 state.accept_unknown_producers()
-                self._abort_at_loss(due_offset, head.base_offset)
+                self._pass_missing(due_offset, head.base_offset)
             due_offset = head.next_offset
             batch: RecordBatch | BatchHead = head
             if head.attributes & CONTROL_BIT:
@@ -121,7 +121,12 @@ class Replay:
                 )
                 self.batches += 1
         if due_offset < end_offset:
-            self._abort_at_loss(due_offset, end_offset)
+            self._pass_missing(due_offset, end_offset)
+
+    def _pass_missing(self, offset: int, next_offset: int) -> None:
+        if self._may_have_holes:
+            self.state.note_hole(next_offset)
+        self._abort_at_loss(offset, next_offset)
 
     def _is_expected(self, head: BatchHead) -> bool:
         state, producer_id = self.state, head.producer_id
