@@ -12,7 +12,7 @@ NOT_COORDINATOR, and the next coordinator may or may not find their writes in th
 import asyncio
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Generic, NamedTuple, Protocol, TypeVar
 
@@ -165,13 +165,17 @@ class Shard(ABC, Generic[Core]):
         if fetched.loading is not None:
             await wait_for_loads([fetched.loading])
             return offset
-        for batch in iterate_batches(fetched.slice.data):
+        for batch in self._batches_in(fetched.slice.data):
             for key, value in self._changes_of(batch).items():
                 if value is None:
                     latest.pop(key, None)
                 else:
                     latest[key] = value
         return fetched.slice.next_offset
+
+    def _batches_in(self, data: bytes | bytearray | memoryview) -> Iterator[RecordBatch]:
+        """Yield the batches of a slice that may change something. Each is handled before the next is asked for."""
+        return iterate_batches(data)
 
     def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
         """Return the new value of each key in the batch; None for a tombstone."""

@@ -25,6 +25,11 @@ class PendingRecords(Generic[Key, Value]):
         """The keys that have a pending value, which the commit of a transaction would apply."""
         return self._values.keys()
 
+    @property
+    def producer_ids(self) -> Collection[int]:
+        """The producers whose transactions have records here, and have not ended."""
+        return self._keys.keys()
+
     def __iter__(self) -> Iterator[tuple[int, Key, Value]]:
         for key, values in self._values.items():
             for producer_id, value in values.items():

@@ -4,7 +4,7 @@ The coordinator does no I/O itself. This module loads its groups from the partit
 """
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from broker.configuration.part_settings import GroupSettings
@@ -21,8 +21,8 @@ from broker.replication.replica import Replica
 from broker.steps import runs
 from logstore.log_answers import AppendResult
 from wire.errors import ErrorCode, RefusedError
-from wire.markers import Marker, read_marker
-from wire.record_batch import RecordBatch
+from wire.markers import Marker, read_marker, skip_markers
+from wire.record_batch import RecordBatch, read_header
 
 FORGETTING_AT_ONCE: Final = 50
 NO_CHANGE: Final = offset_record("", TopicPartition("", 0), None)
@@ -81,6 +81,14 @@ class GroupShard(Shard[GroupCoordinator]):
             if (count := count + 1 + members_count) >= LOAD_RECORDS:
                 count = 0
                 await asyncio.sleep(0)
+
+    def _batches_in(self, data: bytes | bytearray | memoryview) -> Iterator[RecordBatch]:
+        """Leave out the markers that end nothing. Compaction keeps them for a day longer than their offsets."""
+        position, open_ids = 0, self._undecided.producer_ids
+        while (batch := read_header(data, position if open_ids else skip_markers(data, position))) is not None:
+            if not batch.is_control or batch.producer_id in open_ids:
+                yield batch
+            position = batch.position + batch.size_bytes
 
     def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
         if (marker := read_marker(batch)) is not None:

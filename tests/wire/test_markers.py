@@ -3,9 +3,9 @@
 import pytest
 
 from wire.errors import RefusedError
-from wire.markers import Marker, build_marker, read_marker
+from wire.markers import Marker, build_marker, read_marker, skip_markers
 from wire.record_batch import RecordBatch, build_batch, check_batches
-from wire.record_filter import empty_batch
+from wire.record_filter import empty_batch, filtered_batch, record_spans, uncompressed_records
 
 
 def control(key, value):
@@ -45,3 +45,16 @@ def test_no_batch_passes_with_the_verification_of_another(other):
     for buffer in (one + two, two + one):
         with pytest.raises(RefusedError, match="not of one transaction"):
             check_batches(buffer, max_batch_bytes=1000)
+
+
+@pytest.mark.parametrize("horizon_ms", [None, 1_000, 2**62])
+def test_skip_markers_stops_at_the_first_other_or_incomplete_batch(horizon_ms):
+    marker = bytes(build_marker(Marker(10, 0, commits=False, coordinator_epoch=10), timestamp_ms=10))
+    if horizon_ms is not None:
+        batch = RecordBatch(marker, 0)
+        data = uncompressed_records(batch)
+        marker = bytes(filtered_batch(batch, data, record_spans(batch, data), horizon_ms=horizon_ms))
+    others = [build_batch([(b"k", b"v" * size, (), 0)]) for size in range(25)]
+    assert len(marker) in map(len, others)
+    for rest in (b"", marker[:-1], *(other + marker for other in others)):
+        assert 1 + 3 * len(marker) == skip_markers(memoryview(b"x" + marker * 3 + rest), 1)

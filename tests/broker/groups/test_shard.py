@@ -24,6 +24,7 @@ from tests.broker.groups.conversation import image_with
 from tests.broker.stand_in_node import stand_in_node
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
+from wire.markers import Marker, build_marker, read_marker
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from wire.record_batch import build_batch, iterate_batches, stamp
 
@@ -193,6 +194,27 @@ async def test_a_new_leader_loads_the_whole_log_before_it_answers():
     driven.log.commit()
     await asyncio.wait_for(loading, 30)
     assert (True, 5) == (driven.shard.is_loaded, driven.offset)
+    driven.shard.resign()
+    driven.purgatory.close()
+
+
+@pytest.mark.parametrize("commits", [True, False])
+async def test_t5_loading_parses_only_the_markers_that_end_a_transaction(commits):
+    def offset_batch(offset, **producer):
+        return build_batch([(*offset_record("g", T0, CommittedOffset(offset)), (), 0)], **producer)
+
+    def marker(producer_id, *, commits=True):
+        return build_marker(Marker(producer_id, 0, commits, 0), timestamp_ms=0)
+
+    driven, old = Driven(), marker(1) * 20
+    pending = offset_batch(6, producer_id=2, producer_epoch=0, is_transactional=True)
+    driven.log.append_now(old + marker(2) + offset_batch(5) + old + pending, acks=-1)
+    driven.log.append_now(old + marker(2, commits=commits) + old + marker(2), acks=-1)
+    driven.log.commit()
+    with patch("broker.groups.shard.read_marker", wraps=read_marker) as parse:
+        await driven.load()
+    assert (6 if commits else 5) == driven.offset
+    assert 1 == sum(call.args[0].is_control for call in parse.call_args_list)
     driven.shard.resign()
     driven.purgatory.close()
 
