@@ -7,7 +7,7 @@ between brokers. The field `shard` names a coordinator by its partition of the i
 from typing import Final, Protocol
 from uuid import UUID
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from archive.schedules import Schedule, ScheduleExport
 from broker.calls.messages import Answer, BrokerCall
@@ -46,7 +46,7 @@ class StoreSchedules(BrokerCall[list[Stored]], frozen=True, omit_defaults=True):
     schedules: list[Schedule]
     request: bytes
     """The digest of the client's request. A call with a known digest changes nothing, and gets the first answer."""
-    deduplicated_ids: list[str] = []
+    deduplicated_ids: list[str] = field(default_factory=list)
     """The ids that are derived from a deduplication id. Only these may occur twice (metadata version 9)."""
 
 
