@@ -22,6 +22,7 @@ import time
 import traceback
 from pathlib import Path
 
+from kraft_log.core.release import VERSION
 from tests.kubernetes.control_plane import CHART, NAMESPACE, ControlPlane
 
 IMAGE_COMMAND = ["/etc/kafka/docker/run"]
@@ -30,6 +31,8 @@ SERVICE_VARIABLES = {"KUBERNETES_SERVICE_HOST": "127.0.0.1"}
 """Every container gets the address of the API server, even without `enableServiceLinks`. Here it leads nowhere."""
 IMAGE_FOLDERS = ("etc", "opt", "mnt", "var/lib")
 IMAGE = "kraft:8"
+REGISTRY = "registry.example.com/kraft"
+"""The name of the image in the manual's commands."""
 ASSIGNED_USER = {"runAsUser": 1_000_730_000, "runAsGroup": 0, "fsGroup": 1_000_730_000}
 HOSTS_BYTES = 4096
 POLL_S = 0.3
@@ -42,7 +45,7 @@ class Kubelet:
         """By uid, every pod that was started."""
         self.held: set[str] = set()
         """The names of pods that stay pending, as if no machine had space for them."""
-        self.images: dict[str, dict[str, str]] = {IMAGE: {}}
+        self.images: dict[str, dict[str, str]] = {IMAGE: {}, **{f"{REGISTRY}:{tag}": {} for tag in (VERSION, "NEW")}}
         """The images that can be pulled, each with the variables that make it run its release of Kraft."""
         self.failures: list[str] = []
         self.addresses: dict[str, list[str]] = {}
@@ -168,10 +171,17 @@ class Pod:
         if self.deleted.is_set():
             self._plane.change("DELETE", f"pods/{self.name}?gracePeriodSeconds=0")
 
+    @property
+    def exec_prefix(self) -> list[str]:
+        """The words that run a command in this pod, with its variables."""
+        variables = (f"{name}={value}" for name, value in self._variables.items())
+        inside = ("nsenter", f"--target={self._process.pid}", "--net", "--mount", "--uts", *self._as_user)
+        return ["env", "-i", *variables, *inside]
+
     def execute(self, *command: str) -> subprocess.CompletedProcess[str]:
-        """As `kubectl exec`."""
-        inside = ["nsenter", f"--target={self._process.pid}", "--net", "--mount", "--uts", *self._as_user, *command]
-        return subprocess.run(inside, env=self._variables, capture_output=True, text=True, check=False)
+        """As `kubectl exec`, which gives the command no input and no terminal."""
+        words = [*self.exec_prefix, *command]
+        return subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
 
     def _start(self) -> None:
         network = self._network

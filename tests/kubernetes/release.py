@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 import textwrap
 import time
 from pathlib import Path
@@ -11,6 +12,7 @@ from tests.kubernetes.kubelet import IMAGE, Kubelet
 from tests.kubernetes.writers import PARTITIONS, SERVICE, TOPIC
 
 PROJECT = CHART.parents[1]
+EXEC = "kubectl exec -n shop kraft-0 --"
 PATIENT_VALUES = {
     "image": IMAGE,
     "dnsCacheSeconds": 0,  # so /caughtupz alone paces an upgrade
@@ -40,7 +42,7 @@ class Release:
 
     def upgrade(self, values: str, *options: str, succeeds: bool = True) -> str:
         note(f"upgrade {values}")
-        command = ("helm", "upgrade", "kraft", CHART, "--reuse-values", f"--set={values}", *options)
+        command = ("helm", "upgrade", "kraft", CHART, "--reset-then-reuse-values", f"--set={values}", *options)
         printed = self.plane.run(*command, succeeds=succeeds)
         self.wait_for_pods()
         return printed
@@ -53,6 +55,8 @@ class Release:
         commands = re.findall(r"^ *```sh\n(.*?)^ *```", section, re.MULTILINE | re.DOTALL)[blocks]
         assert commands, section
         script = f'cd "{PROJECT}"\n' + "".join(map(textwrap.dedent, commands))
+        if EXEC in script:  # the stand-in for the kubelet has no server that `kubectl exec` could reach
+            script = script.replace(EXEC, f"</dev/null {shlex.join(self.kubelet.running('kraft-0').exec_prefix)}")
         return self.plane.run("bash", "-eu", "-o", "pipefail", "-c", script)
 
     def wait(self, condition, what: str) -> None:

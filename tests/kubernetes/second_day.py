@@ -6,7 +6,7 @@ from pathlib import Path
 
 from kraft_log.core.release import VERSION
 from tests.kubernetes.control_plane import CHART, ControlPlane
-from tests.kubernetes.kubelet import ASSIGNED_USER, IMAGE
+from tests.kubernetes.kubelet import ASSIGNED_USER, IMAGE, REGISTRY
 from tests.kubernetes.release import Release, note
 from tests.kubernetes.writers import TOPIC, Writers
 
@@ -18,14 +18,17 @@ LAST_IMAGE = "kraft:0.3.0"
 def wrong_image(plane: ControlPlane) -> None:
     """An upgrade repairs pods that do not start, at the installation and later, and keeps the volumes."""
     release = Release(plane)
-    release.begin_install("image=kraft:typo", "--wait", "--timeout=3s", succeeds=False)
+    release.begin_install(r"image=kraft:typo,settings.num\.partitionz=3", "--wait", "--timeout=3s", succeeds=False)
     release.wait(lambda: 3 == len(release.uids()), "the pods wait for their image")
     claims = release.claim_uids()
-    release.upgrade(f"image={IMAGE}", "--wait")
+    for _ in ("Helm removes the key", "Helm passes the null on"):
+        release.follow("Fix pods that do not start")
+        assert "partitionz" not in plane.get("configmaps/kraft")["data"]["server.properties"]
+    release.wait_for_pods()
     release.kraft("topic", "create", TOPIC)
 
     note("the image is deleted from the registry, and all machines are replaced")
-    release.kubelet.images["kraft:9"] = release.kubelet.images.pop(IMAGE)
+    release.kubelet.images["kraft:9"] = release.kubelet.images.pop(f"{REGISTRY}:{VERSION}")
     for name in release.uids():
         release.delete(name)
     release.upgrade("image=kraft:9", "--wait")
@@ -43,7 +46,7 @@ def repair_only_where_it_is_safe(plane: ControlPlane) -> None:
         for number, state in enumerate(states):
             container = {"name": "kraft", "started": state != "waits", "ready": state == "ready"}
             plane.change("PATCH", f"pods/kraft-{number}/status", {"status": {"containerStatuses": [container]}})
-        printed = plane.run("helm", "upgrade", "kraft", CHART, "--reuse-values", "--dry-run=server")
+        printed = plane.run("helm", "upgrade", "kraft", CHART, "--reset-then-reuse-values", "--dry-run=server")
         return "templates/repair.yaml" in printed
 
     assert not would_replace("waits", "runs", "runs")
@@ -82,10 +85,12 @@ def upgrade_from_the_last_release(plane: ControlPlane) -> None:
         )
 
     before = identity()
-    release.upgrade(f"image={IMAGE}")
+    release.wait(lambda: release.get("health")["healthy"], "all is well")
+    release.follow("Upgrade", blocks=slice(2))
+    release.wait_for_pods()
     release.wait(lambda: {VERSION} == versions(), "all nodes are of this release")
     assert before == identity()
-    release.kraft("cluster", "upgrade", "--yes")
+    release.follow("Upgrade", blocks=slice(2, None))
     release.wait_for_nodes(3)
     pods = release.uids()
     release.upgrade("backup.url=s3://backups/kraft")
@@ -218,7 +223,7 @@ def leftover_volume(plane: ControlPlane) -> None:
     release.wait(lambda: not release.uids(), "the pods are gone")
     release.begin_install("replicas=3")
     release.wait_for_pods()
-    plane.run("helm", "upgrade", "kraft", CHART, "--reuse-values", "--set=replicas=4")
+    plane.run("helm", "upgrade", "kraft", CHART, "--reset-then-reuse-values", "--set=replicas=4")
 
     def notices() -> str:
         status, text = release.kubelet.running("kraft-0").ask("/v3/clusters/-/health")

@@ -64,7 +64,8 @@ def three_five_three_five(plane: ControlPlane) -> None:
     release.upgrade("replicas=1", succeeds=False)
     assert "No node was stopped" in release.job_log("kraft-drain")
 
-    release.upgrade("replicas=5")
+    release.follow("Scale")
+    release.wait_for_pods()
     release.wait_for_nodes(5)
     refuse_to_shrink_while_a_node_is_down(release)
     del pods["kraft-2"]
@@ -100,7 +101,9 @@ def refuse_to_shrink_while_a_node_is_down(release: Release) -> None:
     kubelet.held.add("kraft-2")
     release.delete("kraft-2")
     pods = release.uids()
-    release.plane.run("helm", "upgrade", "kraft", CHART, "--reuse-values", "--set=replicas=3", succeeds=False)
+    release.plane.run(
+        "helm", "upgrade", "kraft", CHART, "--reset-then-reuse-values", "--set=replicas=3", succeeds=False
+    )
     assert "No node was stopped" in release.job_log("kraft-drain")
     assert pods == release.uids()
     assert [200] * 4 == [kubelet.running(f"kraft-{number}").ask("/caughtupz")[0] for number in (0, 1, 3, 4)]

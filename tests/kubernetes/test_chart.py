@@ -143,6 +143,18 @@ def test_a_subchart_leaves_the_name_of_the_release_to_its_parent_and_has_a_name_
     assert {"app-kraft", "app-audit"} == {one["metadata"]["labels"][INSTANCE] for one in found.values()} == found.keys()
 
 
+def test_null_removes_a_key_from_any_map_of_the_values(helm):
+    plain = {"backup": {"claim": "backups"}, "pod": {"nodeSelector": {"disk": "ssd"}}}
+    nulls = {
+        "settings": {"num.partitionz": None, "node.id": None, "http.allowed.hosts": None},
+        "podLabels": {"team": None},
+        "podAnnotations": {"inject": None},
+        "pod": {"nodeSelector": {"disk": "ssd", "zone": None}, "securityContext": None},
+        "resources": {"limits": {"cpu": None}},
+    }
+    assert rendered(helm, **plain) == rendered(helm, **plain | nulls)
+
+
 def test_the_largest_numbers_arrive_whole(helm):
     settings = {"log.flush.interval.messages": str(2**63 - 1), "log.retention.bytes": 10**15 - 1}
     lines = rendered(helm, settings=settings)["ConfigMap"]["data"]["server.properties"].splitlines()

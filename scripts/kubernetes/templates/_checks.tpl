@@ -1,3 +1,19 @@
+{{/*
+Removes each key whose value is null from a map and from the maps in it. Helm does that itself only for the keys that the
+defaults or the installed release have, so it passes the null on when an upgrade is repeated. Each template that reads a
+map of the values calls this first.
+*/}}
+{{- define "kraft.removeNulls" -}}
+{{- $map := . }}
+{{- range $key, $value := $map }}
+  {{- if kindIs "invalid" $value }}
+    {{- $_ := unset $map $key }}
+  {{- else if kindIs "map" $value }}
+    {{- include "kraft.removeNulls" $value }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Refuses what the schema can't express, or can't explain. */}}
 {{- define "kraft.check" -}}
 {{- if not .Values.image }}

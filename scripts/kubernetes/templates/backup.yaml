@@ -2,6 +2,7 @@
 The nightly backup. `helm upgrade --reuse-values` uses the defaults of the installed chart, and those of 0.3.0 have no
 `backup`. So the defaults are repeated here.
 */}}
+{{- include "kraft.removeNulls" .Values }}
 {{- $backup := .Values.backup | default dict }}
 {{- if or $backup.url $backup.claim }}
 {{- $name := include "kraft.name" . }}

@@ -1,3 +1,4 @@
+{{- include "kraft.removeNulls" .Values }}
 {{- include "kraft.check" . }}
 apiVersion: v1
 kind: ConfigMap

@@ -2,6 +2,7 @@
 The two steps of files/shrink.py. They run at every upgrade, because a rollback uses hooks as they were rendered for
 the earlier revision, when the number of nodes to come was not known.
 */}}
+{{- include "kraft.removeNulls" .Values }}
 {{- range $step, $when := dict "drain" "pre" "remove" "post" }}
 {{- with $ }}
 ---

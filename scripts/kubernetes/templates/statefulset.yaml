@@ -1,3 +1,4 @@
+{{- include "kraft.removeNulls" .Values }}
 {{- $scheme := include "kraft.scheme" . }}
 {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/scheme" $scheme "prometheus.io/port" "8082" "prometheus.io/path" "/metrics" }}
 {{- range $key, $value := .Values.podAnnotations }}
