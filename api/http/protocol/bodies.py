@@ -32,7 +32,7 @@ INFLATE_SLICE_BYTES: Final = 256 * 1024
 """The most output that one call of zlib may produce, so that a small body can't expand at once to a huge size."""
 DEFLATED_SLICE_BYTES: Final = 16 * 1024
 """How much compressed input zlib gets at a time. This is small because zlib copies its unused input at each call."""
-SMALLER: Final = "send smaller batches, or raise http.body.max.bytes"
+SMALLER: Final = "send smaller requests, or raise http.body.max.bytes"
 
 
 class Inflater:
@@ -95,9 +95,7 @@ async def read_body(
     limit_bytes = settings.body_bytes_max + extra_bytes
     announced = request.content_length
     if announced is not None and announced > limit_bytes:
-        raise too_large_error(
-            "the body", limit_bytes=limit_bytes, fix=f"{SMALLER}, or send a chunked stream of records"
-        )
+        raise too_large_error("the body", limit_bytes=limit_bytes, fix=SMALLER)
     inflater = _inflater(request) if inflates else None
     held = request_bytes()
     if request.content.is_eof():
