@@ -393,6 +393,7 @@ def test_a_worker_says_that_its_queue_is_paused_and_drains_it_after_the_pause(cl
     assert "the queue is paused" in "".join(here(cluster, "group", "jobs", "payers", "-t", "bills", "-p0", "-o0")[1:])
     with cluster.open("work", "bills", "-g", "payers", "--drain", "--", "cat") as worker:
         try:
+            assert b"is ready for jobs" in worker.stderr.readline()
             assert b"queue payers is paused" in worker.stderr.readline()
             assert worker.poll() is None
         finally:
