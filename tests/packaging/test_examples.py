@@ -157,7 +157,7 @@ def test_a_function_finds_the_applications_packages_and_none_of_krafts(applicati
     with application.kraft.client() as kraft:
         kraft.send(topic := application.kraft.create_topic(), "x")
     assert "the application None\n" == application.run(
-        "kraft", "work", topic, "-g", "g", "--drain", "--call", "api.jobs:show"
+        "kraft", "work", topic, "-g", "g", "-q", "--drain", "--call", "api.jobs:show"
     )
 
 
@@ -201,7 +201,9 @@ def test_django_sends_only_after_a_commit_and_its_worker_outlives_a_broken_conne
     assert "201 409 201\n" == application.run("python", "shop_checks.py")
     with application.kraft.client() as kraft:
         assert [{"order_id": 1}, {"order_id": 2}] == sorted((job.json() for job in kraft.read("receipts")), key=str)
-    output = application.run("kraft", "work", "receipts", "-g", "receipts", "--drain", "--call", "shop_checks:handle")
+    output = application.run(
+        "kraft", "work", "receipts", "-g", "receipts", "-q", "--drain", "--call", "shop_checks:handle"
+    )
     assert ["Receipt for order 1 of a@example.com", "Receipt for order 2 of c@example.com"] == sorted(
         output.splitlines()
     )
@@ -209,7 +211,9 @@ def test_django_sends_only_after_a_commit_and_its_worker_outlives_a_broken_conne
 
 def test_one_trace_leads_from_the_sender_to_the_job(application):
     output = application.run("python", "traced_jobs.py")
-    output += application.run("kraft", "work", "thumbnails", "-g", "sizes", "--drain", "--call", "traced_jobs:resize")
+    output += application.run(
+        "kraft", "work", "thumbnails", "-g", "sizes", "-q", "--drain", "--call", "traced_jobs:resize"
+    )
     spans = {span["name"]: span for span in map(json.loads, output.splitlines())}
     chain = [spans[name] for name in ("upload", "send thumbnails", "process thumbnails", "scale")]
     assert 1 == len({span["context"]["trace_id"] for span in chain})
