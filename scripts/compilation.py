@@ -77,6 +77,7 @@ MODULES: Final = (
     "broker.replication.serving_epochs",
     "broker.replication.throttle",
     "broker.replication.write_admission",
+    "broker.shares.job_batch",
     "broker.shares.key_order",
     "logstore.append_rules",
     "logstore.files.checked_slices",

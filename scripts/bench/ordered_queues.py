@@ -9,10 +9,10 @@ import statistics
 import threading
 import time
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 from confluent_kafka import Producer
-from confluent_kafka.admin import ConfigResource
+from confluent_kafka.admin._config import ConfigResource
 
 import kraft_log
 from scripts.bench.metrics import LIVENESS
@@ -28,6 +28,7 @@ PARTITIONS: Final = 100
 LINES: Final = 20
 """How many keys each partition of the new leader has."""
 WAIT_S: Final = 120
+Row = tuple[str, float, str | None]
 
 
 def produce(port: int, topic: str, records: Iterator[tuple[int, int]], batch_records: int) -> None:
@@ -53,7 +54,7 @@ def keyed(kind: type[ShareQueue], server: Server, keys: Iterator[int], order: st
     return queue
 
 
-def cost_rows(node: Node, rounds: int) -> Iterator[tuple[str, float, str | None]]:
+def cost_rows(node: Node, rounds: int) -> Iterator[Row]:
     server = Server(name="Kraft", version="", pids=[node.pid], port=kafka_port(node.directory), other_port=node.port)
     draw = random.Random(0)  # noqa: S311 - the same keys in each run
     key_orders = {"in rotation": itertools.cycle(range(KEYS)), "at random": iter(lambda: draw.randrange(KEYS), None)}
@@ -95,15 +96,15 @@ def work_until_blocked(kraft: kraft_log.Client, blocked_count: int) -> None:
             return
 
 
-async def failover_rows(directory: str | None, limit: int) -> list[tuple[str, float, str | None]]:
+async def failover_rows(directory: str | None, limit: int) -> list[Row]:
     """Stop node 1, which leads all partitions, and time node 2 until it has read all their keys."""
     with cluster(3, directory=directory) as made:
         first, second, _ = made.nodes
         settings = "-c", "share.order=key", "-c", f"share.partition.max.record.locks={limit}"
         made.kraft("group", "config", "full", *settings)
         with kraft_log.Client(f"127.0.0.1:{second.port}") as kraft:
-            replicas = [{"partition_id": index, "broker_ids": [1, 2, 3]} for index in range(PARTITIONS)]
-            kraft.api.create_topic({"topic_name": "full", "replicas_assignments": replicas})  # type: ignore[typeddict-item]
+            replicas: Any = [{"partition_id": index, "broker_ids": [1, 2, 3]} for index in range(PARTITIONS)]
+            kraft.api.create_topic({"topic_name": "full", "replicas_assignments": replicas})
             jobs = ((index, number % LINES) for index in range(PARTITIONS) for number in range(limit + LINES))
             produce(kafka_port(first.directory), "full", jobs, 1_000)
             work_until_blocked(kraft, blocked_count := PARTITIONS * (limit - LINES))
@@ -127,7 +128,7 @@ def main() -> None:
     options.add_argument("--rounds", type=int, default=5, help="0 leaves out the rows on throughput")
     options.add_argument("--limit", type=int, default=2_000, help="the unfinished jobs of each full partition")
     chosen = options.parse_args()
-    rows = []
+    rows: list[Row] = []
     if chosen.rounds:
         with cluster(1, directory=chosen.directory) as made:
             rows += cost_rows(made.nodes[0], chosen.rounds)

@@ -72,8 +72,8 @@ class TestSlowReader:
         account = cluster.context(1).in_flight
         with contextlib.ExitStack() as stack:
             await asyncio.to_thread(stack.enter_context, asking(listener.port, tls, fetching()))
-            await until(lambda: account.answer_bytes > megabytes * 900_000)
-            assert account.answer_bytes < megabytes * 1_000_000 + 600_000
+            # Until the records are read, the request has reserved more: the size of the largest response.
+            await until(lambda: megabytes * 900_000 < account.answer_bytes < megabytes * 1_000_000 + 600_000)
             await until(lambda: not listener.connections)
             await until(lambda: not account.held_bytes)
 
