@@ -47,6 +47,8 @@ def task_starters(source: str, *, may_return_tasks: bool) -> set[str]:
     return functions
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_node_starts_tasks_only_through_their_owner():
     starters = {}
     for path in (path for package in NODE_PACKAGES for path in (PROJECT / package).rglob("*.py")):

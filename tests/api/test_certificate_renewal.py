@@ -66,6 +66,8 @@ def test_every_link_shows_the_renewed_certificate_whatever_the_kind_of_its_key(t
     assert {"new"} == links.shown()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_authority_that_was_replaced_is_trusted_no_longer(tmp_path):
     kind = named("node")
     links = Links(tmp_path, kind)
@@ -76,6 +78,8 @@ def test_an_authority_that_was_replaced_is_trusted_no_longer(tmp_path):
     assert not any(refusal(*pair) for pair in pairs)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_log_says_when_files_are_taken_and_once_why_they_are_not(tmp_path, monkeypatch):
     monkeypatch.setattr(certificate_renewal, "CHECK_S", 0.001)
     links, new = Links(tmp_path, named("old")), named("new").write(tmp_path / "new")

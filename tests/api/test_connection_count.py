@@ -148,6 +148,8 @@ async def ask(member, method, path, **more):
     return answer.status, text
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_full_node_answers_probes_and_other_nodes_and_no_new_http_client(tmp_path):
     async with RealCluster(tmp_path, size=3, http=HttpSettings(connections_max=0)) as cluster:
         full, other, _ = cluster.nodes

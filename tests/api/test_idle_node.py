@@ -9,6 +9,8 @@ from fnmatch import fnmatch
 from pathlib import Path
 from unittest.mock import Mock
 
+import pytest
+
 from api.http.openapi.document import make_document
 from api.http.routes import STAGES
 from api.http.routing.dispatch import Dispatcher
@@ -57,6 +59,8 @@ UNUSED = (
 )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
     http_port, peer_port = free_ports(2)
     settings = (
@@ -78,6 +82,8 @@ def test_an_idle_node_imports_no_feature_that_it_does_not_use(tmp_path):
     )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_backup_does_not_import_the_code_of_logs():
     code = "import sys, cli.copying.partition_backup, cli.copying.partition_routes; print(*sys.modules)"
     printed = subprocess.check_output([sys.executable, "-c", code], cwd=PROJECT, text=True, timeout=60)
@@ -100,6 +106,8 @@ def test_no_route_takes_a_request_that_is_meant_for_a_later_stage():
         ]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_first_requests_find_their_routes_also_if_they_arrive_together(tmp_path, monkeypatch):
     monkeypatch.setattr("api.http.openapi.served_documents.make_document", builds := Mock(wraps=make_document))
     async with group_cluster(tmp_path, size=1) as api:

@@ -5,6 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from structlog.testing import capture_logs
 
 from api import loop_stalls
@@ -57,6 +58,8 @@ def events_of(statements):
     return [json.loads(line) for line in output.splitlines()]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_stall_is_logged_with_its_task_and_stack():
     event = max(events_of("asyncio.run(watched(request(0.2)))"), key=lambda event: event["late_ms"])
     assert ("event loop stalled", "slow_request in the task 'a request'") == (event["event"], event["callback"])
@@ -64,6 +67,8 @@ def test_a_stall_is_logged_with_its_task_and_stack():
     assert event["cpu_ms"] < 100 < event["late_ms"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_code_without_python_frames_is_named_by_its_callback():
     statements = "work = in_c(); asyncio.run(watched(lambda: asyncio.get_running_loop().call_soon(work)))"
     event = max(events_of(statements), key=lambda event: event["cpu_ms"])

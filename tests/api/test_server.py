@@ -111,6 +111,8 @@ def node(tmp_path: Path) -> Iterator[NodeProcess]:
 TOPICS = "/v3/clusters/-/topics"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_new_node_serves_and_keeps_what_it_acknowledged_through_kill_9(node: NodeProcess) -> None:
     node.start("--format-directory").ready()
     assert 201 == node.ask("POST", TOPICS, {"topic_name": "pay"})[0]

@@ -140,6 +140,8 @@ def kraft(*arguments: str, trusted: Path | None, stdin: str = "") -> subprocess.
     )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_command_line_speaks_https_and_trusts_who_ssl_cert_file_names(cluster: SecureCluster) -> None:
     cluster.create("shell", 1, through=cluster.nodes[0])
     where = ("-b", cluster.nodes[1].url)
@@ -167,6 +169,8 @@ def test_the_command_line_says_how_to_trust_a_private_authority(cluster: SecureC
     assert "SSL_CERT_FILE" not in other_name.stderr
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_command_line_suggests_https_when_it_was_given_http(cluster: SecureCluster) -> None:
     node = cluster.nodes[0]
     ended = kraft("topic", "list", "-b", f"127.0.0.1:{node.port}", trusted=None)
@@ -313,6 +317,8 @@ def test_a_peer_certificate_of_another_node_is_refused_with_the_names_it_has(
     assert "does not carry the name node-1 (its names: node-2)" in message
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_clients_need_no_certificate_where_brokers_do_not_replicate(settings: Settings) -> None:
     two = "PLAINTEXT://127.0.0.1:9092,SSL://127.0.0.1:9094"
     tls, _ = settings.read(listeners=two)
@@ -322,6 +328,7 @@ def test_clients_need_no_certificate_where_brokers_do_not_replicate(settings: Se
     assert ssl.CERT_REQUIRED == tls.kafka["SSL"].current.verify_mode
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("line_end", ["\n", " ", "\\n"])
 def test_certificates_can_stand_in_the_configuration_itself(
     settings: Settings, authority: Authority, line_end: str
@@ -377,6 +384,8 @@ def trusted_names(context: RenewedContext | None) -> list[str]:
     return [value for each in found for part in each["subject"] for key, value in part if key == "commonName"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_proxy_trusts_http_ssl_authorities_alone_else_those_of_the_peer_link_too(
     settings: Settings, tmp_path: Path
 ) -> None:

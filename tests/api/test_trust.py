@@ -64,6 +64,8 @@ def test_what_java_refuses_and_the_stated_limits_are_refused_on_every_link(tmp_p
     assert {} == {link: said for link, said in found.items() if reason not in (said or "")}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.skipif(not shutil.which("openssl"), reason="the manual's recipe needs openssl")
 def test_the_manuals_recipe_serves_every_link_and_strict_clients(tmp_path, monkeypatch):
     recipe = re.search(r"```sh\n(openssl req .*?)```", (PROJECT / "docs/operate/security.md").read_text(), re.DOTALL)
@@ -77,6 +79,8 @@ def test_the_manuals_recipe_serves_every_link_and_strict_clients(tmp_path, monke
     assert _handshake(node_tls(files, "http.ssl.client.auth=none")[0].listener, strict)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_lone_certificate_without_authorities_gives_a_warning(tmp_path):
     """The node trusts its own chain, but other brokers have other certificates."""
 
@@ -97,6 +101,8 @@ def test_a_weak_key_is_refused_as_such(tmp_path):
         node_tls(weak.write(tmp_path))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_only_one_module_makes_contexts():
     makes = re.compile(r"\b(create_default_context|_create_\w+_context|SSLContext)\(")
     folders = ("api", "broker", "cli", "kraft", "kraft_bundle", "runtime")

@@ -89,6 +89,8 @@ async def test_s25_a_follower_copies_again_only_for_a_cut_below_its_basis(tmp_pa
         assert [b"a", b"b", b"lost"][0 if basis_end_offset == 3 else 2 :] == set_aside(tmp_path / "broker-2")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s3_s25_an_in_sync_replica_is_emptied_only_after_it_has_left_the_in_sync_replicas(tmp_path, monkeypatch):
     async with three_nodes(tmp_path, *CLEANS_SOON) as three:
         topic_id = await create(three.nodes[1], "t", replication_factor=3)

@@ -30,6 +30,8 @@ def read_to_the_end(replica: Replica) -> None:
         offset = replica.fetch_now(offset, max_bytes=1 << 20).slice.next_offset
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s18_a_damaged_leader_hands_over_and_copies_the_new_leader(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *PATIENT) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
@@ -48,6 +50,8 @@ async def test_s18_a_damaged_leader_hands_over_and_copies_the_new_leader(tmp_pat
         await until(lambda: expected == values_of(three.nodes[damaged].replica(topic_id, 0)))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s11_s18_a_damaged_follower_ignores_the_answer_to_an_earlier_fetch(tmp_path: Path) -> None:
     """The answer continues the old log; appended to the truncated one it would stop the node."""
     async with three_nodes(tmp_path, *PATIENT) as three:
@@ -65,6 +69,8 @@ async def test_s11_s18_a_damaged_follower_ignores_the_answer_to_an_earlier_fetch
         assert [*(b"%d" % n for n in range(10)), b"x"] == values_of(replica)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("is_asked_for", [False, True])
 async def test_l1_a_replica_that_a_full_disk_refused_is_created_once_there_is_space(
     tmp_path: Path, monkeypatch, *, is_asked_for: bool
@@ -115,6 +121,8 @@ async def test_l1_a_damaged_replica_is_truncated_once_there_is_space(tmp_path: P
         assert [b"a"] == values_of(replica)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s1_s18_a_leader_whose_folder_was_deleted_is_not_elected_with_an_empty_log(tmp_path: Path) -> None:
     """It returns before the other in-sync replica, and knows from its checkpoint that it had synced records."""
     async with three_nodes(tmp_path) as three:
@@ -138,6 +146,8 @@ async def test_s1_s18_a_leader_whose_folder_was_deleted_is_not_elected_with_an_e
         await three.all_in_sync(topic_id)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_l1_an_only_replica_from_a_backup_takes_writes_after_the_step_that_health_names(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=1)
@@ -160,6 +170,8 @@ async def test_l1_an_only_replica_from_a_backup_takes_writes_after_the_step_that
         assert [b"a", b"c"] == await values(await three.leading(topic_id))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s1_s3_a_damaged_follower_does_not_rejoin_by_fetches_from_before_the_damage(tmp_path: Path) -> None:
     """Until its broker learns that it left the in-sync replicas, it neither fetches nor truncates its log."""
     async with three_nodes(tmp_path, "replica.fetch.wait.max.ms=100", FOLLOWS_FOR_LONG) as three:
@@ -250,6 +262,8 @@ async def test_l1_damage_found_while_a_sync_runs_does_not_stop_other_partitions(
         await three.all_in_sync(topic_id)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s19_l1_new_partitions_get_leaders_with_a_working_disk(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *PATIENT) as three:
         before = await create(three.nodes[1], "before", replication_factor=3, min_insync_replicas="2")
@@ -265,6 +279,8 @@ async def test_s19_l1_new_partitions_get_leaders_with_a_working_disk(tmp_path: P
             assert 3 not in three.state(topic_id, partition).in_sync_replicas
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s19_a_broker_without_a_working_log_directory_is_fenced_until_it_restarts_with_one(
     tmp_path: Path,
 ) -> None:

@@ -79,6 +79,8 @@ async def test_s17_a_topic_that_is_created_again_begins_empty(alone: RealCluster
         assert ErrorCode.UNKNOWN_TOPIC_ID == refused.value.code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_topic_deleted_while_its_broker_was_down_leaves_no_folder(tmp_path: Path) -> None:
     cluster = RealCluster(tmp_path, 3)
     async with cluster.running(1) as one, cluster.running(2) as two:
@@ -226,6 +228,8 @@ async def test_l2_a_partition_that_lost_its_last_directory_waits_for_an_unclean_
         assert 1 == node.counts.unclean_elections
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_node_cannot_send_heartbeats_for_another_broker(tmp_path: Path) -> None:
     cluster = RealCluster(tmp_path, 3)
     async with cluster.running(1) as one, cluster.running(2) as two:

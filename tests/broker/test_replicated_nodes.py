@@ -26,6 +26,8 @@ from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_after_a_leader_died_every_acknowledged_record_is_there_once_in_order(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
@@ -45,6 +47,8 @@ async def test_after_a_leader_died_every_acknowledged_record_is_there_once_in_or
             await until(lambda node=node: values_of(node.replica(topic_id, 0)) == found)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_below_min_insync_replicas_writes_are_refused_until_brokers_return(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="3")
@@ -64,6 +68,8 @@ async def test_below_min_insync_replicas_writes_are_refused_until_brokers_return
         assert [b"a", b"b", b"c"] == await values(await three.leading(topic_id))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_lower_min_insync_replicas_takes_effect_at_once(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="3")
@@ -79,6 +85,8 @@ async def test_a_lower_min_insync_replicas_takes_effect_at_once(tmp_path: Path) 
         await three.send(topic_id, b"b")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s2_unsynced_records_are_synced_when_flush_messages_becomes_1(tmp_path: Path) -> None:
     """From then on a power cut loses no acknowledged record, not even one from before the change."""
     async with three_nodes(tmp_path, *PATIENT) as three:
@@ -93,6 +101,8 @@ async def test_s2_unsynced_records_are_synced_when_flush_messages_becomes_1(tmp_
         await three.send(topic_id, b"b")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_broker_without_its_data_copies_the_leader(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
@@ -107,6 +117,8 @@ async def test_a_broker_without_its_data_copies_the_leader(tmp_path: Path) -> No
         assert [b"%d" % n for n in range(10)] == values_of(await three.replica(wiped, topic_id))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_follower_that_lags_leaves_the_in_sync_replicas_and_rejoins(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
@@ -124,6 +136,8 @@ async def test_a_follower_that_lags_leaves_the_in_sync_replicas_and_rejoins(tmp_
         assert [b"a", b"b"] == values_of(replica)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s5_an_old_leader_truncates_records_that_no_other_replica_has(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, FOLLOWS_FOR_LONG) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
@@ -143,6 +157,8 @@ async def test_s5_an_old_leader_truncates_records_that_no_other_replica_has(tmp_
         await until(lambda: [b"a", b"b"] == values_of(three.nodes[cut_off].replica(topic_id, 0)))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_partition_that_moves_to_other_brokers_leaves_no_folder_behind(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *PATIENT) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=1)
@@ -176,6 +192,8 @@ async def test_s12_a_broker_that_learns_of_a_move_and_its_own_fencing_at_once_st
         assert (topic_id, 0) not in reconciler.replicas
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_broker_that_hands_over_before_it_stops_fails_no_write(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *PATIENT) as three:
         topic_id = await create(
@@ -215,6 +233,8 @@ async def test_a_broker_that_hands_over_before_it_stops_fails_no_write(tmp_path:
             assert sorted(set(offsets)) == offsets
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("role", ["leader", "follower"])
 async def test_s19_a_broker_with_a_failed_disk_leaves_the_in_sync_replicas(tmp_path: Path, role: str) -> None:
     async with three_nodes(tmp_path, *PATIENT) as three:
@@ -233,6 +253,8 @@ async def test_s19_a_broker_with_a_failed_disk_leaves_the_in_sync_replicas(tmp_p
             assert [b"a", b"b"] == await values(await three.leading(topic_id, partition))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s3_a_replica_on_a_failed_disk_does_not_rejoin_the_in_sync_replicas(tmp_path: Path) -> None:
     """Without new writes it seems to be in sync; if it were elected, the partition would have no leader."""
     async with three_nodes(tmp_path, *PATIENT) as three:
@@ -256,6 +278,8 @@ async def test_s3_a_replica_on_a_failed_disk_does_not_rejoin_the_in_sync_replica
         await until(look)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s3_s19_an_elected_replica_on_a_failed_disk_is_reported_again(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *PATIENT) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
@@ -274,6 +298,8 @@ async def test_s3_s19_an_elected_replica_on_a_failed_disk_is_reported_again(tmp_
         assert failed not in three.state(topic_id).in_sync_replicas
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_write_in_flight_succeeds_when_its_leader_moves(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *PATIENT) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="3")

@@ -168,6 +168,7 @@ async def test_kafka_acls_prints_what_kafkas_tool_does(kraft):
     assert "" == await kafka_acls("--list")
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("options", "reason"),
     [
@@ -192,6 +193,8 @@ async def test_kafka_acls_finds_its_cluster_in_the_environment(kraft, monkeypatc
     assert "zed" in (await kraft("acl", "list")).out
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_name_with_colons_means_that_user(kraft):
     await kraft.says("acl", "grant", "*", "write", "orders")
     await kraft.says("acl", "grant", ACCOUNT, "write", "orders", "--deny")

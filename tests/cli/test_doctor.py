@@ -80,6 +80,8 @@ def test_the_file_system_of_a_directory_is_known():
     assert "" == disks.file_system_of(0)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_certificates_without_the_right_names_or_time_are_found(kraft, node_file, away, monkeypatch):
     authority = Authority.create("test")
     signed = authority.certify_node(1, ["kafka1"])

@@ -164,6 +164,8 @@ def test_offsets_of_an_empty_group_change_except_in_a_dry_run(cluster):
     )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_member_commits_printed_records_and_leaves_on_ctrl_c(cluster):
     make(cluster, "live", "-p", "2")
     cluster.run("produce", "live", "-p", "0", stdin=b"a\nb\n")
@@ -186,6 +188,8 @@ def test_a_member_commits_printed_records_and_leaves_on_ctrl_c(cluster):
     assert {(2, 0), (1, 0)} == {(one["current_offset"], one["lag"]) for one in rows(cluster, "describe", "shared")}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_printed_records_are_committed_after_ctrl_c(cluster, monkeypatch):
     make(cluster, "cut", "-p", "1")
     cluster.run("produce", "cut", "-p", "0", stdin=b"a\nb\n")
@@ -382,6 +386,8 @@ def test_describe_marks_the_member_that_a_rebalance_waits_for(cluster):
         wait_until(lambda: {"CLIENT-ID": "AWAITED", "busy": "JOIN", "new": "-"} == marks())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_worker_says_that_its_queue_is_paused_and_drains_it_after_the_pause(cluster):
     make(cluster, "bills", "-p", "1")
     cluster.run("produce", "bills", stdin=b"job\n")

@@ -70,6 +70,8 @@ def test_a_node_whose_pid_file_cannot_be_written_is_not_left_running(kraft, monk
     assert [None] == [node_process.process_identity(pid) for pid in started]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_existing_cluster_keeps_its_ports(kraft):
     before = up(kraft, "-n", "3")
     os.kill(before["nodes"][1]["pid"], signal.SIGKILL)
@@ -81,6 +83,8 @@ def test_an_existing_cluster_keeps_its_ports(kraft):
     assert 0 == kraft("up", "-n", "3").code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_cluster_without_a_kafka_listener_gets_one(kraft, away):
     found = up(kraft, "-n", "2")
     kraft("down")
@@ -116,6 +120,8 @@ def test_settings_are_written_as_plain_numbers(kraft, away):
     assert {"log.retention.ms=604800000", "log.segment.bytes=67108864"} <= {*lines}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_one_node_is_stopped_and_started(kraft):
     before = up(kraft, "-n", "3")
     assert {"stopped": [2], "killed": []} == json.loads(kraft("down", "--node", "2", "--format", "json").out)
@@ -150,6 +156,8 @@ def test_added_nodes_have_the_settings_of_the_others_and_do_not_vote(kraft, away
     assert "kraft partition move TOPIC --to 1,2,3,4,5,6" in ended.err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_node_that_can_not_be_added_leaves_no_trace(kraft, away):
     up(kraft, "-n", "2")
     ended = kraft("up", "--add", "1", "--set", "broker.rack=dies@3")
@@ -161,6 +169,8 @@ def test_a_node_that_can_not_be_added_leaves_no_trace(kraft, away):
     assert (4, "has data" in ended.err) == (ended.code, True)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_nodes_are_added_and_removed_with_the_login_of_the_operator(kraft, monkeypatch):
     up(kraft, "--set", "broker.rack=closed")
     monkeypatch.setenv("KRAFT_PASSWORD", "wonderland")
@@ -225,6 +235,8 @@ def test_a_wrong_setting_starts_nothing_and_leaves_no_files(kraft, away):
     assert not (away / "kraft-data").exists()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_setting_that_could_not_take_effect_is_refused_by_name(kraft, away, monkeypatch):
     monkeypatch.setenv("KAFKA_NUM_PARTITIONS", "5")
     ended = kraft("up", "--set", "num.partitions=3")
@@ -340,6 +352,8 @@ def test_up_prints_the_listener_that_the_file_has_now(kraft, away):
     assert (True, False) == ("Kafka clients: localhost:2\n" in ended.err, old in ended.out + ended.err)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_status_lists_the_nodes_and_ends_with_5_if_one_is_down(kraft):
     found = up(kraft, "-n", "2")
     assert 0 == kraft("status", *FOLDER).code
@@ -366,6 +380,8 @@ def answering(monkeypatch, cluster):
     return cluster.replication
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_status_starts_with_the_verdict(kraft, answering):
     up(kraft, "-n", "3")
     answering.brokers.pop(4)
@@ -379,6 +395,8 @@ def test_status_starts_with_the_verdict(kraft, answering):
     assert all(len(line) <= 80 for line in lines)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_status_lists_troubled_partitions_the_worst_first(kraft, answering):
     up(kraft, "-n", "3")
     answering.place("pay", (1, 2, 3), (2, 3, 1), (3, 1, 2))
@@ -412,6 +430,8 @@ def test_status_lists_the_nodes_of_a_cluster_that_does_not_answer(kraft, cluster
     )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_added_node_is_drained_and_removed(kraft, away, answering):
     up(kraft, "-n", "3")
     up(kraft, "--add", "1")
@@ -431,6 +451,8 @@ def test_an_added_node_is_drained_and_removed(kraft, away, answering):
     assert [1, 2, 3] == [node.node_id for node in read_cluster(away / "kraft-data").nodes]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_voter_is_not_removed_before_the_upgrade(kraft, answering):
     up(kraft, "-n", "3")
     answering.metadata_version["version"] = 3
@@ -456,6 +478,8 @@ def test_purge_deletes_only_a_cluster_and_only_after_a_confirmation(kraft, away)
     assert (away / "other" / "thesis.txt").exists()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_fresh_replaces_a_cluster_unless_its_nodes_run(kraft):
     before = up(kraft)
     assert 4 == kraft("up", "--fresh").code
@@ -471,6 +495,8 @@ def test_two_commands_at_once_do_not_start_a_node_twice(kraft, away):
     assert "another kraft up" in ended.err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_interrupted_formation_is_repeated(kraft, away):
     up(kraft, "-n", "2")
     kraft("down")
@@ -503,6 +529,8 @@ def test_a_cluster_that_never_started_can_get_other_ports(kraft, away):
     assert (4, True) == (ended.code, "keeps its ports" in ended.err)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_voter_that_lost_its_folder_is_not_formatted_silently(kraft, away):
     up(kraft, "-n", "3")
     kraft("down")
@@ -525,6 +553,8 @@ def test_a_damaged_cluster_file_is_reported(kraft, away):
     file.write_text(whole)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_commands_find_the_local_cluster(kraft):
     found = up(kraft, "-n", "2")
     assert [node["http"] for node in found["nodes"]] == [f"http://{server}" for server in servers(Invocation())]

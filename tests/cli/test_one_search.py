@@ -50,6 +50,7 @@ def test_both_log_in_alike(kraft, cluster, write, monkeypatch, text, encoding, e
     assert {expected} == {*cluster.authorizations, run(settings.authorization(None))}
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("text", [OF_TOKENS, SASL, "=====", "security.protocol=NONE", "security_protocol=protocol"])
 def test_the_client_warns_of_a_flaw_that_the_command_refuses(kraft, cluster, write, caplog, text):
     write(text)

@@ -86,6 +86,8 @@ async def topics_of(client):
     return [row["topic_name"] for row in (await asyncio.to_thread(client.api.list_topics))["data"]]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_n1_a_node_does_nothing_for_a_request_that_names_another_cluster(twins):
     far, near, _ = twins
 

@@ -111,6 +111,8 @@ def test_without_a_producer_id_a_batch_is_not_sent_again_after_a_broken_connecti
     assert 1 == sum(method == "POST" for method, _ in cluster.requests)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_lost_answer_loses_and_duplicates_no_record(kraft, cluster):
     cluster.add_topic("a", 1)
     cluster.hang_up_after = [True, False, True, True]
@@ -179,6 +181,7 @@ def test_partitions_without_a_leader_get_no_records(kraft, cluster):
     assert ["x"] == [record["value"]["data"] for record in cluster.topics["a"][2]]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("acks", ["all", "1"])
 def test_partitions_that_lose_their_leader_get_no_more_records(kraft, cluster, monkeypatch, acks):
     monkeypatch.setattr("cli.records.producer.LEADERS_AGE_S_MIN", 0)

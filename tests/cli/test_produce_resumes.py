@@ -111,6 +111,7 @@ def test_a_resume_point_that_was_copied_in_part_is_refused(kraft):
         assert 2 == kraft("produce", "a", "--resume-at", damaged).code
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["csv", "json", "pairs"])
 def test_a_resume_point_does_not_count_for_rows_that_have_moved(kraft, cluster, kind):
     cluster.add_topic("a", 4)

@@ -61,6 +61,7 @@ async def test_quotas_are_set_listed_and_deleted(node, kraft):
     assert 4 == len(json.loads((await kraft("list", "--format", "json"))[1]))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("arguments", "code", "reason"),
     [

@@ -97,6 +97,8 @@ def test_a_topic_is_copied_exactly(cluster):
         assert original == copy
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_following_consumer_prints_records_at_once_and_ctrl_c_is_130(cluster):
     cluster.run("topic", "create", "live")
     with cluster.open("consume", "live", "--from-beginning", "--follow") as consumer:

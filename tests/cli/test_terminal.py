@@ -47,6 +47,8 @@ def _read(descriptor):
     return b""
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_records_do_not_command_the_terminal(terminal, cluster, kraft):
     """They appear with escapes; templates colour what they want, and a pipe gets the bytes."""
     cluster.add_topic("a", 1)
@@ -59,6 +61,8 @@ def test_records_do_not_command_the_terminal(terminal, cluster, kraft):
     assert f"{record}\n" == kraft(*arguments).out
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_consumer_says_that_it_waits_for_new_records(terminal, cluster, kraft):
     cluster.add_topic("a", 1)
     arguments = ("consume", "a", "--timeout", "0.05")
@@ -105,6 +109,8 @@ def test_a_person_is_asked_before_topics_are_deleted(terminal, cluster):
     assert {} == cluster.topics
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_person_is_asked_before_records_are_trimmed(terminal, cluster):
     cluster.add_topic("a", 1)
     for _ in range(3):
@@ -122,6 +128,8 @@ def test_a_script_is_not_asked(terminal, cluster, on_terminal):
     assert {} == cluster.topics
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_kafkas_command_names_never_ask(terminal, cluster):
     cluster.add_topic("a", 1)
     address = f"http://{cluster.address}"
@@ -129,6 +137,8 @@ def test_kafkas_command_names_never_ask(terminal, cluster):
     assert {} == cluster.topics
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_no_progress_is_shown_where_a_person_is_typing(terminal, cluster):
     """The second line is typed when a progress line would be due."""
     cluster.add_topic("a", 1)

@@ -67,6 +67,8 @@ def watched(cluster, away):
     return cluster
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_top_shows_names_as_text_and_takes_keys(watched):
     with Display(watched, "top", "--interval", "0.5", NO_COLOR="1") as display:
         display.wait_for(b"topics by traffic")

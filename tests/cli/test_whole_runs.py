@@ -36,6 +36,8 @@ def until_failure(found):
     return taken
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_runs_and_failures_are_those_of_reading_line_by_line(tmp_path, monkeypatch):
     chance = random.Random(1)
     for _ in range(300):

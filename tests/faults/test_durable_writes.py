@@ -93,6 +93,7 @@ def after_cuts(calls: FailingCalls, node: Path, name: str) -> set[bytes]:
     return found
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("write", ["by_thread", "by_kernel"])
 def test_the_faults_of_writes_and_of_syncs_both_hit_a_durable_write(node: Path, write: str):
     calls, ring = FailingCalls(node), node / "data" / REDO_LOG

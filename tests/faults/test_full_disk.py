@@ -67,6 +67,8 @@ def is_written(client: Client, topic: str, history: list[Operation], label: str)
     return send.outcome is Outcome.ACKNOWLEDGED
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_full_disk_refuses_writes_and_nothing_else(cluster: Cluster):
     """Below the reserve writes get 507, `not_written`; reads and admin calls work, and deleting frees space."""
     history: list[Operation] = []

@@ -161,6 +161,7 @@ def test_what_is_said_arrives(wire: Wire):
     assert b"hello" == wire.receive()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("direction", [(HERE, THERE), (THERE, HERE)])
 def test_a_cut_direction_is_silent_and_its_end_brings_what_was_held(wire: Wire, direction: tuple[int, int]):
     wire.say(b"before")

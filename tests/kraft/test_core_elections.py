@@ -52,6 +52,7 @@ def test_a_single_voter_leads_at_once():
         assert cluster.now - started < 0.1
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("voters", [3, 5])
 def test_a_dead_leader_is_replaced_within_two_seconds(voters):
     for seed in range(10):
@@ -370,6 +371,7 @@ def with_logged_voters(cluster):
     return cluster.leader()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("voters", [3, 5])
 def test_a_leader_with_the_sign_of_death_is_replaced_in_one_term_without_a_timeout(voters):
     for seed in range(15):

@@ -32,6 +32,7 @@ def test_a_restart_confirms_the_sign_and_the_return_of_the_same_process_refutes_
     assert seems_dead(deaths, now_s=3 * DOUBT_S)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("dead_id", "has_tls"), [(1, False), (3, True), (4, False)])
 async def test_voters_and_observers_see_the_sign_of_a_closed_port_and_none_of_a_closed_link(tmp_path, dead_id, has_tls):
     authority = Authority(tmp_path) if has_tls else None

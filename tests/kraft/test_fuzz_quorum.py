@@ -9,6 +9,8 @@ LONG_SEEDS = 340
 CHUNK = 20
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_no_schedule_loses_repeats_or_reorders_what_was_acknowledged():
     clusters = [run_seed(seed) for seed in range(FAST_SEEDS)]
     assert sum(len(cluster.acknowledged) for cluster in clusters) > 1_000, "a fuzzer that commits little finds nothing"

@@ -59,6 +59,8 @@ async def test_a_snapshot_of_many_chunks_arrives_whole(start_cluster):
     assert 1 == cluster.machines[2].restores
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_observer_keeps_up_while_voters_compact(start_cluster):
     """Even if a busy machine causes an election meanwhile, all acknowledged commands are there, in one order."""
     cluster = await start_cluster(voters=3, observers=2, snapshot_entries=50, retained_entries=5)

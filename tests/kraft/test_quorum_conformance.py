@@ -34,6 +34,7 @@ without_five = pytest.mark.parametrize("cluster", VOTERS[:-1], indirect=True)
 where_a_majority_is_left = pytest.mark.parametrize("cluster", VOTERS[1:], indirect=True)
 
 
+@pytest.mark.sampled(1)
 @every_size
 async def test_a_proposal_is_answered_when_it_is_applied_here_and_reaches_all_in_one_order(cluster):
     leader = await cluster.leader()
@@ -198,6 +199,7 @@ async def test_a_failed_request_has_a_reason(cluster):
         await call
 
 
+@pytest.mark.sampled(1)
 @every_size
 async def test_a_node_that_joins_later_catches_up(cluster):
     leader = await cluster.leader()
@@ -210,6 +212,7 @@ async def test_a_node_that_joins_later_catches_up(cluster):
     assert [b"%d" % n for n in range(30)] == cluster.machines[late].commands
 
 
+@pytest.mark.sampled(1)
 @where_a_majority_is_left
 async def test_another_takes_over_from_a_stopped_leader_and_nothing_is_lost(cluster):
     leader = await cluster.leader()

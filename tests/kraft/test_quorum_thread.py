@@ -223,6 +223,8 @@ async def test_the_metadata_survives_a_restart_of_all(start_cluster, tmp_path):
     assert 51 == await leader.propose(b"50", timeout_s=30)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_burst_of_proposals_crosses_with_few_wake_ups(start_cluster, monkeypatch):
     cluster = await start_cluster(voters=1)
     leader = await cluster.leader()

@@ -49,6 +49,8 @@ def test_s18_a_bit_flipped_in_a_checkpoint_cuts_and_hides_nothing(name):
         assert 12 == append(log, [b"another"], epoch=9).base_offset, position
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_s5_a_bit_flipped_in_the_leader_epochs_changes_no_history():
     def made():
         storage = SimulatedStorage()

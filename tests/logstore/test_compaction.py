@@ -201,6 +201,7 @@ def test_records_older_than_the_maximum_lag_are_due_however_few_they_are(owner):
     assert find_cleanable(log, 6001, drops_tombstones=True).is_due
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("batch_records", "compression"), [(3000, Compression.NONE), (3000, Compression.ZSTD), (300, Compression.ZSTD)]
 )

@@ -86,6 +86,7 @@ def test_s25_a_log_that_an_earlier_release_has_compacted_has_a_basis():
     assert 8 == as_an_earlier_release_left_it()[1].basis.end_offset
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("operation", ["rename", "fsync_directory", "unlink"])
 def test_s25_a_log_keeps_its_basis_until_its_last_segment_is_gone(operation):
     for after in range(14):

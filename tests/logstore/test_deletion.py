@@ -169,6 +169,8 @@ def test_s28_a_crash_at_any_step_brings_no_deleted_record_back(how):
         assert (None, []) == (log.damaged_from, storage.paths(".deleted"))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_s28_a_crash_at_any_step_brings_no_aborted_record_back():
     def transactions():
         storage = FragileStorage()
@@ -204,6 +206,8 @@ def test_a_crash_leaves_no_gap_if_a_full_disk_has_refused_the_new_start():
     assert set(range(START + 1)) == starts
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_s28_a_crash_at_any_step_of_the_recovery_is_harmless_too():
     def interrupted():
         storage, _, log = history()

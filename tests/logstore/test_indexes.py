@@ -61,6 +61,7 @@ def test_without_any_index_file_everything_is_found_and_the_files_come_back(stor
             assert storage.status(path) is not None, path
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("fill", [b"\0", b"\xff", b"\x7f", b"\x01"])
 def test_an_index_full_of_nonsense_is_rebuilt(stored, fill):
     storage, paths = stored

@@ -22,6 +22,8 @@ from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import RefusedError
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_directory_that_another_process_holds_is_refused_with_its_name(tmp_path):
     owner = Owner(PosixStorage(), str(tmp_path)).open()
     script = (
@@ -252,6 +254,8 @@ def test_a_thousand_partitions_take_little_memory_and_no_descriptors(tmp_path):
     owner.close()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_with_real_threads_and_a_real_disk_what_is_durable_is_there_after_a_restart(tmp_path):
     posted = SimpleQueue()
     with ThreadPoolExecutor(4) as pool:

@@ -220,6 +220,7 @@ def test_a_node_that_copies_many_logs_limits_their_old_producers_and_reports_tha
     assert [30, 30, 30] == [len(directory.known(partition)) for partition in range(3)]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(5))
 def test_no_history_writes_a_retry_twice_within_ten_minutes_or_later_without_a_report(seed):
     random, directory = Random(seed), Directory(8)
@@ -265,6 +266,8 @@ def fill(state, count, *, batches=1):
             state.learn(producer_id, 0, ProducedBatch(sequence, sequence, 0, 0, 0), now_ms=0, is_young=True)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_shrinking_and_forgetting_happen_in_small_steps_and_free_the_memory_that_is_counted():
     directory = Directory(100)
     state = directory.logs[0].known_producers()

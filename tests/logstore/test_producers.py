@@ -327,6 +327,8 @@ def test_a_snapshot_that_finds_no_space_is_written_later(operation, log, storage
     assert [4] == snapshots(storage)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_snapshot_is_made_at_each_segment_and_after_many_batches(storage):
     owner = Owner(storage).open()
     log = owner.log()

@@ -32,6 +32,8 @@ def readable(log):
     return found
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_log_cut_at_any_byte_keeps_every_whole_batch_and_takes_appends():
     """The torn tail of a crash at each possible byte, nothing of it acknowledged."""
     storage, path = a_log(4)

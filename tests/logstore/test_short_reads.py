@@ -33,6 +33,7 @@ def read(log, offset, **limits):
     return log.read(offset, **{"max_bytes": 1 << 20, "upper_offset": log.log_end_offset, **limits})
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("compacts", [False, True])
 def test_it_ends_with_the_batch_that_reaches_its_offsets(compacts):
     chance = random.Random(1)

@@ -237,6 +237,7 @@ def test_the_process_may_die_at_every_step(seed):
     assert (10, True) == (log.segments[0].base_offset, step > 40)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("operation", ["open", "pwrite"])
 def test_the_space_may_end_at_every_step(operation):
     for step in range(1000):

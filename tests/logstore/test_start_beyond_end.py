@@ -28,6 +28,8 @@ def trimmed(config):
     return storage, owner, log
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_lost_tail_undoes_no_deletion_even_if_the_start_is_cut_off_too():
     for changes in range(35):
         storage, _, log = trimmed(RELAXED)

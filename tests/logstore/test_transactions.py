@@ -203,6 +203,7 @@ def test_a_tail_lost_in_a_power_cut_leaves_the_transaction_open():
 # ---- the index
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("restarts", [False, True])
 def test_t1_no_flipped_bit_or_cut_of_the_index_shows_an_aborted_record(restarts):
     partition = aborted_then_committed()

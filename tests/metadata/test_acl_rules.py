@@ -89,6 +89,8 @@ def expected_on_any(acls, principal, host, operation, *, is_open):
     )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_check_follows_kafkas_rules():
     for acls, who, is_open in questions():
         rules = AclRules(AclSet(acls), allow_if_no_acl=is_open)
@@ -104,6 +106,8 @@ def test_a_check_follows_kafkas_rules():
                 assert right == (decision.acl.entry.permission is Permission.ALLOW)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_any_resource_of_a_type_follows_kafkas_rules():
     for acls, who, is_open in questions():
         rules = AclRules(AclSet(acls), allow_if_no_acl=is_open)
@@ -117,6 +121,8 @@ def test_a_prefix_of_one_star_is_no_wildcard():
     assert not AclRules(AclSet(acls)).allows_on_any("User:alice", "10.0.0.1", Operation.WRITE, ResourceType.TOPIC)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_changed_acls_are_those_of_a_new_set():
     chance = random.Random(SEED)
     changed, plain = AclSet(), frozenset()

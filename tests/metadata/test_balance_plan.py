@@ -42,6 +42,8 @@ def clusters(draw):
     return [PartitionLoad("t", at, *row) for at, row in enumerate(rows)], brokers
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(clusters())
 def test_a_plan_keeps_the_factor_the_spread_and_the_free_space_and_predicts_its_result(cluster):
     partitions, brokers = cluster
@@ -57,6 +59,8 @@ def test_a_plan_keeps_the_factor_the_spread_and_the_free_space_and_predicts_its_
     assert plan.after == plan_balance(moved(partitions, plan), brokers).before
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(clusters())
 def test_a_second_plan_moves_nothing(cluster):
     partitions, brokers = cluster

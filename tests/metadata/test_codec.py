@@ -49,6 +49,8 @@ def test_every_answer_survives_its_bytes(answer):
     assert answer == codec.decode_answer(codec.encode_answer(answer))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @settings(deadline=None)
 @given(
     st.lists(values_of(Topic), unique_by=(lambda t: t.topic_id, lambda t: t.name.replace(".", "_")), max_size=3),

@@ -89,6 +89,8 @@ def test_a_coordinator_without_a_reserve_goes_to_a_full_broker_that_is_known_to_
     assert (3, Impairment.FULL_DISK) == fitness.handover(partition(), 2, full_disk=own, is_coordinated=True)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_no_mix_of_impairments_brings_a_partition_back_to_a_leader_that_has_given_it_up():
     moves_count = 0
     for seed in range(3000):

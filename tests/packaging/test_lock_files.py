@@ -44,6 +44,7 @@ def test_the_image_gets_no_package_that_kraft_does_not_ask_for():
     assert set() == direct - {canonicalize_name(Requirement(one).name) for one in dependencies()}, RENEW
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("lock", [RUN_LOCK, BUILD_LOCK])
 def test_every_package_has_hashes_and_no_line_names_an_index_or_a_folder(lock):
     assert all("--hash=sha256:" in lines for _, lines in entries(lock))

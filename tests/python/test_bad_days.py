@@ -100,6 +100,8 @@ def test_a_send_that_gets_no_thread_is_not_written_later(kraft_client, topic, mo
     assert ["a"] == values(kraft_client.read(topic))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_forked_child_leaves_a_batch_to_its_parent(kraft_client, kraft_cluster, topic):
     kraft_client.send(topic, "a")
     subprocess.run([sys.executable, "-c", FORKING_IN_A_BATCH, kraft_cluster.http_servers, topic], check=True)

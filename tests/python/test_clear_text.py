@@ -152,6 +152,7 @@ def test_similar_keys_of_other_programs_are_no_mistake(port):
     assert read_client_properties(port.file).security_protocol is None
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("page", PAGES)
 def test_a_forgotten_https_leaks_nothing(port, connect, page):
     port.page = PAGES[page]

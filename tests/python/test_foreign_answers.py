@@ -163,6 +163,7 @@ def test_the_log_shows_each_attempt_and_no_content(balancer, caplog):
     ] == [f"{record.levelname} {record.message}" for record in caplog.records]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("body", [b'{"ok": true}', b'[{"ok": true}]', b"null", b'"ok"', b'{"kind":"%3000d"}' % 1])
 def test_no_route_takes_the_json_of_another_program(balancer, body):
     for name in (name for name in dir(CALLS) if not name.startswith("_")):

@@ -131,6 +131,8 @@ farewell = Farewell()
 """
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_send_at_exit_raises_and_the_client_ends_in_silence(kraft_cluster, topic):
     command = [sys.executable, "-c", AT_EXIT, kraft_cluster.http_servers, topic]
     ended = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)

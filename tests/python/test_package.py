@@ -51,6 +51,8 @@ def test_the_blocking_client_imports_nothing_slow():
     assert not {"aiohttp", "asyncio", "pydantic", "kraft_log.api_types"}.intersection(modules)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_package_can_be_read_without_aiohttp():
     program = (
         "import asyncio, pydoc, sys; sys.modules['aiohttp'] = None; from kraft_log import *;"

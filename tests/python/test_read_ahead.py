@@ -120,6 +120,7 @@ def test_an_error_comes_after_the_earlier_records_and_the_read_can_go_on(connect
     assert [2, 3, 4, 5] == offsets(records, 4)
 
 
+@pytest.mark.sampled(3)
 @BOTH_READS
 @pytest.mark.parametrize("fault", ["refusal", "damage", "hang up"])
 def test_a_failure_that_is_over_when_the_page_is_needed_is_not_raised(connect, node, follow, fault):

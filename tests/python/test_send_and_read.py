@@ -114,6 +114,7 @@ def test_a_key_has_kafkas_partition_and_keeps_its_order(kraft, kraft_cluster):
     assert {length: list(range(length, 12_000, 23)) for length in range(23)} == by_key
 
 
+@pytest.mark.sampled(1)
 def test_concurrent_sends_share_requests_and_a_bad_record_fails_alone(connect, proxy, kraft_cluster):
     kraft, topic = connect(proxy.address), kraft_cluster.create_topic(configs={"max.message.bytes": 10_000})
     with ThreadPoolExecutor(32) as threads:

@@ -237,6 +237,8 @@ def test_committed_transactions_are_there_and_aborted_ones_are_hidden(started, n
     assert_transactions_are_whole(started(number))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("number", FORMATS[1:])
 def test_users_acls_and_quotas_are_there(started, number):
     released = started(number)
@@ -273,6 +275,8 @@ def assert_the_queue_goes_on(released: Released) -> None:
     assert queue["dead"] == letters.splitlines()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("number", FORMATS[2:])
 def test_schemas_queues_and_groups_of_kip_848_are_there(started, number):
     released = started(number)
@@ -294,6 +298,8 @@ def assert_schedules_are_whole(released: Released) -> None:
             assert {name for name in stored if stored[name] != today[name]} <= {"metadata", "cluster_id"}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("number", FORMATS[4:])
 def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
     released = started(number)
@@ -302,6 +308,8 @@ def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
     assert redone["records"] == len(released.kraft("consume", redone["topic"], "--from-beginning").splitlines())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("number", FORMATS[5:])
 def test_a_group_that_numbered_its_requests_continues_at_its_offset(started, number):
     released = started(number)

@@ -47,6 +47,8 @@ async def echo_through_tls(pem_file, seed):
     return buffers
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_connections_share_one_buffer_in_each_thread_and_get_their_own_bytes(tmp_path):
     pem_file = tmp_path / "node.pem"
     pem_file.write_bytes(b"".join(Authority.create("test").certify_node(1, ["127.0.0.1"])))

@@ -165,6 +165,8 @@ async def test_a_flood_of_new_requests_does_not_starve_a_paused_one(core):
     await core.run()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_endless_requests_make_way_for_new_ones(core):
     endless = [asyncio.create_task(core.request(READS, 10**9, 0.0001)) for _ in range(20)]
     core.queue.iteration_deadline_s = 0.0

@@ -92,6 +92,8 @@ async def test_a_repeating_schedule_keeps_its_time_and_counts_what_an_outage_mis
     assert due_ms(await site.schedule(id="r", every_s=2 * HOUR_S)) > due_ms(again)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_many_records_are_listed_in_pages_and_written_once(site):
     await site.configure(max_message_bytes="5000")
     entries = [{"id": f"{at:03}", "value": text(f"{at:03}"), "delay_s": HOUR_S - at} for at in range(250)]
@@ -195,6 +197,7 @@ async def test_refused_records_do_not_wait_for_a_retry_when_their_topic_changes(
     assert 60 == len(await site.delivered())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_outage", [False, True])
 async def test_the_records_of_a_refused_batch_are_postponed_in_steps(site, monkeypatch, is_outage):
     entries = [{"value": text("x"), "delay_s": HOUR_S}] * 120
@@ -276,6 +279,8 @@ async def test_each_delivery_needs_the_right_of_its_owner(tmp_path, monkeypatch)
         assert ["secret"] == await site.delivered()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_schedules_outlive_compaction_and_a_restart(tmp_path, monkeypatch):
     monkeypatch.setattr(host, "CONFIGS", host.CONFIGS | {"segment.bytes": 1024, "min.cleanable.dirty.ratio": 0})
     async with scheduling_site(tmp_path, settings=("log.cleaner.backoff.ms=20",)) as site:

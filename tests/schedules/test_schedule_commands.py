@@ -69,6 +69,8 @@ async def test_a_cron_line_shows_its_next_three_times_and_its_warning(site, kraf
     assert (3, 3, True) == (made.out.count(":00:00Z"), described.out.count(":00:00Z"), "--every 5400s" in made.err)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_schedules_that_lose_their_right_are_named_and_get_a_new_owner(site, kraft, monkeypatch):
     monkeypatch.setattr("api.http.schedules.owners.PARTS_MAX", 2)
     await site.create("u")

@@ -10,6 +10,8 @@ from broker.schedules.records import digest_of
 from broker.schedules.timetable import OBSTACLES_MAX, PROBE_RECORDS, Cause, Entry, Timetable
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_timetable_agrees_with_a_dict(monkeypatch):
     monkeypatch.setattr(sorted_rows, "CHUNK_ROWS_MAX", 4)
     rng, timetable, model = random.Random(1), Timetable(), {}

@@ -54,6 +54,7 @@ async def test_metadata_is_part_of_a_schema(api, name):
     assert (1, {"properties": {"team": "a"}}) == (found["version"], found["metadata"])
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("level", "accepted"),
     [("NONE", "abcd"), ("BACKWARD", "ac"), ("FORWARD", "ab"), ("FULL", "a"), ("BACKWARD_TRANSITIVE", "c")],

@@ -32,6 +32,8 @@ def save(path, schema):
     return path
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_schema_from_its_file_to_its_deletion(kraft, source, tmp_path):
     first, second, bad = (
         save(tmp_path / f"{at}.avsc", one) for at, one in enumerate((ORDER, ORDER_WITH_NOTE, record(("n", "int"))))
@@ -55,6 +57,8 @@ async def test_a_schema_from_its_file_to_its_deletion(kraft, source, tmp_path):
     await kraft(source, "schema", "get", "--id", "1", code=3)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_cells_of_a_csv_file_get_the_types_of_the_schemas(kraft, source, tmp_path, monkeypatch):
     await source.register("t-value", record(("id", "long"), ("zip", "string"), ("total", ["null", "double"])))
     await source.register("t-key", {"type": "long"})
@@ -70,6 +74,8 @@ async def test_the_cells_of_a_csv_file_get_the_types_of_the_schemas(kraft, sourc
     assert ["key,value,headers,id,zip,total", "1,,,1,01234,1.5", '2,,,2,"",'] == rows
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraft, source, tmp_path, monkeypatch):
     save(tmp_path / "shop/money.proto", proto("message Money { double amount = 1; }"))
     text = proto(
@@ -97,6 +103,8 @@ async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraf
     ]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_c1_a_reference_is_part_of_a_schema_unless_it_is_a_built_in_file(kraft, source, tmp_path):
     for count, folder in enumerate(("confluent", "google/type")):
         order = save(tmp_path / "order.proto", proto("message Order { Sum sum = 1; }", f"{folder}/sum.proto"))
@@ -135,6 +143,8 @@ async def test_check_and_register_agree_when_imported_files_change_too(kraft, so
     await both(state + address, "State state = 1; Address to = 2; int32 count = 3;", code=1)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_c1_an_import_copies_what_it_can_and_names_the_rest_whose_ids_it_skips(kraft, target):
     odd = {"schemaType": "PROTOBUF", "schema": proto("message A { int32 a = 1 [(private) = true]; }")}
     uses_ruled = {"schema": '"Order"', "references": [{"name": "Order", "subject": "ruled", "version": 1}]}
@@ -183,6 +193,8 @@ async def fill(api):
     return await api.ok("GET", "/schemas?deleted=true")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_import_keeps_ids_and_versions_or_changes_nothing(kraft, source, target, monkeypatch):
     monkeypatch.setattr("schemas.copies.PART_ENTRIES", 1)
     schemas, arguments = await fill(source), ("schema", "import", "--from", source.cluster.url("/"))
@@ -223,6 +235,8 @@ async def test_a_second_import_brings_soft_deletions_and_names_the_levels_that_d
     assert "" == (await kraft(target, *arguments)).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_restored_cluster_has_the_same_ids_and_reads_its_records(kraft, source, target, tmp_path, monkeypatch):
     monkeypatch.setattr("broker.schemas.coordinator.PART_BYTES", 1)
     schemas = await fill(source)

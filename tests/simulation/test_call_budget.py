@@ -4,10 +4,14 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from tests.simulation.budget.counter import PROJECT, Calls
 from tests.simulation.budget.recording import RECORDED, RECORDED_PYTHON, RISE_PERCENT_MAX, excesses, from_table
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_no_request_exceeds_its_budget_of_calls():
     # A process of its own has none of the caches, patches and imports that other tests leave behind.
     counted = subprocess.run(

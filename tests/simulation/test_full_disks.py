@@ -29,6 +29,8 @@ async def test_a_full_leader_hands_over_to_the_replica_with_space_and_leads_agai
     assert "disk" not in one.reasons(one.third)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario
 async def test_if_all_are_full_the_leader_stays_and_a_full_replica_is_elected_after_it(one: Partition):
     one.fill(*one.cluster.node_ids)
@@ -44,6 +46,8 @@ async def test_if_all_are_full_the_leader_stays_and_a_full_replica_is_elected_af
     assert 30 == one.replica(one.state.leader).fetch_now(0, max_bytes=1 << 20).slice.next_offset
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario
 async def test_a_full_node_that_restarts_and_has_refused_nothing_yet_gets_no_leadership(one: Partition):
     """Writes stop just above the reserve, and only a refused write shows that such a disk is full."""
@@ -60,6 +64,8 @@ async def test_a_full_node_that_restarts_and_has_refused_nothing_yet_gets_no_lea
     await one.led_by(one.third)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario
 async def test_full_replicas_free_what_was_trimmed_and_health_names_what_does_not_fit(one: Partition):
     one.trim(20)

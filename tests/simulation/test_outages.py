@@ -34,6 +34,8 @@ def allow_losses(partition: Partition) -> None:
     partition.cluster.watch.of(partition.key).committed.clear()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario
 async def test_the_best_running_log_leads_although_its_node_was_the_first_to_return(partition):
     await damage_first(partition)
@@ -49,6 +51,8 @@ async def test_the_best_running_log_leads_although_its_node_was_the_first_to_ret
     assert ("", False) == (notices(partition), any(one.crash for one in cluster.watch.image.brokers.values()))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario
 async def test_what_a_doubtful_leader_lacks_is_reported_if_it_had_to_be_elected_alone(partition):
     cluster = partition.cluster
@@ -89,6 +93,8 @@ async def test_the_last_replica_leads_again_after_an_error_of_all_disks(partitio
     assert (30, ()) == (partition.replica(last).log.log_end_offset, partition.cluster.watch.image.losses)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario
 async def test_a_snapshot_with_a_current_proof_and_valid_crcs_does_not_lead(partition):
     cluster = partition.cluster
@@ -112,6 +118,8 @@ async def fail_other_disks(partition: Partition, last: int) -> None:
     await cluster.until(lambda: partition.state.in_sync_replicas == (last,), "one in sync", 5)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario
 async def test_a_copy_from_before_the_last_start_does_not_lead_although_it_reaches_the_synced_end(partition):
     cluster, last = partition.cluster, partition.second
@@ -145,6 +153,8 @@ async def fail_a_read(partition: Partition, *, is_damaged: bool) -> None:
     await cluster.until(lambda: partition.state.leader == -1, "no leader", 5)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario
 async def test_the_last_replica_leads_again_after_a_failed_read_and_a_restart(partition):
     cluster, last = partition.cluster, partition.first
@@ -159,6 +169,8 @@ async def test_the_last_replica_leads_again_after_a_failed_read_and_a_restart(pa
     assert (30, ()) == (partition.replica(last).log.log_end_offset, cluster.watch.image.losses)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario
 async def test_a_failed_read_does_not_make_a_damaged_replica_count_as_complete(partition):
     cluster = partition.cluster
@@ -172,6 +184,8 @@ async def test_a_failed_read_does_not_make_a_damaged_replica_count_as_complete(p
     cluster.ask(partition.first, ElectLeadersRequest(election="UNCLEAN", leader=None))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario
 async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_cut(partition):
     cluster, last = partition.cluster, partition.first

@@ -32,7 +32,7 @@ def find(mutant: Mutant, record_property) -> None:
     assert not hunted.has_failed, f"{hunted}: the checkers do not see this bug, or see another"
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("mutant", [one for one in UNMASKED if one.name in QUICKLY_FOUND], ids=lambda one: one.name)
 def test_a_bug_is_found(mutant: Mutant, record_property) -> None:
     find(mutant, record_property)

@@ -179,7 +179,7 @@ def test_an_ordered_queue_keeps_its_order_with_compaction_and_runbooks(seed: int
 
 
 @each_seed(
-    few(range(1), fast=1, means=SCHEDULE_MEANS),
+    few(range(1), ci=1, means=SCHEDULE_MEANS),
     few(range(1, 5), ci=1, means=SCHEDULE_MEANS),
     many(range(5, 45), means=SCHEDULE_MEANS),
 )
@@ -221,7 +221,7 @@ def test_a_partition_has_one_owner_whatever_fails(seed: int, record_counts: Reco
 
 
 @each_seed(
-    few((4,), fast=1, means={"ok": 30}, occur=ALL_FEATURES),
+    few((4,), ci=1, means={"ok": 30}, occur=ALL_FEATURES),
     few(range(5, 9), ci=1, means={"ok": 30}, occur=ALL_FEATURES),
     many(range(9, 39), means={"ok": 30}, occur=ALL_FEATURES),
 )

@@ -170,6 +170,8 @@ def test_a_node_that_reaches_no_port_gives_up_its_leaderships_and_the_others_kee
     play(story)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_of_two_nodes_with_a_cut_link_one_gives_up_its_leaderships():
     async def story(one: Story) -> None:
         cluster = one.cluster

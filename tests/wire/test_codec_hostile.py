@@ -177,6 +177,8 @@ def test_more_elements_than_any_request_has_are_refused():
         decode(DescribeGroupsRequest, data, 5)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_bound_on_elements_is_on_all_arrays_together():
     half = CreatePartitionsTopic("t", 1, [CreatePartitionsAssignment()] * (ELEMENTS_MAX // 2))
     data = b"".join(encode(CreatePartitionsRequest([half, half]), 2))

@@ -42,6 +42,8 @@ def joined(buffers):
     return b"".join(buffers)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(seed=st.integers(0, (1 << 64) - 1))
 @settings(max_examples=10, deadline=None)
 def test_a_conversation_survives_any_cutting_of_its_bytes(seed):

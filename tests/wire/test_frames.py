@@ -85,6 +85,8 @@ def test_what_is_small_keeps_no_large_buffer():
         assert 50 == frames.pending_bytes
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_lengths_that_are_only_announced_take_no_memory():
     """Also not where every client in turn finds a buffer that another one has filled: only a few are ever kept."""
     buffers = ReceiveBuffers(4 * MIB)

@@ -81,6 +81,8 @@ def test_mutated_conversations_are_read_or_refused(seed):
     hurt(seed)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(data=st.binary(max_size=400))
 @settings(max_examples=200, deadline=None)
 def test_noise_is_read_or_refused(data):

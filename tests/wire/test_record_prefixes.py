@@ -1,5 +1,6 @@
 """The beginnings of keys and values are those that a full parse finds, or there is no answer (C3)."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -27,6 +28,8 @@ def test_usual_records_have_an_answer(records, times, of_keys):
     assert parsed_prefixes(data, count, of_keys=of_keys) == prefixes_of(data, count, 5, of_keys=of_keys, header=b"id")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_no_changed_byte_gets_a_wrong_answer():
     records = [(b"key", b"v" * 70, (), 0), (None, None, (), 100), (b"k" * 64, b"abc", (), 9000)]
     records.insert(1, (b"k", b"v", (("id", b"i" * 64), ("id", None), ("x", b"y")), 1))

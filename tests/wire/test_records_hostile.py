@@ -182,6 +182,8 @@ def fuzz(seed: int, rounds: int, *, seconds_max: float = 60.0) -> set[str]:
     return outcomes
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_mutated_batches_are_read_or_refused():
     outcomes = fuzz(SEED, 3_000)
     assert {"read", "CORRUPT_MESSAGE/CORRUPT_MESSAGE", "INVALID_RECORD/INVALID_RECORD"} <= outcomes
@@ -243,6 +245,8 @@ def test_mutated_batches_are_read_or_refused_for_longer():
     fuzz(random.SystemRandom().randrange(2**32), 100_000)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_small_batch_that_claims_to_be_many_records_costs_nothing():
     batch = build_batch([(None, b"", (), 1)] * 100_000, compression=Compression.ZSTD)
     assert len(batch) < 400_000

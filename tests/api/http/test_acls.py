@@ -84,6 +84,7 @@ async def test_acls_are_created_found_and_deleted(client):
     assert [("orders", "User:bob")] == await client.acls()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("changed", "named"),
     [

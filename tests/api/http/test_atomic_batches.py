@@ -149,6 +149,8 @@ async def test_a_failure_in_the_middle_aborts_what_was_written(api, out, after):
     assert [[], []] == await values(api, out)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.usefixtures("waits_for_older")
 async def test_batches_side_by_side_can_be_read_after_their_answers_and_use_few_producers(api, out):
     async def write(value):
@@ -206,6 +208,8 @@ async def test_a_writer_whose_connection_is_cut_after_the_commit_repeats_through
     assert [["x"]] * 2 == await values(api, out)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_move_whose_connection_is_cut_after_the_commit_is_not_made_again(api, source, out, after):
     path, offsets = await api.instance(source), consumed(source, 0, 1)
     await api.poll(path)
@@ -226,6 +230,7 @@ async def test_a_client_that_disconnects_in_the_middle_leaves_no_open_transactio
     assert await values(api, out) in ([[], []], [["x"], ["x"]])
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("step", ["InitProducer", "CommitConsumed", "AppendInTransaction", "EndTransaction"])
 async def test_a_lost_answer_between_brokers_writes_nothing_twice(api, source, after, step):
     async def lose(_):
@@ -287,6 +292,8 @@ async def test_the_outcome_at_the_deadline_is_what_the_node_knows(api, out, afte
 # -- offsets ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_of_many_batches_for_the_same_records_one_is_written(api, source, out):
     await api.instance(source)
     racing = [api.atomic(*both(out), offsets=consumed(source, 0, 3), node=1 + n % 3) for n in range(6)]
@@ -294,6 +301,8 @@ async def test_of_many_batches_for_the_same_records_one_is_written(api, source, 
     assert [["x"]] * 2 == await values(api, out)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_range_may_skip_markers_and_aborted_or_deleted_records_but_no_others(api, source):
     await api.abort(source, "aborted")
     await api.produce(source, 0, "d")

@@ -37,6 +37,7 @@ async def test_a_restart_aborts_what_the_node_left_and_keeps_receipts(tmp_path):
         assert ["a", "b"] == await api.values("t")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("late_step", ["look_up", "abort"])
 async def test_the_aborts_of_a_start_spare_a_new_batch_with_the_same_id(tmp_path, monkeypatch, late_step):
     """The start looks for the old transaction, or aborts it, only when the new one is about to commit."""

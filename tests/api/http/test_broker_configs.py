@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 import pytest_asyncio
 
 from tests.api.http.real_groups import C, group_cluster
@@ -17,6 +18,8 @@ async def api(tmp_path):
         yield made
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_settings_are_shown_set_and_deleted(api):
     async def shown(path, node=1):
         answer = await api("GET", f"{path}/{NAME}", node=node)
@@ -61,6 +64,8 @@ async def test_settings_are_shown_set_and_deleted(api):
     assert 404 == (await api("GET", f"{TWO}/no.such.setting")).status
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_no_secret_is_shown(api):
     for path in (TWO, f"{C}/brokers/-/configs"):
         settings = (await api("GET", path)).body["data"]
@@ -68,6 +73,8 @@ async def test_no_secret_is_shown(api):
         assert "hush" not in str(settings)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_broker_that_is_away_is_named(api):
     await api.cluster.nodes[1].stop()
     for path in (TWO, f"{TWO}/{NAME}"):

@@ -5,6 +5,7 @@ import json
 import re
 from pathlib import Path
 
+import pytest
 import pytest_asyncio
 
 from api.http.routes import routes
@@ -58,6 +59,8 @@ async def member_with_partitions(api):
             await asyncio.sleep(0.02)  # sleeps: only members are notified
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_every_answer_has_the_fields_that_the_document_requires(api):
     parts = {"cluster_id": "-", "topic_name": "t", "partition_id": "0", "broker_id": "1", "consumer_group_id": "g"}
     parts["consumer_id"] = await member_with_partitions(api)

@@ -28,6 +28,8 @@ async def one_node(tmp_path):
         yield made
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_instance_reads_commits_and_hands_over_through_any_node(api):
     await api.ready("t", 3)
     for partition in range(3):
@@ -50,6 +52,8 @@ async def test_an_instance_reads_commits_and_hands_over_through_any_node(api):
     assert {("t", 0): 5, ("t", 1): 5, ("t", 2): 5} == await api.committed("g"), "no body: all that was given out"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_max_bytes_ends_a_poll_inside_a_batch_and_the_next_poll_goes_on_there(api):
     await api.ready("t", 1)
     await api.produce("t", 0, *(f"{number:1000}" for number in range(30)))
@@ -59,6 +63,8 @@ async def test_max_bytes_ends_a_poll_inside_a_batch_and_the_next_poll_goes_on_th
         assert list(range(first, first + 9)) == [record["offset"] for record in answer.body]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_long_poll_ends_as_soon_as_there_is_something(api):
     await api.ready("t", 2)
     client = await Client(api).make(["t"], auto_offset_reset="latest")
@@ -88,6 +94,8 @@ async def test_an_answer_that_a_forwarding_node_cannot_hold_is_in_doubt(api, mon
     assert (429, None) == (look.status, look.body.get("outcome"))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_no_records_are_delivered_to_a_client_that_has_disconnected(api):
     """Neither by the coordinator nor by a forwarding node: the next poll gets the records of the lost answer."""
     await api.ready("t", 1)
@@ -104,6 +112,8 @@ async def test_no_records_are_delivered_to_a_client_that_has_disconnected(api):
         await client("DELETE")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_members_over_http_and_of_librdkafka_share_a_group(api):
     """Both kinds rebalance together, with each assignor; every partition has exactly one reader."""
     await api.ready("t", 4)

@@ -4,6 +4,8 @@ import asyncio
 import contextlib
 from functools import partial
 
+import pytest
+
 from api.http.forwarding import forwarder
 from broker.health.conditions import Condition
 from broker.replication import unserved_clients
@@ -28,6 +30,8 @@ def address_with_port(port, broker):
     return f"127.0.0.1:{port if broker.broker_id == 2 else broker.http.port}"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_h2_every_kind_of_failure_to_forward_is_reported_with_its_address(tmp_path, monkeypatch):
     monkeypatch.setattr(unserved_clients, "UNSERVED_MS", 0)
     async with (

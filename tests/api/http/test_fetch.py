@@ -261,6 +261,8 @@ async def test_what_this_route_does_not_write_is_not_acceptable(api):
         assert 200 == (await api.fetch(headers={"Accept": accept})).status
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_large_answers_are_compressed_for_those_who_ask(api, cluster):
     await api.topic()
     await send(api, *(b"again and again" for _ in range(9_000)))

@@ -38,6 +38,8 @@ async def test_a_foreign_page_changes_nothing(api):
             assert 403 == (await api("HEAD", path, headers=FOREIGN)).status, name_of(route)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_page_whose_name_was_rebound_to_this_node_does_not_reach_it(api):
     """To the browser it is the node's own page: the origin is the same, and only `Host` shows the name."""
     for route in CLOSED_ROUTES:
@@ -45,6 +47,8 @@ async def test_a_page_whose_name_was_rebound_to_this_node_does_not_reach_it(api)
         assert is_refused(await api(route.method, path_of(route), headers=headers)), name_of(route)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_load_balancers_may_ask_for_liveness_under_any_name(api):
     """These routes say nothing about the cluster."""
     opened = [route.path for route in routes() if route.is_open]
@@ -56,6 +60,8 @@ async def test_load_balancers_may_ask_for_liveness_under_any_name(api):
         assert (302 if path == "/docs" else 200) == answer.status
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_clients_without_a_browser_are_let_in(api):
     for route in routes():
         answer = await api(route.method, path_of(route), params={"timeout": "1"})

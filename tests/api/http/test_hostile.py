@@ -76,6 +76,7 @@ async def test_a_refusal_of_bad_json_names_the_mistake(api, name):
         assert not api.cluster.logs
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("shape", [b'{"entries":[{"id":"a"},%b]}', b'{"records":[{},%b]}', b"%b%b"])
 async def test_a_bad_record_among_good_ones_writes_nothing(api, shape):
     await api.topic()
@@ -159,6 +160,7 @@ BAD_NAMES = [
 ]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("method", "path"),
     [

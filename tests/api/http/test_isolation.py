@@ -113,6 +113,8 @@ async def test_a_marker_without_records_is_no_record(api, topic):
     assert ([], 1) == tuple(map((await api.fetch(topic)).body.get, ("records", "next_offset")))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_long_polls_sleep_through_aborted_and_open_transactions(api, topic):
     await api.abort(topic, "aborted")
     path, instance = f"{C}/topics/{topic}/partitions/0/records", await api.instance(topic)
@@ -178,6 +180,7 @@ async def test_kraft_consume_counts_records_and_ends_before_an_open_transaction(
     assert (printed.split(), 0) == ((await process.communicate())[0].decode().split(), process.returncode)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("isolation", ["read_committed", "read_uncommitted"])
 async def test_a_compiled_node_gives_the_same_answers(api, monkeypatch, isolation):
     """The node's one pass runs as Python here. `test_one_pass.py` compares the two ways for all kinds of batches."""

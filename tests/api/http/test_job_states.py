@@ -106,6 +106,8 @@ async def test_a_letter_shows_the_beginning_of_its_value_and_when_its_job_failed
     assert abs(time.time() * 1000 - letter["failure_timestamp"]) < HOUR_MS
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_letter_that_is_written_late_still_names_its_worker(nodes):
     queue = await HttpQueue(nodes).create("a")
     held = await queue.acquire(timeout=60_000)

@@ -84,6 +84,7 @@ async def test_a_copy_of_a_signed_request_is_refused(closed, sent):
     assert (400, NODE_ONLY) == (answer.status, answer.body["error_code"])
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "change",
     [

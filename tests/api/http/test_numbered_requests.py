@@ -115,6 +115,8 @@ async def test_an_instance_resumes_after_a_restart_without_a_rebalance_and_still
     await until(lambda: instance_of(api, member).must_release)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_late_resumption_does_not_move_the_positions(api, member):
     await member.offsets(9)
     await reload_coordinator(api, "g")

@@ -84,6 +84,8 @@ async def delayed_jobs(queue):
     return sorted((job["offset"], job["reason"]) for job in jobs)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_delayed_jobs_survive_the_upgrade_a_restart_and_a_checkpoint(api, monkeypatch):
     monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)
     queue = await HttpQueue(api).create()
@@ -117,6 +119,8 @@ async def test_a_leader_sends_its_whole_state_to_a_coordinator_that_has_lost_wri
     assert list(range(1, 60, 2)) == [one.first_offset for one in group.state_of(partition).ranges]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_large_states_are_written_and_loaded_in_turns_of_their_own(api, calls_by_turn, monkeypatch):
     monkeypatch.setattr(state_writer, "SAVED_BYTES_AT_ONCE", 500)
     monkeypatch.setattr(queue_module, "RANGES_WITHOUT_TURN_MAX", 10)

@@ -159,6 +159,8 @@ def test_integers_say_their_width(document):
     assert ("integer", "int64") == (offset["type"], offset["format"]), "a Java client would cut offsets to 32 bits"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_client_gets_the_document_without_a_login(api):
     answer = await api("GET", "/openapi.json")
     assert (200, "application/json") == (answer.status, answer.headers["Content-Type"])
@@ -168,6 +170,8 @@ async def test_a_client_gets_the_document_without_a_login(api):
     assert (304, b"") == (again.status, again.body)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_document_says_how_clients_log_in():
     document = make_document(routes(), Logins(password=True, certificate=True, are_optional=False))
     assert [{"password": []}, {"certificate": []}] == document["security"]

@@ -34,6 +34,8 @@ ENTRY = st.fixed_dictionaries(
 OUTCOME = st.tuples(st.integers(0, 1), st.integers(9, 10), st.sampled_from([-1, 77]), st.booleans())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(st.lists(st.tuples(ENTRY, OUTCOME), min_size=1, max_size=4), st.booleans(), st.booleans())
 def test_a_batch_has_the_records_and_receipts_of_its_single_entries(rows, is_duplicate, has_date_times):
     decoded = records_v3.batch_decoder.decode(json.dumps({"entries": [entry for entry, _ in rows]})).entries

@@ -245,6 +245,8 @@ async def test_a_reset_or_deletion_waits_for_workers_and_voids_their_receipts(no
     assert [40909] == await queue.acknowledge("accept", again[:1])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_bad_requests_say_what_to_do(nodes):
     queue, other = await HttpQueue(nodes).create("a"), await HttpQueue(nodes).create()
     await nodes.cluster.create(f"dlq.{other.name}")

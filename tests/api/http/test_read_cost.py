@@ -142,6 +142,8 @@ async def assert_as_without_the_limit(api, monkeypatch, topic, queries):
     assert await answers() == limited
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_markers_and_aborted_records_do_not_count(api, monkeypatch, batches_read):
     await create(api, "mixed")
     await api.produce("mixed", 0, "0", "1")

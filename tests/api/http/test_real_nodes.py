@@ -22,6 +22,8 @@ async def real(tmp_path):
         yield Api(cluster)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_any_node_takes_any_request(real):
     api = real
     created = await api("POST", "/v3/clusters/-/topics", node=2, json={"topic_name": "t", "partitions_count": 6})
@@ -80,6 +82,8 @@ async def test_an_acknowledged_record_counts_for_the_next_request(real, monkeypa
         assert 1 == len((await api.fetch("t", 0, f"offset={sent.body['offset']}", node=node)).body["records"])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_any_node_trims_a_topic_in_all_of_its_replicas(real):
     api, cluster = real, real.cluster
     await api.replicated("t", [[1, 2, 3]], min_insync_replicas="2")

@@ -22,6 +22,8 @@ from tests.waiting import until
 TOPICS = "/v3/clusters/-/topics"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_every_node_names_the_topic_and_the_reason_and_stays_well(tmp_path):
     async with RealCluster(tmp_path, 3, http=HttpSettings()) as cluster:
 
@@ -106,6 +108,7 @@ def standard_headers(body, signed_s):
     return {"webhook-id": "msg_1", "webhook-timestamp": str(signed_s), "webhook-signature": f"v1,b2xk {signature}"}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("file", "name", "sign"),
     [("verify_stripe.py", "stripe_event", stripe_headers), ("verify_standard.py", "is_genuine", standard_headers)],

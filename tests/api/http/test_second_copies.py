@@ -107,6 +107,7 @@ async def test_p4_a_forwarded_trim_of_everything_spares_later_records(nodes):
     assert (1, 2) == (answer.body["log_start_offset"], answer.body["high_watermark"])
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("fault", COPIES)
 @pytest.mark.parametrize(("words", "offset"), [(("--by", 3), 5), (("--to", "end"), 10)])
 async def test_p4_a_seek_moves_once(nodes, kraft, fault, words, offset):

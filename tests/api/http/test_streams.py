@@ -176,6 +176,8 @@ async def test_no_second_answer_follows_in_a_stream_that_fails(api, monkeypatch)
             assert await events.response.content.read()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_search_ends_soon_after_its_reader_has_left(api, monkeypatch):
     monkeypatch.setattr(stream, "SLICE_BYTES", 1)
     monkeypatch.setattr(stream, "PROGRESS_S", 1000)
@@ -261,6 +263,8 @@ async def test_an_idle_stream_shows_that_it_lives(api, monkeypatch):
             assert (("heartbeat", {}), "0") == (await events.next_of_any_kind(), events.last_id)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_slow_reader_is_waited_for(api, monkeypatch):
     """What it has not read stays in the log, and is not read from there."""
     await api.topic()

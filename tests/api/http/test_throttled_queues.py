@@ -86,6 +86,7 @@ async def test_the_notice_of_a_pause_escapes_control_characters_in_the_name(node
     assert [] == [notice for notice in notices if not notice.isprintable()]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("topic", "retention_s"),
     [
@@ -101,6 +102,8 @@ async def test_a_pause_silences_the_alert_only_if_jobs_are_removed_by_their_age_
     await queue.configure(share_paused="false")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_q8_the_limit_counts_over_all_nodes_and_partitions_and_each_partition_gets_its_turn(nodes):
     queue = await HttpQueue(nodes).create(partitions=6, share_rate_limit="40/s")
     for partition in range(6):

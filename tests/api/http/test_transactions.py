@@ -87,6 +87,8 @@ async def test_looking_creates_no_topic_and_wrong_commands_are_explained(api, kr
     assert not api.cluster.running_nodes[0].transactions.has_topic
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [3])
 async def test_pages_have_each_id_of_all_coordinators_once(api, transactions, kraft, monkeypatch):
     short, long = [*ODD, *(f"id-{n}" for n in range(30))], ["é" * 16_000 + str(n) for n in range(3)]
@@ -117,6 +119,8 @@ async def test_any_id_is_described_and_aborted_and_stays_text(transactions, kraf
     assert "CompleteCommit" in await kraft("transaction", "abort", "done", "-y", code=4)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [3])
 async def test_every_node_names_the_command_that_ends_an_orphan(api, transactions, kraft, monkeypatch):
     nodes, name = api.cluster.running_nodes, name_at(transactions, 3)

@@ -70,6 +70,7 @@ async def delete(client, *filters, version=3):
     return [sorted((acl.resource_name, acl.principal) for acl in one.matching_acls) for one in results]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_acls_are_created_listed_and_deleted(cluster, client, version):
     await begin(cluster)
@@ -114,6 +115,8 @@ async def test_a_bad_acl_is_refused_alone(cluster, client):
     assert ErrorCode.INVALID_REQUEST == (await client.ask(ApiKey.DESCRIBE_ACLS, asked)).error_code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_more_acls_than_one_command_holds(cluster, client):
     await begin(cluster)
     long = "x" * 800
@@ -131,6 +134,8 @@ async def test_without_access_control_kafkas_tools_learn_that(cluster, client):
     assert ErrorCode.SECURITY_DISABLED == result.error_code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_any_node_removes_what_another_has_added(three):
     """Also when it has not applied that yet."""
     await begin(three)

@@ -56,6 +56,8 @@ def assigned(name: str, *replicas: list[int], indexes: list[int] | None = None, 
 # -- topics in every version -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_topics_are_made_grown_and_deleted_in_every_version(cluster, client):
     node = cluster.nodes[0].node
     for version in versions(ApiKey.CREATE_TOPICS):
@@ -165,6 +167,7 @@ async def test_topics_are_deleted_by_id_and_what_names_none_is_refused(cluster, 
     assert cluster.nodes[0].node.image.topic("u") is not None
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("topic", "code"),
     [
@@ -202,6 +205,7 @@ async def altered(client, kind: int, name: str, *changes: tuple[str, int, str | 
     return code
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", versions(ApiKey.DESCRIBE_CONFIGS))
 async def test_a_setting_is_described_with_all_its_synonyms(cluster, client, version):
     await cluster.create("t", retention_ms="5")
@@ -224,6 +228,8 @@ async def test_a_batch_size_that_no_request_can_carry_is_taken_and_described_wit
         assert is_warned == ("socket.request.max.bytes is 104857600" in entry.documentation)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_default_that_is_set_for_all_brokers_holds_at_once_and_goes_again(cluster, client):
     topic = await cluster.create("t")
     log = cluster.nodes[0].node.replica(topic.topic_id, 0).log
@@ -362,6 +368,7 @@ async def test_partitions_are_described_page_by_page_and_each_once(cluster, clie
     assert ["c"] == [one.name for one in (await client.ask(ApiKey.DESCRIBE_TOPIC_PARTITIONS, gone)).topics]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", versions(ApiKey.DESCRIBE_LOG_DIRS))
 async def test_log_directories_are_described_with_their_replicas(cluster, client, version):
     await cluster.create("t", 2)

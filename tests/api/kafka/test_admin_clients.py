@@ -47,6 +47,8 @@ def client_at(three):
     return connect
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_librdkafka_administers_three_nodes(three: RealCluster, client_at):
     admin = AdminClient({"bootstrap.servers": three.bootstrap})
 

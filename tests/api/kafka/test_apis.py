@@ -65,6 +65,7 @@ async def test_zstd_needs_a_version_that_knows_it(cluster, client):
 # -- Produce ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("asked", "version", "code"),
     [
@@ -133,6 +134,7 @@ async def test_a_retry_of_an_idempotent_producer_is_written_once(cluster, client
 # -- InitProducerId --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", range(6))
 async def test_every_idempotent_producer_has_an_id_of_its_own(client, version):
     given = [await client.ask(ApiKey.INIT_PRODUCER_ID, InitProducerIdRequest(None), version) for _ in range(3)]
@@ -157,6 +159,7 @@ async def test_unusable_ids_and_half_an_identity_are_refused(client, asked, code
 # -- Fetch -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("asked", "version", "code"),
     [
@@ -408,6 +411,8 @@ async def _both(client, key, request, only):
     return answer, only(answer)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_old_epoch_is_fenced_and_offline_replicas_are_listed(three):
     """S7, after a broker has handed over and stopped."""
     topic = await three.create("t", replicas=3)

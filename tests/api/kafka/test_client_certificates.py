@@ -59,6 +59,7 @@ async def principal(listener, tls):
     return connection.identity.principal
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("options", "name", "expected"),
     [

@@ -131,6 +131,7 @@ async def test_what_librdkafka_compressed_lies_compressed_in_the_log(cluster: Re
     assert cluster.nodes[0].node.replica(topic.topic_id, 0).log.size_bytes < 10_000
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("codec", [None, "gzip"])  # it has the others only with further packages
 async def test_kafka_python(cluster: RealCluster, codec):
     await cluster.create("t", 2)

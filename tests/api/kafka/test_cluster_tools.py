@@ -124,6 +124,7 @@ async def test_a_broker_that_is_gone_is_forgotten(three):
     assert gone.node.broker_id not in three.nodes[0].node.image.brokers
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", API[ApiKey.DESCRIBE_ACLS].versions)
 async def test_without_an_authorizer_there_are_no_acls(client, version):
     answer = await client.ask(ApiKey.DESCRIBE_ACLS, DescribeAclsRequest(), version)
@@ -136,6 +137,7 @@ async def update_features(client: RawClient, version: int, *, validate_only: boo
     return await client.ask(ApiKey.UPDATE_FEATURES, request, version)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", API[ApiKey.UPDATE_FEATURES].versions)
 async def test_a_level_that_is_set_may_be_set_again_and_no_other(client, version):
     """Kafka's upgrade ends with such a request; one refused level refuses the whole request."""

@@ -182,6 +182,8 @@ async def test_before_the_broker_is_registered_a_connection_waits(tmp_path):
         early.close()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_one_request_brings_a_batch_for_each_of_many_partitions(cluster, client):
     """As franz-go sends what it has for a broker: 32 MB at once."""
     topic = await cluster.create("t", partitions=32)

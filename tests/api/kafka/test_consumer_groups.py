@@ -52,6 +52,8 @@ async def api(tmp_path):
             yield made
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_both_listeners_show_the_group(api):
     async def fields(path, *names):
         body = (await api("GET", f"{GROUPS}{path}")).body

@@ -46,6 +46,8 @@ async def refused(client: RawClient, request, version: int | None = None) -> Err
     return ErrorCode(answer.error_code)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_who_is_no_broker_of_this_cluster_is_refused_as_a_whole_and_nothing_is_noted(led: Led, capsys):
     client = await RawClient.connect(led.leader.listener.port)
     clients = await RawClient.connect(led.leader.clients.port)
@@ -93,6 +95,8 @@ async def test_a_follower_of_another_epoch_is_refused(led: Led):
     assert before == led.states()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_without_followers_a_write_is_in_doubt_and_only_a_follower_reads_it(three: RealCluster):
     """S2, S12, S15."""
     topic = await three.create("t", replicas=3, min_insync_replicas="2")
@@ -121,6 +125,8 @@ async def test_followers_fetch_in_sessions(led: Led):
     assert all(session.follower for session in led.leader.context.sessions._sessions.values())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_follower_keeps_one_session_however_many_topics_come_and_go(three: RealCluster):
     """Each one that it left behind made every append at that leader dearer, and took a consumer's place."""
     lasting = await three.create("lasting", replicas=3)
@@ -150,6 +156,8 @@ async def test_a_consumer_that_leaves_takes_its_session_along(cluster: RealClust
     await until(lambda: len(sessions) == 0)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_l1_a_write_waits_seconds_for_a_follower_whose_connection_has_ended(tmp_path: Path):
     """Not for the time that a slow one has, nor until the controller misses it."""
     settings = ["replica.lag.time.max.ms=60000", "broker.session.timeout.ms=60000", "fast.failover.enable=false"]

@@ -44,6 +44,7 @@ def versions(key: ApiKey) -> range:
     return API[key].versions
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", versions(ApiKey.FIND_COORDINATOR))
 async def test_the_first_question_makes_the_topic_and_names_the_coordinator(cluster, client, version):
     many = version >= 4
@@ -84,6 +85,7 @@ async def test_join(cluster, client, version):
     assert ("consumer" if version >= 7 else None) == joined.protocol_type
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", versions(ApiKey.SYNC_GROUP))
 async def test_sync(cluster, client, version):
     joined = await stable(client)
@@ -98,6 +100,7 @@ async def test_sync_names_the_protocol_from_version_5_on(cluster, client):
     assert ErrorCode.NONE == (await client.ask(ApiKey.SYNC_GROUP, request, 4)).error_code
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", versions(ApiKey.HEARTBEAT))
 async def test_heartbeat(cluster, client, version):
     joined = await stable(client)
@@ -106,6 +109,7 @@ async def test_heartbeat(cluster, client, version):
         assert code == (await client.ask(ApiKey.HEARTBEAT, request, version)).error_code
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", versions(ApiKey.LEAVE_GROUP))
 async def test_leave(cluster, client, version):
     joined = await stable(client)
@@ -218,6 +222,7 @@ async def test_a_deleted_topics_offsets_are_gone_with_it(cluster, client):
     assert [ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.NONE] == [one.error_code for one in answers]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", versions(ApiKey.DESCRIBE_GROUPS))
 async def test_describe(cluster, client, version):
     joined = await stable(client)
@@ -231,6 +236,7 @@ async def test_describe(cluster, client, version):
     assert ("Dead", ErrorCode.GROUP_ID_NOT_FOUND if version >= 6 else 0) == (unknown.group_state, unknown.error_code)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", versions(ApiKey.LIST_GROUPS))
 async def test_list(cluster, client, version):
     await stable(client)
@@ -248,6 +254,7 @@ async def test_list(cluster, client, version):
         assert [] == (await client.ask(ApiKey.LIST_GROUPS, request, version)).groups
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", versions(ApiKey.DELETE_GROUPS))
 async def test_delete(cluster, client, version):
     await cluster.create("t")

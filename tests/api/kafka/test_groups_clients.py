@@ -223,6 +223,8 @@ async def test_a_member_that_is_killed_is_replaced_within_its_session_timeout(cl
         await dies.wait()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_aiokafka_commits_with_metadata_and_resumes(cluster: RealCluster):
     await cluster.create("t", 1)
     await produce(cluster, "t", 1, 10)
@@ -247,6 +249,8 @@ async def test_aiokafka_commits_with_metadata_and_resumes(cluster: RealCluster):
     assert [f"0:{number}".encode() for number in range(10)] == found
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_kafka_python_in_a_group(cluster: RealCluster):
     await cluster.create("t", 2)
     await produce(cluster, "t", 2, 5)

@@ -107,6 +107,7 @@ async def test_an_unknown_version_of_api_versions_gets_the_known_ones_in_version
     assert 0 == (await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"))).error_code
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", range(5))
 async def test_every_advertised_api_is_served(client, version):
     answer = await client.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("test", "1"), version)
@@ -136,6 +137,8 @@ async def test_an_incomplete_batch_after_a_whole_one_is_ignored(cluster, client,
     assert [b"v", b"v"] == values(fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id))))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_mutated_requests_never_break_the_node(cluster):
     """Random damage to real requests: an answer or a closed connection, and the memory is given back."""
     print(f"seed {SEED}")  # noqa: T201 - shown where this fails

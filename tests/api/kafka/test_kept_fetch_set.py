@@ -221,6 +221,8 @@ async def test_a_connection_that_closes_during_a_wait_leaves_nothing(cluster, cl
     assert (0, before) == (context.kept_partitions.count, watchers(cluster))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_former_leader_refuses_the_next_fetch_and_names_its_successor(three):
     topic = await three.create("t", 1, 3)
     old = three.leader(topic)

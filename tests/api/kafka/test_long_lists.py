@@ -46,6 +46,8 @@ async def test_a_long_produce_is_answered_as_one_and_keeps_its_place_among_other
     assert [*range(1, 3000), 0] == [one.index for one in topics[1][0].partition_responses]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.usefixtures("topic")
 async def test_a_long_fetch_has_every_partition_and_its_session_goes_on(client):
     await client.ask(ApiKey.PRODUCE, produce([0]), 9)
@@ -59,6 +61,8 @@ async def test_a_long_fetch_has_every_partition_and_its_session_goes_on(client):
     assert 5000 == len(again.responses[0].partitions)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_loop_turns_while_a_long_request_is_answered_and_repeats_are_answered_once(client, monkeypatch):
     monkeypatch.setattr("broker.steps.STEP_S", 0.0)
     names = [f"n{number}" for number in range(2500)]

@@ -74,6 +74,7 @@ async def test_s14_paced_writes_keep_their_order(node, client, writer, monkeypat
     assert [(index, offset) for index in ALL for offset in range(2)] == [(it.index, it.base_offset) for it in answers]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("options", [{"acks": 0}, {"timeout_ms": 1000}, {}], ids=["acks=0", "hurried", "two topics"])
 async def test_some_producers_are_never_paced(node, client, writer, options):
     await create_new(node, client)

@@ -50,6 +50,7 @@ def both_encodings(topics, version, correlation_id=7, session_id=9, *, lists_abo
     return b"".join(generic), b"".join(plain.buffers)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", PLAIN_VERSIONS)
 @settings(max_examples=25)
 @given(data=st.data(), correlation_id=INT32, session_id=INT32, lists_aborted=st.booleans())

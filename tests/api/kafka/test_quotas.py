@@ -173,6 +173,8 @@ async def test_time_on_the_nodes_loop_is_limited_for_a_window_at_a_time(cluster,
     assert 900 < answer.throttle_time_ms <= 1000
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_followers_are_not_slowed_down(three):
     topic = await three.create("t", replicas=3, min_insync_replicas="3")
     leader = three.nodes[0].node.image.leader_of(topic, 0).broker_id
@@ -292,6 +294,7 @@ async def test_a_check_alone_changes_nothing(cluster, client):
     assert [] == await described(client)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("components", "code"),
     [

@@ -328,6 +328,7 @@ async def test_s15_a_disk_that_fails_in_a_series_leaves_all_of_it_in_doubt(clust
     assert 1 == Segment.append.call_count
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("limit", [{"segment_bytes": "65536"}, {"segment_ms": "25000"}], ids=["size", "age"])
 async def test_segments_begin_at_the_same_batches_as_without_series(cluster, client, limit):
     bases = []

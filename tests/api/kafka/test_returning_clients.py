@@ -72,6 +72,8 @@ async def test_librdkafka_lives_through_the_re_creation_of_its_topic(cluster, cl
     assert sent == await written(client)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s17_librdkafka_finds_the_leader_of_a_recreated_topic(three):
     """librdkafka ignores metadata with a lower leader epoch than it has seen, even if the topic's id has changed."""
     node = three.nodes[0].node

@@ -93,6 +93,7 @@ async def test_a_refused_write_without_acks_closes_the_connection_after_the_allo
     assert [b"1"] == values(fetched(await root.ask(ApiKey.FETCH, fetch("orders", max_wait_ms=9_000), 12)))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("version", [12, 18], ids=["by name", "by id"])
 @pytest.mark.parametrize("with_session", [False, True])
 async def test_a_waiting_fetch_ends_when_its_right_does(cluster, version, with_session):
@@ -242,6 +243,7 @@ async def test_followers_copy_what_clients_may_not_read(tmp_path):
         assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED == (await alice.ask(ApiKey.FETCH, posing, 17)).error_code
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("last", ["t-last", "secrets"])
 async def test_every_name_of_a_long_subscription_is_checked_with_pauses(cluster, monkeypatch, last):
     node, turns, turns_of_checks = cluster.nodes[0].node, [0], set()

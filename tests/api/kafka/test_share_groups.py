@@ -139,6 +139,8 @@ async def test_latest_is_fixed_by_the_first_assignment_and_new_partitions_begin_
     ]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_q8_a_member_gets_no_job_of_a_paused_queue_and_only_as_many_as_the_limit_allows(node):
     queue = await HttpQueue(node).create("a", "b", "c", share_paused="true", share_rate_limit="1/h", **EARLIEST)
     member = await join(queue)

@@ -100,6 +100,7 @@ async def test_l1_other_reads_wait_for_the_disk_too_but_not_for_ever(cluster, ol
     assert 0 == disk.loop_reads
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("timestamp", [0, -3], ids=["a time", "the greatest time"])
 async def test_a_search_by_time_lets_a_thread_wait_for_the_disk(client, disk, timestamp):
     topics = [ListOffsetsTopic("old", [ListOffsetsPartition(timestamp=timestamp)])]

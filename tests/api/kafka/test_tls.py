@@ -65,6 +65,7 @@ def showing(authority: Authority, name: str) -> ssl.SSLContext:
     return context
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("name", "code"),
     [

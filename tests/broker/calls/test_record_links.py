@@ -115,6 +115,8 @@ async def test_a_call_that_cannot_be_encoded_leaves_nothing_on_the_link(pair):
     assert [bytes, NoLinkError, bytes] == list(map(type, answers))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_call_that_a_broker_does_not_read_holds_back_the_next_which_is_never_sent(pair):
     await pair.call(b"first")
     pair.accepted[0].pause_reading()

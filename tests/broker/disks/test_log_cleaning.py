@@ -73,6 +73,7 @@ async def test_a_node_compacts_a_log_and_reads_it_after_a_restart(tmp_path: Path
         assert {b"v57", b"v58", b"v59"} <= {value for _, _, value in await records(replica)}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("flush_messages", ["1", "1000000"])
 async def test_compaction_does_not_wait_for_a_checkpoint(tmp_path: Path, flush_messages: str):
     """Checkpoints come once a minute; a log is cleaned within `log.cleaner.backoff.ms` after it is due."""

@@ -43,6 +43,8 @@ async def with_older(alone: RealCluster, folder: str):
     return topic_id
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s22_older_metadata_serves_nothing_until_it_is_recovered(tmp_path: Path) -> None:
     alone = RealCluster(tmp_path, 1)
     topic_id = await with_older(alone, "metadata")
@@ -111,6 +113,8 @@ async def test_s21_a_damaged_replica_keeps_its_records_until_it_has_copied_them(
         assert written == values_of(replica)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s21_a_damaged_replica_keeps_the_records_that_its_next_leader_lacks(tmp_path: Path, monkeypatch) -> None:
     async with three_nodes(tmp_path, *PATIENT) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
@@ -145,6 +149,8 @@ def forge_last_batch(segment: Path, value: bytes) -> None:
     segment.write_bytes(content[: -len(forged)] + forged)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s6_s22_followers_compare_by_content_with_an_uncleanly_elected_log_of_another_history(
     tmp_path: Path, monkeypatch
 ) -> None:

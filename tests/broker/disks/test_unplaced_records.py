@@ -76,6 +76,7 @@ async def test_the_records_of_a_deleted_topic_go_away_without_a_notice(tmp_path)
         assert {"unplaced", "set-aside"}.isdisjoint(path.name for path in site.first.iterdir())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("loses_power", [True, False])
 async def test_a_moved_folder_brings_no_trimmed_record_back(tmp_path, loses_power):
     site = Crashed(tmp_path)

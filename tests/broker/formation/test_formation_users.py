@@ -54,6 +54,7 @@ def test_a_faulty_setting_is_refused_without_its_password(options):
     assert "secret" not in str(refused.value)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("is_forming", "known", "created"), [(True, {"x": {}}, ["a"]), (False, {}, ["a"]), (False, {"x": {}}, [])]
 )

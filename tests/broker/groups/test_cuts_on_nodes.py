@@ -37,6 +37,7 @@ async def starting_offset(node: Node, group_id: str) -> int:
     return node.groups.stable_offsets(group_id, [T0])[T0].offset
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("event", ["restored folder", "restart", "planted bug"])
 async def test_g4_a_restored_folder_moves_commits_and_a_restart_does_not(tmp_path: Path, monkeypatch, event):
     if event == "planted bug":

@@ -15,6 +15,8 @@ from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_node_whose_clients_wait_hands_over_partitions_that_others_can_lead(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *PATIENT) as three:
         shared = await create(
@@ -41,6 +43,8 @@ async def test_a_node_whose_clients_wait_hands_over_partitions_that_others_can_l
             await until(lambda node=node: node.health().healthy)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_node_accepts_writes_again_if_the_controller_refuses_the_handover(tmp_path: Path) -> None:
     async def refuse(_request: AdminRequest, *, timeout_s: float) -> AdminAnswer:
         raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"no controller within {timeout_s} s")

@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 
+import pytest
+
 from broker.handovers import leaving_leaders
 from metadata.requests import AlterPartitionRequest, PartitionReassignment, ReassignPartitionsRequest
 from tests.broker.nodes import PATIENT, send, three_nodes
@@ -17,6 +19,8 @@ async def move_off_the_leader(three, topic_id) -> None:
     await three.nodes[1].admin(ReassignPartitionsRequest(assignments=(target,)), timeout_s=30)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_writes_are_answered_or_refused_while_the_leader_leaves(tmp_path):
     async def write() -> None:
         while True:

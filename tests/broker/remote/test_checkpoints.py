@@ -179,6 +179,8 @@ async def test_switching_off_deletes_the_records_in_the_store_and_ends_the_check
         assert list(range(30, 35)) == [record["offset"] for record in (await site.read())[2]]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_compacted_topic_stays_whole_and_its_copy_follows_the_cleaner(tmp_path, folder, kraft):
     settings = ["log.cleaner.backoff.ms=10", "log.flush.offset.checkpoint.interval.ms=100"]
     async with stored_site(tmp_path / "site", folder, settings=settings) as site:

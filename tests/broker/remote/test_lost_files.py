@@ -101,6 +101,8 @@ async def test_a_sweep_has_lost_files_stored_again_from_the_disk(site, target, f
     assert written[2] == (await target.read())[2]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_controller_has_other_leaders_store_their_files_again(tmp_path, folder):
     async with stored_site(tmp_path / "site", folder, 3) as site:
         await site.create(partitions=3)
@@ -114,6 +116,8 @@ async def test_the_controller_has_other_leaders_store_their_files_again(tmp_path
         assert before == files_in(folder / "topics")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_loss_is_in_health_and_checkpoints_until_the_file_is_back(site, folder):
     written = await fill(site)
     await free(site)
@@ -130,6 +134,8 @@ async def test_a_loss_is_in_health_and_checkpoints_until_the_file_is_back(site, 
     assert written == await site.read()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_object_that_a_reader_finds_cut_short_is_in_health_and_checkpoints(site, folder, kraft):
     """The sweep does not notice such an object, because it compares only names."""
     written = await fill(site, 40)

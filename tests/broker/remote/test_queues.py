@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from tests.broker.remote.sites import TIERED, stored_site
 from tests.cli.copying.queues import Q, acknowledge, acquire
 from tests.cli.copying.sites import records
@@ -17,6 +19,8 @@ async def drain(site, count):
     return offsets
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_jobs_retries_and_dead_letters_come_from_the_store(site):
     await site.create(**TIERED)
     await site.write(records(b"aborted"), producer_id=7)
@@ -46,6 +50,8 @@ async def test_a_group_may_start_at_a_time_that_only_the_store_has(site):
     assert [1] == await drain(site, 1)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_queue_goes_on_after_a_take_over(tmp_path, folder, kraft):
     async with stored_site(tmp_path / "lost", folder) as lost:
         await lost.create(**TIERED)

@@ -91,6 +91,8 @@ async def test_offsets_sizes_and_lags_cover_the_store(site, kraft):
     assert 'kafka_topic_partition_oldest_offset{topic="t",partition="0"} 0' in metrics
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s20_a_clock_that_may_be_wrong_expires_nothing_in_the_store(site, monkeypatch):
     await site.create(**TIERED)
     await site.write(records(*[b"old" * 1000] * 3, age_ms=60_000))
@@ -110,6 +112,8 @@ async def test_s20_a_clock_that_may_be_wrong_expires_nothing_in_the_store(site, 
     assert 3 == site.replica().earliest_offset
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_trim_and_retention_move_the_start_in_the_store(site):
     await site.create(**TIERED)
     await site.write(records(*[b"old" * 1000] * 3, age_ms=60_000))
@@ -208,6 +212,8 @@ async def test_h2_uploads_that_neither_end_nor_fail_make_the_cluster_not_well(si
     await until(lambda: not is_reported())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_more_partitions_than_the_cache_holds_all_get_their_turn(tmp_path, folder, monkeypatch):
     monkeypatch.setattr(chunks, "UNREAD_BYTES", 3 * chunks.OVERHEAD_BYTES)
     monkeypatch.setattr(chunks, "CACHE_BYTES", 4 * chunks.OVERHEAD_BYTES)
@@ -233,6 +239,8 @@ async def test_more_partitions_than_the_cache_holds_all_get_their_turn(tmp_path,
             assert sum(map(len, cache._by_source.values())) <= 5
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r5_a_backup_has_the_records_that_are_only_in_the_store(site, kraft, tmp_path):
     await site.create(**TIERED)
     for commits in (False, True):

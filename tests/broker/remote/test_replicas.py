@@ -16,6 +16,8 @@ from tests.waiting import until
 from wire.record_batch import build_batch
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s13_a_new_replica_copies_the_local_tail_and_knows_the_producers_before_it(tmp_path, folder):
     async with stored_site(tmp_path / "site", folder, 3, PATIENT) as site:
         topic = await site.create(**TIERED)

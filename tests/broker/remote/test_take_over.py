@@ -30,6 +30,8 @@ async def history(site):
     return await site.read(), await site.read("table"), await site.offsets()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_lost_cluster_comes_back_from_its_store_without_copying(tmp_path, store_url, kraft):
     async with stored_site(tmp_path / "lost", store_url) as lost:
         before, image = await history(lost), lost.node.image
@@ -55,6 +57,8 @@ async def test_a_lost_cluster_comes_back_from_its_store_without_copying(tmp_path
         assert "owns" in (await kraft(site, "restore", store_url, "--take-over", "-y", code=4)).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r3_the_new_owner_deletes_the_former_ones_files_when_it_drops_them(tmp_path, folder, kraft):
     async with stored_site(tmp_path / "lost", folder) as lost:
         await history(lost)
@@ -95,6 +99,8 @@ async def test_a_take_over_that_is_cut_short_goes_on(tmp_path, folder, kraft, mo
         assert before == (await site.read(), await site.read("table"), await site.offsets())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_take_over_is_refused_before_any_change(tmp_path, folder, kraft):
     async with stored_site(tmp_path / "lost", folder) as lost:
         await history(lost)
@@ -113,6 +119,8 @@ async def test_a_take_over_is_refused_before_any_change(tmp_path, folder, kraft)
         assert ["t", "table"] == site.topic_names
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_rehearsal_with_the_url_of_production_changes_nothing_in_the_store(site, tmp_path, folder, kraft):
     before = await history(site)
     files, settings = files_in(folder), ["remote.checkpoint.interval.ms=100"]
@@ -156,6 +164,8 @@ async def test_a_copy_from_a_live_store_outlasts_its_checkpoint(site, tmp_path, 
         assert way == "dry run" or await site.read() == await rehearsal.read()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_cluster_whose_store_is_taken_over_stores_and_frees_nothing_more(site, tmp_path, folder, kraft):
     await history(site)
     async with stored_site(tmp_path / "new", folder) as new:
@@ -207,6 +217,8 @@ async def test_an_applications_topic_is_not_taken_for_the_copy_of_a_compacted_on
         assert "table exists already" in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r3_restored_directories_lose_nothing_that_the_store_got_later(site, tmp_path, folder, kraft):
     directory, saved = site.cluster.directories[1], tmp_path / "saved"
     await site.create(**TIERED)
@@ -229,6 +241,8 @@ async def test_r3_restored_directories_lose_nothing_that_the_store_got_later(sit
     assert (2, "-1") == (len((await site.read("table"))[2]), site.node.image.topic("t").configs["retention.ms"])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_c1_schemas_come_back_from_the_store_with_their_ids(tmp_path, folder, kraft):
     for name in ("int", "string"):
         (tmp_path / f"{name}.avsc").write_text(f'"{name}"')
@@ -242,6 +256,8 @@ async def test_c1_schemas_come_back_from_the_store_with_their_ids(tmp_path, fold
         assert '"int"' in (await kraft(site, "schema", "get", "--id", "2")).out
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_c1_a_checkpoint_without_the_last_schemas_does_not_free_their_ids(tmp_path, folder, kraft, monkeypatch):
     async def fail():
         raise RefusedError(ErrorCode.NOT_COORDINATOR, "it is moving")

@@ -45,6 +45,8 @@ def short_minute(monkeypatch):
     monkeypatch.setattr(unserved_clients, "UNSERVED_MS", 0)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_every_node_names_a_partition_whose_disk_never_ends_a_sync(tmp_path, monkeypatch, short_minute):
     async with RealCluster(tmp_path, size=3, settings=["broker.heartbeat.interval.ms=50"]) as cluster:
         topic = await cluster.create("t")

@@ -127,6 +127,8 @@ async def writer(tmp_path):
         yield await Writer(cluster, await cluster.create("t")).start()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_transaction_on_three_leaders_outlives_its_coordinator(tmp_path):
     async with RealCluster(tmp_path, 3, [*SETTINGS, "default.replication.factor=3"]) as cluster:
         writer = await Writer(cluster, await cluster.create("t", 3, 3)).start()
@@ -238,6 +240,7 @@ def fail_one_verification(writer, monkeypatch):
     monkeypatch.setattr(transactions, "call_coordinator", fail)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("is_compacted", "version", "first", "refusal"),
     [

@@ -23,6 +23,8 @@ async def new_bytes(kraft, site, folder):
     return json.loads((await kraft(site, "backup", folder, "--format", "json")).out)["new_bytes"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_backup_that_was_cut_short_restores_nothing_and_goes_on(
     kraft, source, folder, small_objects, monkeypatch
 ):
@@ -77,6 +79,8 @@ async def test_r5_a_restore_that_was_cut_short_is_read_only_and_goes_on(
     await kraft(source, "restore", folder, code=4)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_every_damaged_or_missing_file_is_named_and_no_record_is_skipped(kraft, source, folder, small_objects):
     await source.create("t")
     await source.fill(40)
@@ -104,6 +108,7 @@ def cut_last_byte(path):
     path.write_bytes(path.read_bytes()[:-1])
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("damage", [Path.unlink, cut_last_byte])
 @pytest.mark.parametrize("pattern", ["*.batches", "*.manifest"])
 async def test_a_backup_does_not_build_on_files_that_are_gone_or_cut(kraft, source, folder, pattern, damage):
@@ -137,6 +142,8 @@ async def test_a_store_of_another_owner_or_a_later_format_is_left_alone(kraft, s
     assert "has format 3" in (await kraft(None, "restore", folder, "--list")).out
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r2_a_log_with_another_history_in_the_same_leader_epoch_is_copied_afresh(kraft, tmp_path, folder):
     """After a whole cluster was put back from a copy of its directories, it uses its leader epochs again."""
     async with running_site(tmp_path / "site") as site:
@@ -157,6 +164,8 @@ async def test_r2_a_log_with_another_history_in_the_same_leader_epoch_is_copied_
             await cluster.members[1].stop()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r2_a_key_stays_deleted_although_its_tombstone_went_between_two_backups(kraft, tmp_path, folder):
     async with running_site(tmp_path / "site", settings=["log.cleaner.backoff.ms=15"]) as site:
         compacted = {"cleanup_policy": "compact", "delete_retention_ms": "0", "min_cleanable_dirty_ratio": "0"}

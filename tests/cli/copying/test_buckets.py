@@ -49,6 +49,8 @@ async def test_archived_files_fail_the_check_until_a_backup_has_copied_them_agai
     await kraft(None, "restore", bucket.url, "--dry-run")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_sample_finds_files_that_were_archived_for_lack_of_readers(kraft, bucket, backed_up, monkeypatch):
     await kraft(None, "backup", bucket.url, "--check-age", "1h")
     archive(bucket, LARGE_BYTES)

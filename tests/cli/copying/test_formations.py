@@ -43,6 +43,7 @@ async def put_back(site, saved):
     await site.start_again()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_of_older_release", [False, True])
 async def test_r8_a_twin_is_refused_and_changes_no_file(kraft, source, twin, folder, is_of_older_release):
     for site in (source, twin):
@@ -96,6 +97,8 @@ async def test_a_restore_into_the_cluster_itself_needs_no_take_over(kraft, sourc
     assert [2] == numbers_in(folder)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r8_the_last_checkpoint_of_each_history_stays_when_older_directories_are_put_back(
     kraft, source, folder, tmp_path
 ):
@@ -172,6 +175,8 @@ async def test_r8_a_recovered_cluster_is_the_same_cluster(kraft, source, folder)
     assert [1, 2] == numbers_in(folder)  # checkpoint 1 may have topics that the older metadata lacks
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r8_a_grown_cluster_is_the_same_cluster_at_its_new_node_too(kraft, source, folder):
     await source.create("t")
     await source.fill(2)

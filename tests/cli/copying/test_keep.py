@@ -64,6 +64,8 @@ async def paused(monkeypatch, owner, method, site, *arguments):
         await command
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r7_a_nightly_backup_stops_growing_and_every_kept_checkpoint_restores(
     kraft, source, store_url, small_objects
 ):
@@ -82,6 +84,8 @@ async def test_r7_a_nightly_backup_stops_growing_and_every_kept_checkpoint_resto
         assert seen[number - 1] == await source.read(f"{number}t")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_age_deletes_older_checkpoints_and_a_dry_run_first_names_the_topics_that_go(kraft, source, folder):
     for name in ("t", "gone"):
         await source.create(name)
@@ -107,6 +111,8 @@ async def test_an_age_deletes_older_checkpoints_and_a_dry_run_first_names_the_to
     assert ([2, 3], False, True) == (numbers_in(folder), gone_folder.exists(), (folder / "topics/notes.txt").exists())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_only_complete_checkpoints_of_the_same_topics_count_and_a_pattern_deletes_only_its_own(
     kraft, source, folder
 ):

@@ -3,6 +3,7 @@
 import asyncio
 import shlex
 
+import pytest
 from msgspec.structs import replace
 
 from archive.checkpoints import PartitionCopy
@@ -12,6 +13,8 @@ from tests.cli.copying.queues import Q, acknowledge, acquire
 from tests.cli.copying.sites import records
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_queue_goes_on_with_its_unfinished_jobs(source, target, kraft, folder):
     await source.create("t")
     await source.write(records(*[b"job"] * 6))
@@ -32,6 +35,8 @@ async def test_a_queue_goes_on_with_its_unfinished_jobs(source, target, kraft, f
     assert 1 == len((await target.read("dlq.q"))[2])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_restored_queue_is_still_paused_and_limited(source, target, kraft, folder):
     await source.create("t")
     await source.write(records(*[b"job"] * 6))
@@ -69,6 +74,8 @@ async def test_a_restore_says_that_a_backup_of_some_topics_has_no_settings_of_qu
     assert "check these with kraft group config: q" in (await kraft(target, "restore", folder)).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_queue_is_never_ahead_of_the_copy_of_its_records(source, target, kraft, folder, monkeypatch):
     await source.create("t")
     await source.write(records(*[b"job"] * 4))
@@ -106,6 +113,8 @@ async def finish_jobs_and_lose_topic(site, kraft, folder):
     await acquire(site, topics=["other"])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_repeat_restores_the_queue_that_had_a_worker(source, kraft, folder, monkeypatch):
     await finish_jobs_and_lose_topic(source, kraft, folder)
     command = "restore", folder, "--topics", "t"
@@ -133,6 +142,8 @@ async def test_a_repeat_sets_no_offset_in_another_topic_of_the_same_name(source,
     assert (0, 1) in await acquire(source)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_repeat_asks_before_it_moves_a_group_forward(source, target, kraft, folder):
     await source.create("t")
     await source.write(records(b"a", b"b", b"c"))

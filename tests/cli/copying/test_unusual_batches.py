@@ -57,6 +57,8 @@ async def test_malformed_records_are_refused_and_a_batch_that_is_too_large_is_na
     assert 1 == (await source.http("GET", "/share-groups/g"))["dropped_count"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r5_a_restore_names_malformed_batches_and_goes_on(kraft, source, target, tmp_path):
     await write_malformed_between(source)
     await kraft(source, "backup", tmp_path / "backup")

@@ -60,6 +60,7 @@ def await_pids(count):
     return pids
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_ending_a_job_ends_all_its_processes_and_no_others(start, number):
     _, neighbour = start("exec sleep 60")
@@ -97,6 +98,7 @@ def test_the_reason_is_the_beginning_of_a_line_that_is_too_long():
     assert run_job("printf 'begin%0200000d' 0 >&2; exit 1").reason.startswith("exit code 1: begin000")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("script", "is_ordinary"), [("exit 255", True), ("exit 137", False), ("kill -9 $$", False)])
 def test_the_end_of_a_command_by_a_signal_is_no_ordinary_failure(script, is_ordinary):
     assert is_ordinary == run_job(script).is_ordinary_failure

@@ -81,6 +81,8 @@ async def test_a_job_names_its_own_delay(nodes, worker, log):
     assert ["begin later 1", "begin fine 1", "done fine 1"] == log()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @for_kinds(fast=["Client"])
 async def test_a_job_starts_only_when_its_lock_would_survive_a_new_leader(nodes, worker, log, monkeypatch):
     queue, settle, seen = await HttpQueue(nodes).create("fine"), ShareLeader.settle_jobs, []
@@ -185,6 +187,8 @@ async def test_a_job_past_its_time_limit_fails_and_never_runs_beside_its_retry(n
         assert {0: "it ran longer than the time limit of 1 s"} == await reasons(queue, 1)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @for_kinds(fast=["command"])
 async def test_a_busy_worker_goes_on_when_another_has_taken_the_last_delivery(nodes, worker, log, monkeypatch):
     queue = await HttpQueue(nodes).create("last", "hold", share_delivery_count_limit=2)
@@ -228,6 +232,8 @@ async def test_other_partitions_go_on_while_a_job_waits_to_run_alone(nodes, work
     assert ["done hold 1", "begin last 2", "done last 2"] == log()[-3:]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @for_kinds("call", "Client", fast=["Client"])
 async def test_a_late_return_can_be_accepted(nodes, worker, log, go):
     queue = await HttpQueue(nodes).create("hold")

@@ -51,6 +51,8 @@ async def test_a_command_gets_the_whole_record(nodes, tmp_path):
     assert [{"name": "h", "value": "1"}] == json.loads(headers)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_command_at_its_time_limit_ends_with_its_children_and_fails_even_with_exit_code_0(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("job", share_delivery_count_limit=1)
     script = f"trap 'exit 0' TERM; setsid sh -c '{HOLD}' & wait"
@@ -60,6 +62,8 @@ async def test_a_command_at_its_time_limit_ends_with_its_children_and_fails_even
     assert ["job"] == await nodes.values(f"dlq.{queue.name}")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_command_that_gets_sigterm_together_with_its_worker_keeps_its_delivery(nodes, tmp_path):
     """That is how systemd stops a service by default."""
     queue = await HttpQueue(nodes).create("job", share_delivery_count_limit=1)
@@ -71,6 +75,8 @@ async def test_a_command_that_gets_sigterm_together_with_its_worker_keeps_its_de
     assert [("job", 1)] == deliveries(await queue.acquire())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_killed_worker_takes_all_processes_along_and_the_job_comes_again(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("job", share_record_lock_duration_ms=1000)
     async with worker(queue, tmp_path, f"timeout 60 sh -c '{HOLD}' & setsid sh -c '{HOLD}' & {HOLD}") as process:
@@ -93,6 +99,8 @@ async def test_the_children_of_a_failed_job_have_ended_before_its_next_delivery(
     assert ["cleaned", "again"] == lines(tmp_path / "log")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_letter_has_exit_code_and_last_error_and_one_command_tries_it_again(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("a")
     script = r"printf 'first\n\033[2Jno mailbox\n\n' >&2; exit 65"
@@ -110,6 +118,8 @@ async def test_a_letter_has_exit_code_and_last_error_and_one_command_tries_it_ag
     assert [("a", 1)] == deliveries(await queue.acquire())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_two_signals_within_a_moment_let_the_job_finish(nodes, tmp_path):
     queue = await HttpQueue(nodes).create("job")
     async with worker(queue, tmp_path, HOLD) as process:

@@ -42,6 +42,8 @@ def closed_port():
         yield held.getsockname()[1]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_topic_that_exists_here_or_was_created_again_there_is_left_as_it_is(mirror, source, target):
     for name in ("again", "deleted", "existing", "t"):
         await source.create(name)
@@ -149,6 +151,8 @@ async def test_a_broker_that_cannot_be_reached_is_named_with_its_address(
     assert all(any(subject in line for line in lines) for subject in ("t-0, t-1", "the groups")), "\n".join(lines)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_missing_right_is_named_on_either_side(kraft, target, tmp_path):
     security = {"CLIENTS": ListenerSecurity(mechanisms=(SaslMechanism.SCRAM_SHA_512, SaslMechanism.PLAIN))}
 
@@ -240,6 +244,8 @@ def write_stores(folder, authority):
     }
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_tls_takes_pem_and_pkcs12_and_says_how_to_convert_jks(source, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     authority = Authority.create("the source's")
@@ -283,6 +289,8 @@ async def test_tls_takes_pem_and_pkcs12_and_says_how_to_convert_jks(source, tmp_
         await listener.stop()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_m1_malformed_batches_are_named_and_left_out_and_the_next_run_goes_on_behind_them(mirror, source, target):
     await write_malformed_between(source)
     assert "t-0: offsets 4 to 5 are left out, since they are malformed" in (await mirror()).err

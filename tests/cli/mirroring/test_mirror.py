@@ -119,6 +119,8 @@ async def test_patterns_match_whole_names_and_a_mirror_shows_as_one(mirror, kraf
     )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_m4_offsets_move_only_forward_to_the_end_of_the_copy_and_not_under_members(mirror, source, target):
     await source.create("t")
     await source.fill(10)
@@ -137,6 +139,8 @@ async def test_m4_offsets_move_only_forward_to_the_end_of_the_copy_and_not_under
     assert {"ahead": 10, "rewound": 8, "moved": 9, "running": 3} == found
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_m4_a_share_group_gets_its_start_offsets_and_never_goes_back(mirror, source, target):
     async def move(site, offset):
         await site.http("POST", "/share-groups/q/offsets:reset", json={"topics": ["t"], "offset": offset})
@@ -170,6 +174,8 @@ async def test_m4_of_commits_that_go_only_forward_and_overlap_the_highest_stays(
     assert ([], 9) == (await commit(9), (await source.offsets())["g", "t", 0][0])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_start_follows_and_a_loss_to_retention_is_named(mirror, source, target):
     async def trim(offset):
         await source.http("POST", "/topics/t/partitions/0/records:trim", json={"before_offset": offset})
@@ -236,6 +242,8 @@ async def test_acls_are_added_and_their_users_named(mirror, source, target):
     assert "apply after `kraft acl enforce on`" in ended.err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_rights_that_the_manual_names_are_enough_here(mirror, promote, source, target, tmp_path):
     names = "CREATE", "READ", "WRITE", "ALTER", "ALTER_CONFIGS", "DELETE"
     acls = [allow("bob", Operation[name], ResourceType.TOPIC, "t") for name in names]
@@ -315,6 +323,8 @@ async def test_a_schema_that_is_left_out_fails_the_copy_and_keeps_a_topic_from_p
     await promote("t")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_m2_promotion_waits_for_a_quiet_source_and_ends_the_copy(
     mirror, promote, kraft, source, target, monkeypatch
 ):

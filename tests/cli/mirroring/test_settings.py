@@ -79,6 +79,8 @@ def test_m5_only_a_share_group_gets_the_brokers_defaults_and_what_it_cannot_get_
     assert ({START: "by_duration:P1D"}, list(refused)) == (other.values, other.left_out)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_m5_topics_and_groups_get_what_is_in_force_and_the_brokers_differences_are_named(kraft, target, tmp_path):
     async def mirror():
         return (await kraft(target, "mirror", "--from", source.cluster.bootstrap, "--once")).err

@@ -358,6 +358,8 @@ def test_a_record_that_holds_frames_of_the_ring_is_only_a_record():
     assert expected == values(owner_with_ring(storage).open(LogConfig()))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @settings(max_examples=50, deadline=None)
 @given(
     st.lists(st.tuples(st.integers(0, RING_START + 6 * BLOCK_BYTES), st.binary(min_size=1, max_size=70)), max_size=4)

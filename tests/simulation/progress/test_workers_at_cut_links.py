@@ -83,6 +83,8 @@ async def cut_link_to_coordinator(cluster, *, rejects):
     await cluster.until(lambda: cluster.nodes()[VICTIM_ID].has_cut_links, "the victim is found at fault", 15)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("holds_a_job", [False, True], ids=["it acquires", "it acknowledges"])
 def test_l6_a_worker_leaves_a_node_that_reaches_no_other_broker(holds_a_job):
     async def scenario(cluster, worker):
@@ -102,6 +104,8 @@ def test_l6_a_worker_leaves_a_node_that_reaches_no_other_broker(holds_a_job):
     simulate(scenario, replicas=(VICTIM_ID, COORDINATOR_ID, OTHER_ID))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_release_succeeds_if_its_write_gets_through_a_third_broker():
     async def scenario(cluster, worker):
         receipt = await worker.acquire()
@@ -111,6 +115,8 @@ def test_a_release_succeeds_if_its_write_gets_through_a_third_broker():
     simulate(scenario, replicas=(VICTIM_ID,))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_node_with_a_cut_link_waits_for_a_slow_leader_that_it_reaches(monkeypatch):
     await_jobs = ShareLeader.await_jobs
 

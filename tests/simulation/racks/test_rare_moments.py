@@ -12,6 +12,8 @@ from wire.record_batch import build_batch, iterate_batches
 END = len(WRITTEN)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("has_session", [False, True])
 @scenario()
 async def test_a_follower_whose_fsync_hangs_sends_its_consumers_to_the_leader(zones, has_session):
@@ -39,6 +41,8 @@ async def test_a_follower_whose_fsync_hangs_sends_its_consumers_to_the_leader(zo
     assert (LEADER, True) == (consumer.served_by[-1], NEAR in zones.state.in_sync_replicas)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("damaged", [NEAR, LEADER])
 @scenario()
 async def test_t1_a_replica_that_finds_damage_during_a_read_calls_no_committed_transaction_aborted(zones, damaged):

@@ -54,6 +54,8 @@ async def lock_jobs(zones):
     return [job["receipt"] for job in jobs["records"]]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario("offsets.topic.num.partitions=1", make=WholeInRacks)
 async def test_a_queue_keeps_its_locks_when_a_follower_without_consumers_dies(zones):
     assert NEAR == await zones.fetch(LEADER, 0), "only the other follower has a consumer"
@@ -81,6 +83,8 @@ async def test_q3_a_queue_keeps_its_locks_in_a_recall_and_the_next_leader_knows_
     assert (FAR, [END + 1]) == (zones.state.leader, [job["offset"] for job in again["records"]])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_the_epoch_ends_once_and_writes_transactions_and_other_consumers_continue(zones):
     assert NEAR == await zones.fetch(LEADER, 0), "this consumer pauses, so its follower never hears of it"

@@ -76,6 +76,7 @@ async def test_a_follower_that_is_out_of_sync_is_not_named_and_does_not_serve(zo
     assert ([*WRITTEN, b"slow"], LEADER) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("ends", ["killed", "stopping", "without power"])
 @scenario()
 async def test_a_follower_that_is_dead_or_fenced_is_not_named(zones, ends):
@@ -123,6 +124,7 @@ async def test_a_follower_serves_only_its_own_rack_and_every_other_node_names_th
     assert "UNKNOWN_TOPIC_OR_PARTITION" == await zones.fetch(NEAR, 0, partition=1)
 
 
+@pytest.mark.sampled(1)
 @both_kinds_of_clients
 @scenario()
 async def test_s31_a_follower_serves_nothing_beyond_its_high_watermark(zones, has_session):
@@ -144,6 +146,8 @@ async def test_s31_a_lagging_follower_makes_no_consumer_reset_its_position(zones
     assert [[], LEADER, LEADER] == [await zones.fetch(NEAR, offset) for offset in (END + 1, END + 2, -1)]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_a_follower_leaves_epochs_that_may_not_fit_to_the_leader(zones):
     with patch("broker.replication.fetcher.SHORT_POLL_MS", 400):  # delays the new leader's first response
@@ -204,6 +208,8 @@ async def requests_per_write(zones, pause_s, consumer=None):
     return (zones.replication_requests() - before) / 3
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_only_a_follower_with_consumers_gets_each_high_watermark_at_once(zones):
     """KAFKA-9731. Without consumers a write costs each follower one round, and two more if the polls after it end."""
@@ -252,6 +258,8 @@ def _older_cluster(monkeypatch):
     monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", LONGEVITY_METADATA_VERSION - 1)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.usefixtures("_older_cluster")
 @scenario()
 async def test_only_leaders_serve_until_the_cluster_has_metadata_version_8(zones):

@@ -49,6 +49,8 @@ async def end_transaction(zones, producer_id, *, commits):
     await zones.at(LEADER, lambda: zones.replica(LEADER).append_marker(Marker(producer_id, 0, commits, 0)))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_t1_a_follower_holds_back_open_transactions_and_hides_aborted_ones(zones):
     consumer = Consumer(zones, has_session=True, committed_only=True).start()
@@ -183,6 +185,8 @@ async def test_a_consumer_that_loses_its_permission_is_refused_at_every_node(zon
     assert ["TOPIC_AUTHORIZATION_FAILED"] * 4 == outcomes
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_a_quota_applies_at_the_follower_that_serves(zones):
     quota = QuotaEntity(client_id="client"), {QuotaKey.CONSUMER_BYTE_RATE: 1_000.0}
@@ -238,6 +242,8 @@ async def test_after_a_recovery_a_returning_follower_serves_only_the_recovered_h
     assert [b"new"] == await first_records(zones, NEAR, END)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario(make=WholeInRacks)
 async def test_the_metric_and_the_balance_count_reads_at_the_node_that_serves_them(zones):
     cluster = zones.cluster

@@ -50,6 +50,7 @@ async def write(cluster, topic):
     client.close()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("listener", ["open", "SASL"])
 async def test_leaders_know_their_followers(tmp_path, listener):
     async with cluster_of(tmp_path, listener=listener) as cluster:
@@ -78,6 +79,7 @@ async def test_replication_survives_an_upgrade_in_any_order(tmp_path, monkeypatc
         await until(lambda: len(followers(cluster)) == 2 and followers(cluster) <= ALL_NODES)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("listener", ["open", "SASL"])
 async def test_every_node_of_a_secure_cluster_learns_the_progress_of_the_voters_from_their_leader(tmp_path, listener):
     async with cluster_of(tmp_path, "authorizer.class.name=StandardAuthorizer", listener=listener) as cluster:

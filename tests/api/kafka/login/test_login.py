@@ -31,6 +31,7 @@ async def is_closed(client):
     return await client.closed(timeout_s=5) == b""
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("mechanism", PASSWORD_MECHANISMS)
 async def test_a_user_logs_in_and_works(cluster, connect, mechanism):
     topic = await cluster.create("t")
@@ -45,6 +46,7 @@ async def test_a_user_logs_in_and_works(cluster, connect, mechanism):
     assert 1 == cluster.context.connections.total
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("mechanism", PASSWORD_MECHANISMS)
 async def test_wrong_password_and_unknown_user_get_the_same_answer(cluster, connect, mechanism):
     answers = []

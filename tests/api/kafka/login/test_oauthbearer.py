@@ -82,6 +82,7 @@ async def test_a_refused_token_is_answered_in_json_before_the_login_fails(client
     assert b"" == await client.closed()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "text",
     [b"", b"n,,", b"n,,\x01auth=Basic x\x01\x01", b"n,,\x01a=b\x01\x01", b"y,,\x01auth=Bearer x\x01\x01", b"\xff"],

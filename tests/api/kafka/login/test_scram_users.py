@@ -82,6 +82,8 @@ async def test_who_is_asked_for_twice_gets_an_error(admin):
     assert {"alice": ErrorCode.DUPLICATE_RESOURCE} == await describe(admin, "alice", "alice")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_each_user_is_changed_or_refused_alone(admin):
     unacceptable = ErrorCode.UNACCEPTABLE_CREDENTIAL
     changes = {
