@@ -1,6 +1,7 @@
 """`kraft topic`: create, list, describe, configure, grow and delete topics."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 import click
@@ -362,18 +363,24 @@ def add_partitions(*, name: str, partitions: int | None, added: int | None) -> N
 
 def _ordered_queues(client: HttpClient, topic: str) -> list[str]:
     """Name the ordered queues that read the topic, as far as the client may see them."""
-    api = client.api.using(retry=False)
-    try:
+    api, ordered, names = client.api.using(retry=False), [], []
+    with _optional_check():
         ordered = [row["share_group_id"] for row in api.list_share_groups()["data"] if row.get("is_ordered")]
-        return [
-            f"queue '{printable(name)}'"
-            for name in ordered
-            if any(row["topic_name"] == topic for row in api.get_share_group(name)["partitions"])
-        ]
-    except Failure as failure:  # the check must not keep an operator from adding partitions
+    for name in ordered:
+        with _optional_check():
+            if any(row["topic_name"] == topic for row in api.get_share_group(name)["partitions"]):
+                names.append(f"queue '{printable(name)}'")
+    return names
+
+
+@contextmanager
+def _optional_check() -> Iterator[None]:
+    """Let a failed check for ordered queues end with at most a notice, so that the partitions can still be added."""
+    try:
+        yield
+    except Failure as failure:
         if failure.exit_code is ExitCode.UNAVAILABLE:
             current().notice(f"Could not check whether an ordered queue reads the topic: {failure.message}")
-        return []
 
 
 def _start() -> tuple[Invocation, HttpClient]:

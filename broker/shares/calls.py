@@ -457,3 +457,4 @@ class CancelJob(BrokerCall[str | None], frozen=True, array_like=True):
     offset: int
     delivery_count: int
     operator: str
+    """The name of the operator's user, and its address."""

@@ -40,8 +40,8 @@ MESSAGES: Final = {
     RecordState.REJECTED: "a worker has rejected the record",
     RecordState.EXHAUSTED: "the record has used up its deliveries",
 }
-CANCELLED_BY: Final = "cancelled by "
-"""The beginning of the reason of a job that an operator has cancelled."""
+CANCELLED_BY: Final = "cancelled by User:"
+"""The beginning of the reason of a job that an operator has cancelled. The user's name follows."""
 _NUMBERS: Final = ("partition", "offset", "delivery.count")
 _NO_KEY_AND_VALUE: Final = varint(-1) * 2
 

@@ -27,6 +27,8 @@ KEYS_AT_ONCE: Final = 100
 KEYS_PER_SPAN: Final = 2
 BYTES_PER_SPAN: Final = 2_048
 """How many keys, or bytes of their batches, cost as much time to read as one span of a `Budget`."""
+QUICK_SPANS: Final = 50
+"""The work on keys that one queue may do in a loop over many queues that can't pause."""
 NO_JOBS: Final = JobCount(0, 0)
 
 
@@ -273,12 +275,13 @@ class JobFinder:
         self.core.drop(first, end)
         self.has_changed = True
 
-    def pass_gaps(self, wall_ms: int) -> None:
+    def pass_gaps(self, wall_ms: int, spans: int = QUICK_SPANS) -> None:
         """Finish the offsets without a job before the next available record, so that they do not count as lag.
 
-        In an ordered queue, also read keys and block jobs up to the next job that may run.
+        In an ordered queue, also read keys and block jobs up to the next job that may run, for at most `spans`.
         """
         core, reads_max, budget = self.core, self._begin(wall_ms), Budget(1, 0)
+        budget.spans = spans
         while self.failure is None and self.has_work():
             if self.log.read_count >= reads_max or budget.spans <= 0:
                 self.is_behind = core.order is not None

@@ -200,7 +200,7 @@ class ShareLeader:
             return sum(await collect(queue.has_urgent_job() for queue in queues))
         if not call.timeout_ms and queues and queues[0].settings.rate_per_s is not None:
             await queues[0].permits.fetch(queues, call.max_records, PERMIT_WAIT_S)
-        if (ready_count := sum(queue.has_work() for queue in queues)) or not call.timeout_ms:
+        if (ready_count := sum(queue.has_work() or queue.is_catching_up for queue in queues)) or not call.timeout_ms:
             return ready_count if self._context.has_version_5 else bool(ready_count)
         waiter = _HttpWaiter([queue for queue in queues if not queue.is_closed], call.max_records)
         timer = self._context.node.loop.call_later(call.timeout_ms / 1000, waiter.on_timeout)

@@ -24,7 +24,7 @@ from broker.groups.share.settings import Presets, ShareSettings
 from broker.groups.share.state import NOT_STARTED, HttpUse, Opened, RecordState, SavedShare, SharedPartition, ShareState
 from broker.replication.epoch_search import find_epoch_end
 from broker.replication.replica import Replica
-from broker.shares.budget import Budget
+from broker.shares.budget import SPANS_MAX, Budget
 from broker.shares.calls import HttpWorker, OpenShare, ShareProgress
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import Facts, Letter, Origin, letter_of, send_letters
@@ -130,6 +130,7 @@ class Queue:
         self._wake: asyncio.Handle | None = None
         self._offer = Timer(context.node.loop)
         self._has_read_failed = False
+        self._catching_up: asyncio.Task[None] | None = None
         self._copying: asyncio.Task[None] | None = None
         self.opening = context.tasks.start(self._open(openings), "opening of a queue")
         context.node.purgatory.watch(replica.high_watermark_key, self._on_log_change)
@@ -275,7 +276,7 @@ class Queue:
         had_order = self.core.order is not None
         self.core.set_order(is_ordered=self.settings.is_ordered)
         if self.settings.is_ordered and not had_order and self.core.unfinished_count > KEYS_AT_ONCE:
-            self._wait_for(self._context.tasks.start(self._catch_up(), "keys of a queue"))
+            self._begin_catching_up()
 
     def _settings(self) -> ShareSettings:
         return self._context.settings_of_group(self.group_id, self.presets)
@@ -367,7 +368,13 @@ class Queue:
 
     def has_urgent_job(self) -> bool:
         """Return whether the queue's topic is urgent, and has a job that needs nothing but a worker and a permit."""
-        return self.is_urgent and not self.settings.is_paused and self._has_records() and self.has_job()
+        is_active = self.is_urgent and not self.settings.is_paused
+        return is_active and (self.is_catching_up or (self._has_records() and self.has_job()))
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether the queue reads keys in the background. An acquire waits for that, so it may find jobs."""
+        return self.loading is not None and self.loading is self._catching_up and not self.settings.is_paused
 
     def has_job(self) -> bool:
         """Finish the offsets without a job, such as markers, and return whether a permit would still be of use."""
@@ -399,9 +406,13 @@ class Queue:
             self._has_read_failed = True
             self._context.node.loop.call_later(READ_PAUSE_S, self._resume)
         elif self._finder.is_behind:
-            self._wait_for(self._context.tasks.start(self._catch_up(), "keys of a queue"))
+            self._begin_catching_up()
         self._store_if_changed()
         return acquired
+
+    def _begin_catching_up(self) -> None:
+        self._catching_up = self._context.tasks.start(self._catch_up(), "keys of a queue")
+        self._wait_for(self._catching_up)
 
     async def _catch_up(self) -> None:
         """Read keys and block jobs until a job may run. All queues of the node take turns, with one step in each."""
@@ -409,7 +420,7 @@ class Queue:
             await self._context.wait_for_turn()
             if not self.is_open:
                 return
-            self._finder.pass_gaps(self._clock.wall_ms())
+            self._finder.pass_gaps(self._clock.wall_ms(), SPANS_MAX)
             self._store_if_changed()
             if not self._finder.is_behind:
                 return
@@ -667,7 +678,7 @@ class Queue:
         First finish the offsets that have left the log or never had a job, so that they do not count as lag.
         """
         core, jobs = self.core, self._finder
-        jobs.pass_gaps(self._clock.wall_ms())
+        jobs.pass_gaps(self._clock.wall_ms(), SPANS_MAX)
         self._store_if_changed()
         end_offset = max(self.replica.high_watermark, core.next_offset)
         oldest_ms = jobs.oldest_timestamp_ms()

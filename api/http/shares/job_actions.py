@@ -2,6 +2,7 @@
 
 The group's coordinator passes them on to the leaders (`broker/shares/job_actions.py`). A request names each job with
 the delivery count that the operator saw, so a second copy of the request changes nothing (P4).
+A retried dead letter counts from 0 again, so a copy that arrives even after that retry can act again.
 """
 
 from typing import Annotated, Final
@@ -122,7 +123,7 @@ async def post_cancel(received: GroupRequest, body: ChosenJob) -> None:
     The dead letter names the client, and can be retried. The route needs metadata version 9.
     """
     (partition,), identity = _by_partition(received, [body]), client_rights().identity
-    operator = f"{identity.principal} from {identity.host}"
+    operator = f"{identity.principal.removeprefix('User:')} from {identity.host}"
     call = CancelJob(received.group_id, partition, body.offset, body.delivery_count, operator)
     outcome, count = "unknown", 0
     try:

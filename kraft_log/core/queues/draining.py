@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kraft_log.core.session import CALLS
 
@@ -11,6 +11,9 @@ if TYPE_CHECKING:
 
     from kraft_log.api_types import SharePartitionData
     from kraft_log.core.session import Session
+
+ORDERED_JOBS_MAX: Final = 9_900
+"""The most unfinished jobs in a partition of an ordered queue, whatever its setting allows."""
 
 
 async def is_drained(session: Session, group_id: str, topics: Collection[str], *, only_ready: bool) -> bool:
@@ -36,7 +39,9 @@ async def _has_ready_jobs(session: Session, partition: SharePartitionData, setti
     blocked_count = partition.get("blocked_count") or 0  # a node of release 0.6.0 does not have the field
     unblocked_count = (partition["waiting_count"] or 0) - blocked_count
     # No new job is delivered while the jobs that can't run fill the partition's limit of unfinished jobs.
-    is_full = (partition["lag"] or 0) - unblocked_count >= int(settings["share.partition.max.record.locks"])
+    limit = int(settings["share.partition.max.record.locks"])
+    limit = min(limit, ORDERED_JOBS_MAX) if settings.get("share.order") == "key" else limit
+    is_full = (partition["lag"] or 0) - unblocked_count >= limit
     if not unblocked_count or is_full or settings.get("share.paused") == "true":
         return False
     if settings["share.isolation.level"] != "read_committed":

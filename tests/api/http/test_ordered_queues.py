@@ -10,8 +10,11 @@ from api.http.shares import job_actions
 from broker.health.conditions import Condition
 from broker.shares import leader
 from broker.shares.context import ShareContext
+from broker.shares.queue import RETRY_SLOTS
 from cli.jobs import job_actions as commands
 from cli.main import run
+from kraft_log.core.queues.draining import ORDERED_JOBS_MAX
+from metadata.group_configs import SHARE_UNFINISHED_MAX
 from tests.api.http.queues import HttpQueue, deliveries, values
 from tests.api.http.real_groups import C, group_cluster
 from tests.waiting import until
@@ -125,6 +128,23 @@ async def test_q9_a_long_line_is_read_in_steps_and_a_job_behind_it_is_found(node
         reopen(queue)
 
 
+async def test_a_request_without_a_timeout_gets_the_job_of_a_new_leader_that_still_reads_keys(nodes):
+    queue = await HttpQueue(nodes).create(partitions=3, share_order="key")
+    await queue.produce_keyed(*["a"] * 1_900)
+    await queue.acquire(1, **WAIT)
+    await queue.described(blocked_count=1_899)
+    await queue.produce_keyed("b")
+    await queue.acknowledge("renew", await queue.acquire(1, **WAIT))
+    reopen(queue)
+    assert ["a"] == values(await queue.acquire(1))
+
+
+async def test_the_client_knows_the_largest_limit_of_an_ordered_queue():
+    assert SHARE_UNFINISHED_MAX - RETRY_SLOTS == ORDERED_JOBS_MAX
+
+
+@pytest.mark.long
+@pytest.mark.ci
 async def test_health_and_a_metric_show_blocked_jobs_that_fill_the_limit(nodes, monkeypatch, kraft):
     queue = await ordered(nodes, "a1", "a2", "a3", "b1", share_partition_max_record_locks=3)
     await queue.acknowledge("release", await queue.acquire(**WAIT), delay_ms=HOUR_MS)
@@ -176,6 +196,14 @@ async def test_urgent_jobs_at_any_leader_go_before_other_jobs(nodes, rate):
         await urgent.produce("urgent", partition=partition)
     received = [value for _ in range(7) for value in values(await bulk.acquire(1, **both))]
     assert ["urgent"] * 6 + ["bulk"] == received
+
+
+async def test_a_busy_worker_gets_no_other_job_while_an_urgent_job_must_run_alone(nodes):
+    bulk, urgent = await HttpQueue(nodes).create("bulk"), await HttpQueue(nodes).create("urgent")
+    await bulk.configure(share_urgent_topics=urgent.name, share_delivery_count_limit=2, share_retry_delays_ms=0)
+    await bulk.acknowledge("release", await bulk.acquire(topics=[urgent.name], **WAIT))
+    response = (await bulk.ask(topics=[bulk.name, urgent.name], is_busy=True, **WAIT)).body
+    assert ([], True) == (response["records"], response["last_delivery_waits"])
 
 
 async def test_a_blocked_urgent_job_holds_no_other_job_back(nodes):
@@ -251,6 +279,8 @@ async def test_the_actions_wait_for_metadata_version_9(nodes, monkeypatch):
     assert "upgrade" in (await nodes("POST", f"{C}/share-groups/any/jobs:run-now", json={"jobs": []})).body["message"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_commands_run_and_cancel_jobs_and_name_the_state_of_any_other_job(nodes, kraft, monkeypatch):
     queue = await HttpQueue(nodes).create("a", "b", "c", partitions=2, share_retry_delays_ms=HOUR_MS)
     await queue.produce("d", "e", partition=1)
