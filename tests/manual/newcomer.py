@@ -7,7 +7,6 @@ beside other tests, and the process namespace ends every node and worker that th
 import fcntl
 import importlib.util
 import os
-import re
 import shutil
 import socket
 import struct
@@ -89,10 +88,8 @@ class Terminal:
         if block.language == "python":
             command = [os.environ.get(PYTHON_VARIABLE, sys.executable), "-c", block.text]
         else:
-            # The test would otherwise start the suite that it is a part of.
-            text = re.sub(r"(?m)^scripts/test\b.*$", "", block.text)
             save = "" if block.mark == "keeps running" else f"env -0 > {self._saved}"
-            command = ["bash", "-ae", "-o", "pipefail", "-c", f"{text}\n[ $? = 0 ]\n{save}"]
+            command = ["bash", "-ae", "-o", "pipefail", "-c", f"{block.text}\n[ $? = 0 ]\n{save}"]
         streams = (self._folder / f"{block.line}.out", self._folder / f"{block.line}.err")
         with streams[0].open("ab") as output, streams[1].open("ab") as errors:
             process = subprocess.Popen(
