@@ -1213,6 +1213,9 @@ class BrokerRates(TypedDict):
     """Bytes per second that clients have read. What followers copy does not count."""
     requests_per_s: float
     """Requests per second from clients, over Kafka's protocol and HTTP together."""
+    internal_records_in_per_s: NotRequired[float]
+    """The part of `records_in_per_s` that goes to internal topics. It needs metadata version 9, as do their bytes."""
+    internal_bytes_in_per_s: NotRequired[float]
 
 
 class BrokerRatesData(TypedDict):
@@ -1375,7 +1378,7 @@ class ConsumerGroupData(TypedDict):
 class QueueCounts(TypedDict):
     """The numbers of a share group's jobs by state.
 
-    `lag`, its parts and the three times are null while a partition's leader does not respond.
+    `lag`, its parts, the three times and the rates are null while a partition's leader does not respond.
     """
 
     lag: int | None
@@ -1396,6 +1399,10 @@ class QueueCounts(TypedDict):
 
     The time starts again when the job's partition gets a new leader.
     """
+    finished_per_s: float | None
+    """How many jobs a second were accepted, in about the last half minute. Null if a leader is older than 0.7.0."""
+    failed_per_s: float | None
+    """How many deliveries a second were released or rejected, or lost their lock, in the same time."""
     dead_count: int
     """How many dead letters wait for an operator, because they were neither retried nor discarded."""
     dropped_count: int
@@ -1983,6 +1990,10 @@ class SharePartitionData(TypedDict):
 
     The time starts again when the job's partition gets a new leader.
     """
+    finished_per_s: float | None
+    """How many jobs a second were accepted, in about the last half minute. Null if a leader is older than 0.7.0."""
+    failed_per_s: float | None
+    """How many deliveries a second were released or rejected, or lost their lock, in the same time."""
     dead_count: int
     """How many dead letters wait for an operator, because they were neither retried nor discarded."""
     dropped_count: int
@@ -2037,6 +2048,8 @@ class ShareGroupData(TypedDict):
     oldest_timestamp: int | None
     oldest_age_ms: int | None
     longest_run_ms: int | None
+    finished_per_s: float | None
+    failed_per_s: float | None
     dropped_count: int
     expired_count: int
     expired_count_min: int
@@ -2518,6 +2531,9 @@ class LagSample(TypedDict):
     timestamp: int
     """When the sample was taken, in milliseconds since 1970."""
     lag: int | None
+    finished_per_s: NotRequired[float]
+    """This and `failed_per_s` are a queue's rates, if its leaders have responded. They need metadata version 9."""
+    failed_per_s: NotRequired[float]
 
 
 class TopicLag(TypedDict):

@@ -14,6 +14,7 @@ from msgspec import Struct, field
 from broker.calls.messages import BrokerCall
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import HttpUse, Opened, SavedShare, SharedPartition
+from broker.shares.deliveries import JobRates
 
 SAVE_WAIT_S: Final = 10.0
 """How long a request waits for its state to be stored: enough for the election of another coordinator."""
@@ -128,6 +129,8 @@ class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
     """
     blocked_count: int = 0
     """The number of records that wait for an earlier record with their key. Release 0.6.0 does not send it."""
+    rates: JobRates | None = None
+    """None from a leader of release 0.6.0."""
 
 
 class InspectedShare(NamedTuple):

@@ -1,12 +1,14 @@
 """What the parts of share groups have in common: their tasks, and their calls to coordinators and leaders."""
 
 import asyncio
+from collections import defaultdict
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import Answer, BrokerCall
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
 from broker.node_context import NodeContext
+from broker.shares.deliveries import DeliveryTotals
 from broker.shares.tracebacks import Tracebacks
 from metadata.image import (
     CONTINUITY_METADATA_VERSION,
@@ -29,6 +31,8 @@ class ShareContext:
         self.calls = calls
         self.tasks = node.tasks.child()
         self.tracebacks = Tracebacks()
+        self.delivery_totals = defaultdict[tuple[str, str], DeliveryTotals](DeliveryTotals)
+        """The deliveries that have ended at this broker, by group and topic."""
         self._parsed: tuple[object, ShareSettings] | None = None
         """The last result of `settings_of_group`, with what it was made from."""
         self._turn = asyncio.Lock()

@@ -51,6 +51,7 @@ from broker.shares.calls import (
 )
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import append_letters, read_letters
+from broker.shares.deliveries import forget_unused
 from broker.shares.job_actions import cancel_job, run_jobs_now
 from broker.shares.job_log import KeptReads
 from broker.shares.job_reports import find_job, list_jobs
@@ -430,6 +431,8 @@ class ShareLeader:
             await pace.pause_if_due()
         self.troubles, self.findings = tuple(troubles[:QUEUES_NAMED_MAX]), findings[:QUEUES_NAMED_MAX]
         queues = [queue for group in self._groups.values() for queue in group.queues.values()]
+        used = {queue.core.deliveries.totals for queue in queues}
+        forget_unused(self._context.delivery_totals, used, self._context.node.image.topic_ids)
         await _look_ahead(queues, SWEEP_READS_MAX, pace)
 
     def close(self) -> None:

@@ -23,6 +23,7 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from broker.groups.share.state import RecordState, ShareState, StoredRange, Verdict
+from broker.shares.deliveries import Deliveries, DeliveryTotals, Outcome
 from broker.shares.key_order import KeyOrder
 
 NEVER_MS: Final = math.inf
@@ -32,6 +33,12 @@ BLOCKED: Final = RecordState.BLOCKED
 DELAYED: Final = RecordState.DELAYED
 REJECTED: Final = RecordState.REJECTED
 EXHAUSTED: Final = RecordState.EXHAUSTED
+_OUTCOMES: Final = {
+    Verdict.ACCEPT: Outcome.ACCEPTED,
+    Verdict.RELEASE: Outcome.RELEASED,
+    Verdict.REJECT: Outcome.REJECTED,
+    Verdict.GIVE_BACK: Outcome.GIVEN_BACK,
+}
 LOST_DELIVERIES_MAX: Final = 10
 """How often a record's lock may expire before its promised first renewal, until that counts as a delivery too.
 
@@ -144,11 +151,13 @@ class SharePartition:
     Offsets from `next_offset` on were never given out. Each lower offset is either in a run, or finished.
     """
 
-    def __init__(self, stored: ShareState, limits: Limits, now_ms: float, wall_ms: int = 0) -> None:
+    def __init__(
+        self, stored: ShareState, limits: Limits, now_ms: float, wall_ms: int = 0, totals: DeliveryTotals | None = None
+    ) -> None:
         """Load the stored state.
 
         Stored locks get their full duration again from `now_ms`, and delays go on. `wall_ms` is the same moment as
-        `now_ms`, on the wall clock.
+        `now_ms`, on the wall clock. The deliveries that end from now on are added to `totals`.
         """
         self.limits = limits
         self.epoch = stored.epoch
@@ -167,6 +176,7 @@ class SharePartition:
         """The time at which to call `expire`. No lock or delay ends before it, but the first may end later."""
         self.order: KeyOrder | None = None
         """The lines of the keys, if the group has `share.order=key`."""
+        self.deliveries = Deliveries(totals or DeliveryTotals(), now_ms)
         self._stored = stored
         self._runs: list[Run] = []
         self._firsts: list[int] = []
@@ -441,7 +451,7 @@ class SharePartition:
     def release_all(self, member_id: str, now_ms: float) -> bool:
         """Release all records that the member has locked, without a delay. Return whether it had any."""
         runs = [run for run in self._locked if run.lock is not None and run.lock.member_id == member_id]
-        self._release(runs, now_ms, 0)
+        self._settle(runs, Verdict.RELEASE, now_ms, 0)
         return bool(runs)
 
     def gives_up(self, offset: int, verdict: Verdict) -> bool:
@@ -450,6 +460,8 @@ class SharePartition:
         return verdict is Verdict.REJECT or (verdict is Verdict.RELEASE and is_last)
 
     def _settle(self, runs: list[Run], verdict: Verdict, now_ms: float, delay_ms: int | None) -> None:
+        if verdict is not Verdict.RENEW:
+            self._count_deliveries(runs, _OUTCOMES[verdict], now_ms)
         if verdict is Verdict.ACCEPT:
             self._remove(runs)
         elif verdict is Verdict.RELEASE:
@@ -465,6 +477,11 @@ class SharePartition:
                 run.is_stored = run.lock.member_id is None
                 self._changed[run.first] = run
                 self._set_due(run, now_ms + run.lock.duration_ms)
+
+    def _count_deliveries(self, runs: list[Run], outcome: Outcome, now_ms: float) -> None:
+        for run in runs:
+            if run.locked_ms != NEVER_MS:  # otherwise the records have not been sent to the worker
+                self.deliveries.add(outcome, run.end - run.first, now_ms - run.locked_ms)
 
     def _release(self, runs: list[Run], now_ms: float, delay_ms: int | None) -> None:
         """Make the runs available again after their delay, or give them up if they have used all their deliveries.
@@ -508,6 +525,7 @@ class SharePartition:
                 self._give_back([run])
             else:
                 unlocked.append(run)
+        self._count_deliveries(unlocked, Outcome.LOCK_EXPIRED, now_ms)
         self._release(unlocked, now_ms, 0)
         return bool(ended)
 

@@ -175,7 +175,8 @@ class Queue:
         replica = self.replica
         self.apply_settings()
         now_ms, wall_ms = self._clock.monotonic_ms(), self._clock.wall_ms()
-        core = SharePartition(state, self._limits(), now_ms, wall_ms)
+        totals = self._context.delivery_totals[self.group_id, replica.topic]
+        core = SharePartition(state, self._limits(), now_ms, wall_ms, totals)
         self._next_write = NextWrite(state, now_ms, wall_ms)
         if start_offset is not None:
             core.next_offset = start_offset
@@ -702,6 +703,7 @@ class Queue:
             http_workers=self.current_http_workers(),
             longest_run_ms=core.longest_run_ms(self._clock.monotonic_ms()),
             blocked_count=core.counts[BLOCKED],
+            rates=core.deliveries.measure_rates(self._clock.monotonic_ms()),
         )
 
     def current_http_workers(self) -> list[HttpWorker]:

@@ -32,6 +32,8 @@ class _Column(NamedTuple):
     heading: str
     text: Callable[[Row], str]
     to_right: bool = True
+    is_usually_zero: bool = False
+    """Whether the column is the first to be dropped from a table that is too wide, while it has only zeros."""
 
 
 class Space(NamedTuple):
@@ -107,11 +109,14 @@ QUEUES: Final = (
     _Column("WAITING", _of_queue(lambda queue: queue["waiting_count"])),
     _Column("ACQUIRED", _of_queue(lambda queue: queue["acquired_count"])),
     _Column("DELAYED", _of_queue(lambda queue: queue["delayed_count"])),
-    _Column("DEAD", _of_queue(lambda queue: queue["dead_count"])),
-    _Column("DROPPED", _of_queue(lambda queue: queue["dropped_count"])),
-    _Column("EXPIRED", _of_queue(lambda queue: queue["expired_count"])),
+    _Column("DEAD", _of_queue(lambda queue: queue["dead_count"]), is_usually_zero=True),
+    _Column("DROPPED", _of_queue(lambda queue: queue["dropped_count"]), is_usually_zero=True),
+    _Column("EXPIRED", _of_queue(lambda queue: queue["expired_count"]), is_usually_zero=True),
     _Column("OLDEST", _of_queue(lambda queue: queue["oldest_age_ms"], age)),
     _Column("WORKERS", _number("members_count")),
+    # A coordinator of release 0.6.0 does not send the rates.
+    _Column("FINISHED/S", lambda row: _number_text(row["queue"].get("finished_per_s"))),
+    _Column("FAILED/S", lambda row: _number_text(row["queue"].get("failed_per_s"))),
 )
 TOPICS: Final = (_Column("TOPIC", lambda row: row["topic_name"], to_right=False), *_TRAFFIC)
 
@@ -195,7 +200,7 @@ def _shares(space: int, wanted: Sequence[int]) -> list[int]:
 
 
 def _table(definition: Sequence[_Column], rows: Sequence[Row], rows_count: int, columns: int) -> list[str]:
-    """Return a table's heading and rows. If it is too wide, its last columns are dropped and its first is shortened."""
+    """Return a table's heading and rows. If it is too wide, columns are dropped and the first is shortened."""
     more = f" ({len(rows)} of {rows_count:,})" if rows_count > len(rows) else ""
     texts = [
         [column.heading + (more if index == 0 else "") for index, column in enumerate(definition)],
@@ -204,15 +209,22 @@ def _table(definition: Sequence[_Column], rows: Sequence[Row], rows_count: int, 
     widths = [max(width_of(line[index]) for line in texts) for index in range(len(definition))]
     name_min = min(widths[0], max(NAME_WIDTH_MIN, len(texts[0][0])))
     while len(widths) > 1 and name_min + sum(widths[1:]) + len(_GAP) * (len(widths) - 1) > columns:
-        widths.pop()
+        zeros = [
+            at for at, one in enumerate(definition) if one.is_usually_zero and all(one.text(row) == "0" for row in rows)
+        ]
+        index = zeros[-1] if zeros else len(widths) - 1
+        definition = [*definition[:index], *definition[index + 1 :]]
+        del widths[index]
+        for cells in texts:
+            del cells[index]
     widths[0] = min(widths[0], columns - sum(widths[1:]) - len(_GAP) * (len(widths) - 1))
     found = []
     for line, row in zip(texts, [None, *rows], strict=True):
-        cells = [
+        fitted = [
             cell.rjust(width) if column.to_right else fit(cell, width)
-            for column, cell, width in zip(definition, line, widths, strict=False)
+            for column, cell, width in zip(definition, line, widths, strict=True)
         ]
-        found.append(_coloured(_GAP.join(cells).rstrip(), row))
+        found.append(_coloured(_GAP.join(fitted).rstrip(), row))
     return found
 
 

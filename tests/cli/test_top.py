@@ -128,6 +128,23 @@ def test_a_report_fits_the_screen(space):
     assert space.rows < 20 or ["1", "offline"] in [line.split()[:2] for line in shown]
 
 
+def test_a_queue_shows_its_rates_in_80_columns_unless_it_has_lost_jobs():
+    def table(space, **counts):
+        zeros = {f"{name}_count": 0 for name in ("waiting", "acquired", "delayed", "dead", "dropped", "expired")}
+        lag = {"lag": 0, "lag_growth_per_s": None, "max_lag_topic_name": None, "type": "SHARE", "state": "EMPTY"}
+        group = {"consumer_group_id": "mail-senders", "members_count": 2, **lag}
+        traffic = dict.fromkeys(("records_in_per_s", "bytes_in_per_s", "bytes_out_per_s", "requests_per_s"))
+        report = {"reasons": [], "nodes": [], "topics": [], "topics_count": None, "groups_count": 1, **traffic}
+        report["groups"] = [group | {"queue": zeros | {"oldest_age_ms": None} | counts}]
+        return dict(zip(*map(str.split, lines(report, space=space)[-2:]), strict=True))
+
+    narrow = table(Space(80, 22), finished_per_s=1200.0, failed_per_s=0.5)
+    assert ("1,200", "0.5") == (narrow["FINISHED/S"], narrow["FAILED/S"])
+    assert "3" == table(Space(80, 22), dropped_count=3)["DROPPED"]
+    of_older_node = table(None)
+    assert ("0", "-") == (of_older_node["EXPIRED"], of_older_node["FINISHED/S"])
+
+
 def test_text_is_cut_by_the_columns_that_it_takes():
     assert ["ab..", "ab  ", "日..", "e\u0301   "] == [fit(text, 4) for text in ("abcde", "ab", "日本語", "e\u0301")]
     assert ["\x1b[31mab\x1b[0m", "日\x1b[0m"] == [clip("\x1b[31mabcd\x1b[0m", 2), clip("日本\x1b[0m", 3)]

@@ -2,7 +2,8 @@
 
 The history is in memory, so it begins again when a group gets another coordinator. Memory and work are bounded. Only
 the `SERIES_MAX` largest lags have a history. The time between two rounds of samples grows by one period for every
-`TOPICS_PER_PERIOD` topics, because the leaders are asked once for each topic.
+`TOPICS_PER_PERIOD` topics, because the leaders are asked once for each topic. A queue's samples also have its
+rates of finished and failed jobs.
 """
 
 from __future__ import annotations
@@ -15,7 +16,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from aiohttp import web
 
 from api.http.groups.group_lags import states_of
+from api.http.groups.queue_counts import rates_of
 from broker.groups.offsets import TopicPartition
+from broker.shares.deliveries import JobRates
 from broker.steps import Pace, runs, sort
 from broker.traffic_history import HOUR_MS
 from wire.errors import RefusedError
@@ -33,7 +36,8 @@ SERIES_MAX: Final = 2_000
 TOPICS_PER_PERIOD: Final = 200
 TOPICS_AT_ONCE: Final = 20
 UNKNOWN: Final = -1
-"""Stands for an unknown lag in a series, because an array of integers can't hold None."""
+"""Stands for an unknown value in a series, because an array of numbers can't hold None."""
+SAMPLE_LENGTH: Final = 4
 
 
 class GroupTopic(NamedTuple):
@@ -51,6 +55,7 @@ class GroupProgress(NamedTuple):
     """The members that read the topic now."""
     queue_lag: int | None = None
     """For a share group, which has no committed offsets: its lag on the topic, as its coordinator has last seen it."""
+    queue_rates: JobRates | None = None
 
 
 class LagHistory:
@@ -58,30 +63,39 @@ class LagHistory:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._series: dict[GroupTopic, array[int]] = {}
-        """The samples of each group and topic, as a flat array of time, lag, time, lag and so on, the oldest first."""
+        self._series: dict[GroupTopic, array[float]] = {}
+        """The samples of each group and topic, the oldest first, as a flat array of time, lag and the two rates."""
         self.last_lags: Mapping[GroupTopic, int | None] = {}
         """All lags of the last round of samples, including the lags that are too small to have a history."""
         self.sampling = context.tasks.start(self._sample_regularly(), "lag history")
 
-    def samples(self, key: GroupTopic, *, since_ms: int) -> list[tuple[int, int | None]]:
-        """Return the samples (time, lag) of a group and topic after `since_ms`, the oldest first."""
+    def samples(self, key: GroupTopic, *, since_ms: int) -> list[tuple[int, int | None, JobRates | None]]:
+        """Return the samples (time, lag, rates) of a group and topic after `since_ms`, the oldest first."""
         series = self._series.get(key, ())
-        pairs = zip(series[::2], series[1::2], strict=True)
-        return [(at_ms, None if lag == UNKNOWN else lag) for at_ms, lag in pairs if at_ms > since_ms]
+        rows = zip(*(series[start::SAMPLE_LENGTH] for start in range(SAMPLE_LENGTH)), strict=True)
+        return [
+            (
+                int(at_ms),
+                None if lag == UNKNOWN else int(lag),
+                None if failed == UNKNOWN else JobRates(finished, failed),
+            )
+            for at_ms, lag, finished, failed in rows
+            if at_ms > since_ms
+        ]
 
     async def take_samples(self, at_ms: int) -> None:
         """Add the current lags to the history. Raises RefusedError while a coordinator loads."""
         groups = await self._context.node.groups.groups(lambda _: True)
-        lags = await read_lags(self._context, await progress_of(self._context, groups, lambda _: True))
+        progress = await progress_of(self._context, groups, lambda _: True)
+        lags = await read_lags(self._context, progress)
         largest = await sort(lags, key=lambda key: (-(lags[key] or 0), key not in self._series))
         kept, pace = {}, Pace()
         for key in largest[:SERIES_MAX]:
-            series = kept[key] = self._series.get(key) or array("q")
+            series = kept[key] = self._series.get(key) or array("d")
             lag = lags[key]
-            series.extend((at_ms, UNKNOWN if lag is None else lag))
+            series.extend((at_ms, UNKNOWN if lag is None else lag, *(progress[key].queue_rates or (UNKNOWN, UNKNOWN))))
             while series[0] <= at_ms - HOUR_MS:
-                del series[:2]
+                del series[:SAMPLE_LENGTH]
             await pace.pause_if_due()
         self._series, self.last_lags = kept, lags
 
@@ -108,8 +122,10 @@ async def progress_of(
     coordinator = context.node.shares.running_coordinator
     watched = {} if coordinator is None else {group.group_id: views for _, group, views in coordinator.watched}
     for group in groups:
-        queue_lags = _queue_lags(watched.get(group.group_id, ()))
-        readers: dict[str, set[str]] = {name: set() for name in (*group.offsets.by_topic, *queue_lags)}
+        queues: dict[str, list[PartitionView]] = {}
+        for view in watched.get(group.group_id, ()):
+            queues.setdefault(view.state.topic_name, []).append(view)
+        readers: dict[str, set[str]] = {name: set() for name in (*group.offsets.by_topic, *queues)}
         for member in list(group.members):
             for assigned in group.assignment_of(member.member_id):
                 readers.setdefault(assigned.topic, set()).add(member.member_id)
@@ -118,20 +134,16 @@ async def progress_of(
             if (topic := image.topic(name)) is not None and is_wanted(name):
                 committed = group.offsets.by_topic.get(name, {})
                 offsets = {index: one.offset for index, one in committed.items() if index < len(topic.partitions)}
-                found[GroupTopic(group.group_id, name)] = GroupProgress(
-                    group, offsets, member_ids, queue_lags.get(name)
-                )
+                of_queue = (_queue_lag(queues[name]), rates_of(queues[name])) if name in queues else (None, None)
+                found[GroupTopic(group.group_id, name)] = GroupProgress(group, offsets, member_ids, *of_queue)
             await pace.pause_if_due()
     return found
 
 
-def _queue_lags(views: Iterable[PartitionView]) -> dict[str, int | None]:
-    """Return a share group's lag on each topic. A topic's lag is None if one of its leaders has not answered."""
-    lags: dict[str, int | None] = {}
-    for view in views:
-        lag = lags.get(view.state.topic_name, 0)
-        lags[view.state.topic_name] = None if lag is None or view.progress is None else lag + view.progress.lag
-    return lags
+def _queue_lag(views: list[PartitionView]) -> int | None:
+    """Return a share group's lag in these partitions, or None if one of their leaders has not answered."""
+    lags = [view.progress.lag for view in views if view.progress is not None]
+    return sum(lags) if len(lags) == len(views) else None
 
 
 async def read_lags(context: Context, progress: Mapping[GroupTopic, GroupProgress]) -> dict[GroupTopic, int | None]:

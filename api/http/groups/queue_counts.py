@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer
 from api.http.protocol.group_errors import share_errors
+from broker.shares.deliveries import JobRates
 from metadata.access.acls import ResourceType
 
 if TYPE_CHECKING:
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 class QueueCounts(Answer):
     """The numbers of a share group's jobs by state.
 
-    `lag`, its parts and the three times are null while a partition's leader does not respond.
+    `lag`, its parts, the three times and the rates are null while a partition's leader does not respond.
     """
 
     lag: int | None
@@ -40,6 +41,10 @@ class QueueCounts(Answer):
 
     The time starts again when the job's partition gets a new leader.
     """
+    finished_per_s: float | None
+    """How many jobs a second were accepted, in about the last half minute. Null if a leader is older than 0.7.0."""
+    failed_per_s: float | None
+    """How many deliveries a second were released or rejected, or lost their lock, in the same time."""
     dead_count: int
     """How many dead letters wait for an operator, because they were neither retried nor discarded."""
     dropped_count: int
@@ -66,6 +71,18 @@ async def visible_views(context: Context, group_id: str) -> list[PartitionView]:
     return [one for one in views if client_rights().may_see(ResourceType.TOPIC, one.state.topic_name)]
 
 
+def rates_of(views: Sequence[PartitionView]) -> JobRates | None:
+    """Add up the rates of these partitions, or return None if the leader of one has not reported its rates."""
+    finished_per_s = failed_per_s = 0.0
+    for view in views:
+        if view.progress is not None and (rates := view.progress.rates) is not None:
+            finished_per_s += rates.finished_per_s
+            failed_per_s += rates.failed_per_s
+        elif view.is_started:
+            return None
+    return JobRates(round(finished_per_s, 3), round(failed_per_s, 3))
+
+
 def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
     """Add up the job counts of these partitions. A partition in which the group has not started has no jobs."""
     known = [one.progress for one in views if one.progress is not None]
@@ -76,6 +93,7 @@ def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
     delayed, dying = sum(one.delayed_count for one in known), sum(one.dying_count for one in known)
     oldest_ms = min((one.oldest_ms for one in known if one.oldest_ms is not None and one.oldest_ms >= 0), default=None)
     longest_run_ms = max((one.longest_run_ms for one in known if one.longest_run_ms is not None), default=None)
+    finished_per_s, failed_per_s = rates_of(views) or (None, None)
     return QueueCounts(
         lag=lag if is_whole else None,
         waiting_count=lag - acquired - delayed - dying if is_whole else None,
@@ -86,6 +104,8 @@ def counts_of(views: Sequence[PartitionView], now_ms: int) -> QueueCounts:
         oldest_timestamp=oldest_ms if is_whole else None,
         oldest_age_ms=max(0, now_ms - oldest_ms) if is_whole and oldest_ms is not None else None,
         longest_run_ms=longest_run_ms if is_whole else None,
+        finished_per_s=finished_per_s,
+        failed_per_s=failed_per_s,
         dead_count=sum(one.dead_count for one in ended),
         dropped_count=sum(one.dropped_count for one in ended),
         expired_count=sum(one.expired_count for one in ended),

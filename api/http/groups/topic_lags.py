@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 import msgspec
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import SEE_LAGS
 from api.http.access.rights import client_rights
@@ -25,6 +25,7 @@ from api.http.routing.path_templates import CLUSTER
 from api.http.routing.paths import is_forwarded
 from api.http.routing.resources import Links
 from broker.groups.host import OFFSETS_TOPIC
+from broker.shares.deliveries import JobRates
 from broker.steps import collect, sort
 from broker.traffic_history import HOUR_MS
 from metadata.access.acls import ResourceType
@@ -51,6 +52,9 @@ class LagSample(Answer, gc=False):
     timestamp: int
     """When the sample was taken, in milliseconds since 1970."""
     lag: int | None
+    finished_per_s: float | UnsetType = UNSET
+    """This and `failed_per_s` are a queue's rates, if its leaders have responded. They need metadata version 9."""
+    failed_per_s: float | UnsetType = UNSET
 
 
 class TopicLag(Answer):
@@ -141,15 +145,22 @@ async def _local_lags(request: web.Request, query: LagsQuery) -> _Found:
     lags = await read_lags(context, progress) if is_quick else history.last_lags
     largest = await sort(progress, key=lambda key: (-(lags.get(key) or 0), key))
     since_ms = context.node.clock.wall_ms() - 1000 * query.seconds
+    # A node of release 0.6.0 can't decode samples that have rates.
+    has_rates = context.node.shares.context.has_version_9
     data = await collect(
-        _topic_lag(key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms))
+        _topic_lag(key, progress[key], lags.get(key), history.samples(key, since_ms=since_ms), has_rates=has_rates)
         for key in largest[: query.limit]
     )
     return _Found(data, len(progress))
 
 
 def _topic_lag(
-    key: GroupTopic, progress: GroupProgress, lag: int | None, samples: list[tuple[int, int | None]]
+    key: GroupTopic,
+    progress: GroupProgress,
+    lag: int | None,
+    samples: list[tuple[int, int | None, JobRates | None]],
+    *,
+    has_rates: bool,
 ) -> TopicLag:
     return TopicLag(
         consumer_group_id=key.group_id,
@@ -157,5 +168,8 @@ def _topic_lag(
         state=progress.group.state.name,
         members_count=len(progress.member_ids),
         lag=lag,
-        samples=[LagSample(timestamp=at_ms, lag=then) for at_ms, then in samples],
+        samples=[
+            LagSample(timestamp=at_ms, lag=then, **(rates._asdict() if rates and has_rates else {}))
+            for at_ms, then, rates in samples
+        ],
     )

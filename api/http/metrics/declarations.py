@@ -22,6 +22,7 @@ class Metric(NamedTuple):
     """The section of the manual that says more, if there is one."""
 
 
+_OF_QUEUE: Final = ("sharegroup", "topic")
 BY_SUBJECT: Final = {
     "Health": [
         Metric(
@@ -218,42 +219,46 @@ BY_SUBJECT: Final = {
         ),
     ],
     "Queues": [
-        Metric(
-            "kraft_share_group_lag",
-            Kind.GAUGE,
-            "Records that the share group has not finished.",
-            ["sharegroup", "topic"],
-        ),
+        Metric("kraft_share_group_lag", Kind.GAUGE, "Records that the share group has not finished.", _OF_QUEUE),
         Metric(
             "kraft_share_group_jobs",
             Kind.GAUGE,
-            "Unfinished records by state: waiting, acquired, delayed or dying.",
+            "Unfinished records by state: waiting, acquired (running), delayed or dying.",
             ["sharegroup", "topic", "state"],
         ),
         Metric(
             "kraft_share_group_blocked_jobs",
             Kind.GAUGE,
             "The waiting jobs that wait for an earlier job with their key.",
-            ["sharegroup", "topic"],
+            _OF_QUEUE,
         ),
         Metric(
             "kraft_share_group_oldest_job_age_seconds",
             Kind.GAUGE,
             "The age of the first unfinished record; 0 without one.",
-            ["sharegroup", "topic"],
+            _OF_QUEUE,
         ),
         Metric(
-            "kraft_share_group_paused",
-            Kind.GAUGE,
-            "1 while the share group is paused, and otherwise 0.",
-            ["sharegroup", "topic"],
+            "kraft_share_group_paused", Kind.GAUGE, "1 while the share group is paused, and otherwise 0.", _OF_QUEUE
         ),
         Metric(
             "kraft_share_group_retention_seconds",
             Kind.GAUGE,
             "For a paused share group, how long the topic keeps a job. Absent if the topic is compacted or has "
             "`retention.bytes`, because a job may then be removed at any age.",
-            ["sharegroup", "topic"],
+            _OF_QUEUE,
+        ),
+        Metric(
+            "kraft_share_group_deliveries_total",
+            Kind.COUNTER,
+            "Deliveries that ended at this leader: accepted, released, rejected, lock_expired or given_back.",
+            ["sharegroup", "topic", "outcome"],
+        ),
+        Metric(
+            "kraft_share_group_delivery_seconds",
+            Kind.HISTOGRAM,
+            "The time from a job's lock, or a change of leader, to its outcome.",
+            _OF_QUEUE,
         ),
         Metric(
             "kraft_share_group_failed_jobs_total",
@@ -265,7 +270,7 @@ BY_SUBJECT: Final = {
             "kraft_share_group_dead_letters",
             Kind.GAUGE,
             "Dead letters that were neither retried nor discarded.",
-            ["sharegroup", "topic"],
+            _OF_QUEUE,
         ),
         Metric(
             "kraft_share_group_topics_omitted",

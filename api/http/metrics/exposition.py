@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from enum import Enum
-from math import inf
 from typing import TYPE_CHECKING, Final
 
 from api.http.metrics.declarations import METRICS
@@ -58,11 +57,15 @@ class Family:
         self._pieces.append("".join(lines))
 
     def add_histogram(self, durations: Histogram) -> Family:
-        """Add the series of a histogram: its cumulative buckets, its count and its sum."""
-        counts = list(durations.cumulative())
-        for bound_s, count in zip((*BOUNDS_S, inf), counts, strict=True):
-            self._pieces.append(f'{self._name}_bucket{{le="{"+Inf" if bound_s == inf else bound_s}"}} {count}\n')
-        self._pieces.append(f"{self._name}_count {counts[-1]}\n{self._name}_sum {durations.sum_s}\n")
+        """Add the series of a histogram with the usual bounds."""
+        return self.add_buckets(BOUNDS_S, list(durations.cumulative()), durations.sum_s)
+
+    def add_buckets(self, bounds_s: Sequence[float], counts: Sequence[int], sum_s: float, labels: str = "") -> Family:
+        """Add the series of a histogram. `counts` are cumulative, and end with the bucket that has no bound."""
+        name, start = self._name, f"{labels[:-1]}," if labels else "{"
+        buckets = zip((*bounds_s, "+Inf"), counts, strict=True)
+        lines = "".join(f'{name}_bucket{start}le="{bound_s}"}} {count}\n' for bound_s, count in buckets)
+        self._pieces.append(f"{lines}{name}_count{labels} {counts[-1]}\n{name}_sum{labels} {sum_s}\n")
         return self
 
     def text(self, form: Format) -> Iterable[str]:

@@ -1,17 +1,19 @@
-"""Metrics of the jobs of the share groups that this node coordinates, by group and topic.
+"""Metrics of the jobs of share groups, by group and topic.
 
-The numbers are those that the partitions' leaders have last reported. Only the first `SERIES_MAX` pairs of group and
-topic have series, and `kraft_share_group_topics_omitted` counts the others.
+A group's coordinator reports the jobs, as the partitions' leaders have last counted them. Each leader reports its own
+deliveries. Only the first `SERIES_MAX` pairs of group and topic have series of each kind, and
+`kraft_share_group_topics_omitted` counts the others.
 """
 
 from __future__ import annotations
 
 import math
-from itertools import groupby
+from itertools import accumulate, groupby, islice
 from typing import TYPE_CHECKING, Final
 
 from api.http.groups.queue_counts import counts_of
 from api.http.metrics.exposition import Family, labels_of
+from broker.shares.deliveries import BOUNDS_S, PAIRS_MAX, Outcome
 from metadata.group_configs import is_paused
 from metadata.topic_configs import in_force
 
@@ -19,7 +21,7 @@ if TYPE_CHECKING:
     from broker.node import Node
     from broker.steps import Pace
 
-SERIES_MAX: Final = 1_000
+SERIES_MAX: Final = PAIRS_MAX
 
 
 async def share_families(node: Node, pace: Pace) -> list[Family]:
@@ -60,8 +62,18 @@ async def share_families(node: Node, pace: Pace) -> list[Family]:
             age.add((counts.oldest_age_ms or 0) / 1000, labels_of(**names))
             for state in ("waiting", "acquired", "delayed", "dying"):
                 jobs.add(getattr(counts, f"{state}_count"), labels_of(**names, state=state))
-    omitted.add(omitted_count)
-    return [lag, jobs, blocked, age, paused, retention, lost, letters, omitted]
+    omitted.add(max(omitted_count, len(node.shares.context.delivery_totals) - SERIES_MAX))
+    return [lag, jobs, blocked, age, paused, retention, lost, letters, omitted, *await _delivery_families(node, pace)]
+
+
+async def _delivery_families(node: Node, pace: Pace) -> list[Family]:
+    outcomes, durations = Family("kraft_share_group_deliveries_total"), Family("kraft_share_group_delivery_seconds")
+    for (group_id, topic), totals in list(islice(node.shares.context.delivery_totals.items(), SERIES_MAX)):
+        await pace.pause_if_due()
+        names = {"sharegroup": group_id, "topic": topic}
+        outcomes.add_column([labels_of(**names, outcome=one.name.lower()) for one in Outcome], totals.by_outcome)
+        durations.add_buckets(BOUNDS_S, list(accumulate(totals.by_duration)), totals.sum_s, labels_of(**names))
+    return [outcomes, durations]
 
 
 def _retention_s(node: Node, name: str) -> float | None:

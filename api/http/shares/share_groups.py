@@ -88,6 +88,8 @@ class ShareGroupData(ShareGroupEntry, tag="KraftShareGroup"):
     oldest_timestamp: int | None
     oldest_age_ms: int | None
     longest_run_ms: int | None
+    finished_per_s: float | None
+    failed_per_s: float | None
     dead_count: int
     dropped_count: int
     expired_count: int

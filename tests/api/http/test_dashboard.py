@@ -8,6 +8,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
 from api.http.metrics import group_series
 from tests.api.http.prometheus import Dashboard, Prometheus
+from tests.api.http.queues import HttpQueue
 from tests.api.http.real_groups import group_cluster
 from tests.programs import skip_without
 
@@ -33,6 +34,8 @@ async def test_every_panel_shows_data_and_alerts_fire_when_a_node_is_gone(tmp_pa
     monkeypatch.setattr(group_series, "PAUSE_S", 0.05)
     async with group_cluster(tmp_path) as api:
         await api.ready("orders", 3, replicas=3)
+        queue = await HttpQueue(api).create("job")
+        await queue.acknowledge("accept", await queue.acquire(timeout=30_000))
         targets = {f"127.0.0.1:{one.http.port}": {} for one in api.cluster.nodes}
         working = asyncio.create_task(work(api.cluster.bootstrap))
         async with Prometheus(tmp_path, targets, rules=[RULES]) as prometheus:

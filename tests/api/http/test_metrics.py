@@ -10,10 +10,13 @@ import pytest
 from aiohttp.http_writer import StreamWriter
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
-from api.http.metrics import group_series, partition_series
+from api.http.groups.lag_history import LAG_HISTORY
+from api.http.metrics import group_series, partition_series, share_series
 from api.http.metrics import scrape as scraping
 from api.http.metrics.exposition import Family, labels_of
 from broker.replication import replica_role
+from broker.shares.context import ShareContext
+from tests.api.http.queues import HttpQueue
 from tests.api.http.real_groups import group_cluster
 from tests.api.http.scrapes import Scraped
 from tests.waiting import until
@@ -217,6 +220,36 @@ async def test_syncs_and_changes_of_metadata_are_timed(api):
             await asyncio.sleep(0.05)  # sleeps: a node is not notified when another one learns who leads
             found = await Scraped.all(api, headers=PROMETHEUS)
     assert 1 == found.sum("kafka_server_raftmetrics_current_state", current_state="leader")
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_deliveries_are_counted_by_their_leader_also_after_the_queue_has_reopened(api, monkeypatch):
+    queue = await HttpQueue(api).create(*"abcd")
+    jobs = await queue.acquire(3, timeout=30_000)
+    await queue.acknowledge("accept", jobs[:2])
+    await queue.acknowledge("reject", jobs[2:])
+    described = await queue.described(dead_count=1, node=2)
+    assert 0 < described["failed_per_s"] == pytest.approx(described["finished_per_s"] / 2, abs=0.001)
+    coordinator = api.cluster.members[api.coordinator(queue.name)]
+    await coordinator.node.shares.coordinator.watch()
+    await coordinator.http._app[LAG_HISTORY].take_samples(coordinator.node.clock.wall_ms())
+    (lag,) = (await api("GET", f"/v3/clusters/-/consumer-lags?group={queue.name}&seconds=60")).body["data"]
+    assert 0 < lag["samples"][-1]["failed_per_s"] < lag["samples"][-1]["finished_per_s"]
+    with monkeypatch.context() as before_upgrade:  # a node of release 0.6.0 refuses samples with unknown fields
+        before_upgrade.setattr(ShareContext, "has_version_9", False)
+        (lag,) = (await api("GET", f"/v3/clusters/-/consumer-lags?group={queue.name}&seconds=60")).body["data"]
+    assert {"timestamp", "lag"} == lag["samples"][-1].keys()
+
+    queue.at_leader().close_as_follower()
+    await api.cluster.leader(queue.topic).node.shares.leader.sweep()
+    await queue.acknowledge("accept", await queue.acquire(timeout=30_000))
+    found, names = await Scraped.all(api, headers=PROMETHEUS), {"sharegroup": queue.name, "topic": queue.name}
+    expected = {"accepted": 3, "released": 0, "rejected": 1, "lock_expired": 0, "given_back": 0}
+    assert expected == {one: found.sum("kraft_share_group_deliveries_total", outcome=one, **names) for one in expected}
+    assert 4 == found.sum("kraft_share_group_delivery_seconds_bucket", le="+Inf", **names)
+    monkeypatch.setattr(share_series, "SERIES_MAX", 0)
+    assert None is (await Scraped.all(api)).sum("kraft_share_group_deliveries_total")
 
 
 async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
