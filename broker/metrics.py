@@ -193,6 +193,14 @@ class BrokerCounts:
             self._deleted.add(self._topics.pop(name))
         return self._topics
 
+    def internal(self, is_internal: Callable[[str], bool]) -> TopicCounts:
+        """Return the sums over the internal topics, whose names all begin with two underscores."""
+        sums = TopicCounts()
+        for name, counts in self._topics.items():
+            if name[:2] == "__" and is_internal(name):
+                sums.add(counts)
+        return sums
+
     def total(self, name: str) -> int:
         """Return the sum of the `TopicCounts` attribute `name` over all topics, including deleted topics."""
         read = attrgetter(name)

@@ -51,6 +51,9 @@ class Span(NamedTuple):
     bytes_out: int
     requests: int
     """The number of requests from clients, over Kafka's protocol and HTTP."""
+    internal_records_in: int
+    """The part of `records_in` that was written to internal topics."""
+    internal_bytes_in: int
 
 
 class TopicsSpan(NamedTuple):
@@ -75,12 +78,20 @@ class _Mark(NamedTuple):
 
 
 class TrafficHistory:
-    def __init__(self, counts: BrokerCounts, clock: Clock, *, existing_topics: Callable[[], Container[str]]) -> None:
+    def __init__(
+        self,
+        counts: BrokerCounts,
+        clock: Clock,
+        *,
+        existing_topics: Callable[[], Container[str]],
+        is_internal: Callable[[str], bool],
+    ) -> None:
         self.spans: Final = deque[Span](maxlen=HOUR_MS // SPAN_MS)
         self.minutes: Final = deque[TopicsSpan](maxlen=HOUR_MS // (SPAN_MS * MARK_SPANS * MINUTE_MARKS))
         self._counts = counts
         self._clock = clock
         self._existing_topics = existing_topics
+        self._is_internal = is_internal
         self._read_ms = clock.monotonic_ms()
         self._totals = self._read_totals()
         self._marks: Final = deque([_Mark(self._read_ms, {})], maxlen=MINUTE_MARKS + 1)
@@ -117,9 +128,10 @@ class TrafficHistory:
         mark = self._marks[max(0, len(self._marks) - 2)]
         return _between(mark, await self._read_topics(), self._clock.wall_ms())
 
-    def _read_totals(self) -> tuple[int, int, int, int]:
-        total = self._counts.total
-        return total("messages_in"), total("bytes_in"), total("bytes_out"), self._counts.client_requests
+    def _read_totals(self) -> tuple[int, ...]:
+        total, internal = self._counts.total, self._counts.internal(self._is_internal)
+        traffic = total("messages_in"), total("bytes_in"), total("bytes_out")
+        return *traffic, self._counts.client_requests, internal.messages_in, internal.bytes_in
 
     async def _read_topics(self) -> _Mark:
         at_ms, last = self._clock.monotonic_ms(), self._marks[-1].topics

@@ -30,8 +30,16 @@ async def test_a_span_has_what_happened_since_the_last_one(broker):
     await broker.history.pass_spans()
     broker.counts.topic("orders").bytes_out += 7
     await broker.history.pass_spans()
-    assert [(5_000, 10, 1_000, 0, 3), (5_000, 0, 0, 7, 0)] == [span[1:] for span in broker.history.recent_spans(60)]
+    assert [(5_000, 10, 1_000, 0, 3), (5_000, 0, 0, 7, 0)] == [span[1:6] for span in broker.history.recent_spans(60)]
     assert 1 == len(broker.history.recent_spans(5))
+
+
+async def test_internal_topics_are_counted_apart_whatever_users_call_theirs(broker):
+    broker.write("__consumer_offsets", 25, 300)
+    broker.write("__mine", 2)
+    await broker.history.pass_spans()
+    (span,) = broker.history.spans
+    assert (27, 25, 300) == (span.records_in, span.internal_records_in, span.internal_bytes_in)
 
 
 async def test_memory_is_bounded_by_an_hour(broker):

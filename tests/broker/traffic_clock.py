@@ -1,6 +1,7 @@
 """A broker's traffic history by a clock that the test moves."""
 
 from broker.traffic_history import SPAN_MS, TrafficHistory
+from metadata.topic_names import INTERNAL_TOPICS
 
 MINUTE_SPANS = 60_000 // SPAN_MS
 
@@ -21,7 +22,7 @@ class HandClock:
 class HandHistory(TrafficHistory):
     def __init__(self, counts, *, existing_topics):
         self.clock = HandClock()
-        super().__init__(counts, self.clock, existing_topics=existing_topics)
+        super().__init__(counts, self.clock, existing_topics=existing_topics, is_internal=INTERNAL_TOPICS.__contains__)
 
     async def pass_spans(self, count=1):
         for _ in range(count):

@@ -7,7 +7,7 @@ from typing import Annotated, Final
 
 import msgspec
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import DESCRIBE_CLUSTER
 from api.http.forwarding.other_brokers import ask, check_receiver, read_each
@@ -18,7 +18,7 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import BROKER, CLUSTER
 from api.http.routing.resources import Links
 from broker.traffic_history import Span
-from metadata.image import Broker
+from metadata.image import METADATA_V9, Broker
 
 HOUR_S: Final = 3_600
 SHORTEST_MS: Final = 1_000
@@ -42,6 +42,9 @@ class BrokerRates(Answer):
     """Bytes per second that clients have read. What followers copy does not count."""
     requests_per_s: float
     """Requests per second from clients, over Kafka's protocol and HTTP together."""
+    internal_records_in_per_s: float | UnsetType = UNSET
+    """The part of `records_in_per_s` that goes to internal topics. It needs metadata version 9, as do their bytes."""
+    internal_bytes_in_per_s: float | UnsetType = UNSET
 
 
 class BrokerRatesData(Resource, tag="KraftBrokerRates"):
@@ -97,17 +100,20 @@ def _resource(links: Links, broker: Broker, rates: _Answered | None) -> BrokerRa
 
 async def _rates_of(context: Context, broker: Broker, seconds: int) -> _Answered:
     if broker.broker_id == context.node.broker_id:
-        samples = [_rates(span) for span in context.node.traffic.recent_spans(seconds)]
+        has_internal = context.node.image.cluster_metadata_version >= METADATA_V9  # older nodes refuse the fields
+        samples = [_rates(span, has_internal=has_internal) for span in context.node.traffic.recent_spans(seconds)]
         return _Answered(samples, round(100 * context.node.load.busy_share(), 1))
     path = f"/brokers/{broker.broker_id}/rates"
     return await ask(context, broker, path, _decoder, {"seconds": str(seconds)})
 
 
-def _rates(span: Span) -> BrokerRates:
+def _rates(span: Span, *, has_internal: bool) -> BrokerRates:
     return BrokerRates(
         timestamp=span.ended_ms,
         records_in_per_s=per_second(span.records_in, span.duration_ms),
         bytes_in_per_s=per_second(span.bytes_in, span.duration_ms),
         bytes_out_per_s=per_second(span.bytes_out, span.duration_ms),
         requests_per_s=per_second(span.requests, span.duration_ms),
+        internal_records_in_per_s=per_second(span.internal_records_in, span.duration_ms) if has_internal else UNSET,
+        internal_bytes_in_per_s=per_second(span.internal_bytes_in, span.duration_ms) if has_internal else UNSET,
     )

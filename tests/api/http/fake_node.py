@@ -268,7 +268,9 @@ class FakeNode:
         self.passwords = Passwords(lambda: self.image.access, threads=cluster.threads)
         self.tokens = None
         self.counts = BrokerCounts()
-        self.traffic = TrafficHistory(self.counts, SystemClock(), existing_topics=lambda: self.image.topic_ids)
+        self.traffic = TrafficHistory(
+            self.counts, SystemClock(), existing_topics=lambda: self.image.topic_ids, is_internal=lambda _: False
+        )
         self.quorum = FakeQuorum()
         self.purgatory = None
         self.is_in_service = True
