@@ -7,18 +7,12 @@ from urllib.parse import quote
 import pytest
 from playwright.async_api import expect
 
+from tests.browser.controls import ask, button, figure
 from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 C = "/v3/clusters/-"
-
-
-def ask(cluster, method, path, body=None):
-    with cluster[1].client(timeout_s=30) as client:
-        answer = client.request(method, C + path, None if body is None else json.dumps(body).encode())
-    assert answer.status < 300, (path, answer.body)
-    return answer.json() if answer.body else None
 
 
 def create(cluster, topic, partitions=1):
@@ -39,15 +33,6 @@ def committed(cluster, group):
 
 def address(cluster, page):
     return f"http://127.0.0.1:{cluster[1].port}{page}"
-
-
-def button(place, name):
-    return place.get_by_role("button", name=name, exact=True)
-
-
-def figure(tab, name):
-    """The value under this name in a page's figures."""
-    return tab.locator(".tiles > div").filter(has=tab.get_by_text(name, exact=True)).locator("dd")
 
 
 async def row(tab, table, text):
@@ -155,22 +140,21 @@ async def test_a_queue_shows_its_jobs_by_state(tab, cluster):
     wanted = {"topics": ["mails"], "max_records": 2, "lock_ms": 600_000, "timeout": 20_000}
     ask(cluster, "POST", "/share-groups/senders/records:acquire", wanted)
     await tab.goto(address(cluster, "/console/groups?group=senders"))
-    await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Acquired2Delayed0Dead letters0")
+    await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Running2Delayed0Dead letters0")
     await expect(tab.locator(".tiles").last).to_contain_text(re.compile(r"Longest run\d"))
     await expect(tab.get_by_role("table", name="Workers")).to_contain_text("HTTP2")
-    await expect(tab.get_by_role("table", name="Settings")).to_contain_text("dlq.senders")
     (job,) = ask(cluster, "POST", "/share-groups/senders/records:acquire", {"topics": ["mails"]})["records"]
     ask(
         cluster, "POST", "/share-groups/senders/records:acknowledge", {"reject": [job["receipt"]], "reason": "<b>x</b>"}
     )
-    await expect(tab.get_by_role("table", name="Dead letters")).to_contain_text("<b>x</b>")
+    await expect(tab.get_by_role("grid", name="Dead letters")).to_contain_text("<b>x</b>")
     await button(tab, "Retry all").click()
     await button(tab.get_by_role("dialog"), "Retry").click()
-    await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Acquired2Delayed0Dead letters0")
+    await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Running2Delayed0Dead letters0")
     ask(cluster, "PUT", "/groups/senders/configs/share.paused", {"value": "true"})
-    await expect(tab.locator(".tiles").first).to_contain_text("Statepaused")
+    await expect(tab.get_by_role("heading", level=1)).to_contain_text("paused")
     await tab.goto(address(cluster, "/console/"))
-    await expect(tab.get_by_role("grid", name="Queues")).to_contain_text("senders paused")
+    await expect(tab.get_by_role("grid", name="Queues")).to_contain_text("senderspaused")
     ask(cluster, "DELETE", "/groups/senders/configs/share.paused")
 
 
@@ -187,26 +171,32 @@ async def test_a_delayed_a_hanging_and_a_dead_job_are_found_from_the_overview(ta
 
     await tab.goto(address(cluster, "/console/"))
     row = tab.get_by_role("grid", name="Queues").get_by_role("row").filter(has_text="printers")
-    await expect(row.locator("td")).to_have_text(["printers", "0", re.compile(r"\d m?s"), "1", "1"])
+    rate = re.compile(r"\d")
+    await expect(row.locator("td")).to_have_text(
+        ["printers", "running", "0", re.compile(r"\d m?s"), "0", rate, "1", "1"]
+    )
     await row.get_by_role("link").click()
     jobs, letters = (
-        tab.get_by_role("grid", name="Running and delayed jobs"),
-        tab.get_by_role("table", name="Dead letters"),
+        tab.get_by_role("grid", name="Jobs", exact=True),
+        tab.get_by_role("grid", name="Dead letters"),
     )
-    await expect(jobs).to_contain_text(re.compile(r"0alicerunningfor .*1alicedelayedretry in .* min1 of 5.no paper"))
+    await expect(jobs).to_contain_text(
+        re.compile(r"0alicehangsrunning for .*1alicelaterdelayed retry in .* min1 of 5no paper")
+    )
     await expect(letters).to_contain_text("invoices-0 at 2alice<b>dead</b>")
     await tab.get_by_label("Offset", exact=True).fill("2")
     await button(tab, "Find job").click()
-    await expect(tab.get_by_label("State of the record")).to_contain_text("dead 1 of 5 deliveries")
-    await button(letters, "Discard").click()
+    await expect(tab.get_by_role("dialog")).to_contain_text("dead 1 of 5 deliveries")
+    await tab.keyboard.press("Escape")
+    await button(letters, "Details").click()
+    await button(tab, "Discard…").click()
     await button(tab.get_by_role("dialog"), "Discard").click()
     await expect(tab.get_by_text("No dead letters.")).to_be_visible()
     await jobs.get_by_role("link", name="invoices-0 at 0").click()
     await expect(tab.locator(".record")).to_contain_text("hangs")
     await expect(tab.get_by_role("region", name="Queues")).to_contain_text("printersrunning for")
-    for page in "topics?topic=invoices&show=consumers", "groups":
-        await tab.goto(address(cluster, f"/console/{page}"))
-        await expect(tab.get_by_role("row").filter(has_text="printers")).to_contain_text("stable")
+    await tab.goto(address(cluster, "/console/topics?topic=invoices&show=consumers"))
+    await expect(tab.get_by_role("row").filter(has_text="printers")).to_contain_text("queue")
 
 
 async def test_a_name_that_browsers_drop_from_a_path_reaches_no_other_group(tab, cluster):

@@ -67,6 +67,7 @@ async def click_through(tab, health, check):
     await sees(tab.get_by_role("img", name="Lag: visits 4,999"))
     for name, content in (
         ("Groups", line(tab, "Consumer groups", GROUP)),
+        ("Queues", tab.get_by_role("status").filter(has_text="queue")),
         ("Schedules", tab.get_by_role("heading", name="No pending schedule")),
         ("Schemas", tab.get_by_role("status").filter(has_text="subject")),
         ("Transactions", tab.get_by_role("heading", name="Transactions")),

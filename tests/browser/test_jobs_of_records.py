@@ -1,12 +1,13 @@
 """From a record to its jobs and back: for users with few permissions, and with many queues."""
 
 import base64
-import json
+import re
 from contextlib import closing
 
 import pytest
 from playwright.async_api import expect
 
+from tests.browser.controls import ask
 from tests.browser.messages_page import address, create, octets, rows, text, write
 from tests.faults.harness import Cluster
 from tests.waiting import until
@@ -17,13 +18,6 @@ KEY = "<img src=x>secret"
 QUEUE = "<b>mail</b> & co"
 QUEUE_PATH = "%3Cb%3Email%3C%2Fb%3E%20%26%20co"
 QUEUES_COUNT = 40
-
-
-def ask(node, method, path, body=None):
-    with node[1].client(timeout_s=30) as client:
-        answer = client.request(method, f"/v3/clusters/-{path}", body and json.dumps(body).encode())
-    assert answer.status < 300, (path, answer.body)
-    return answer.json() if answer.body else None
 
 
 def acquire(node, queue, topic, count):
@@ -73,7 +67,7 @@ async def open_as(tab, user, url):
 
 
 def keys(tab):
-    return tab.get_by_role("grid", name="Running and delayed jobs").locator("tbody td:nth-child(2)")
+    return tab.get_by_role("grid", name="Jobs", exact=True).locator("tbody td:nth-child(2)")
 
 
 async def test_a_reader_sees_the_keys_of_jobs_and_the_state_of_a_record_in_each_queue(tab, node):
@@ -102,9 +96,9 @@ async def test_only_the_queues_in_view_cost_requests(tab, node):
     await until(lambda: QUEUES_COUNT + 4 == ask(node, "GET", "/consumer-lags")["total_count"])
     requests = await open_as(tab, "reader", address(node))
     table = tab.get_by_role("grid", name="Queues")
-    await expect(table.locator("tbody tr").first).to_contain_text("z-longest999")
+    await expect(table.locator("tbody tr").first).to_contain_text(re.compile("z-longest.*999"))
     await expect(table).not_to_contain_text("…")
-    assert len({request.url for request in requests if "lag-summary" in request.url}) < 30
+    assert len({request.url for request in requests if "/share-groups/" in request.url}) < 30
 
     await tab.goto(address(node, "wide", "&record=0:0"))
     queues = tab.get_by_role("region", name="Queues")

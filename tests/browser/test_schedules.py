@@ -1,5 +1,7 @@
 """An operator finds schedules in the console, sees why one is overdue, cancels one, and makes one."""
 
+import re
+
 import pytest
 from playwright.async_api import expect
 
@@ -48,3 +50,7 @@ async def test_schedules_are_found_cancelled_and_made(tab, tmp_path, monkeypatch
         await tab.get_by_role("button", name="Schedule", exact=True).click()
         await expect(tab.get_by_role("dialog")).to_have_count(0)
         assert ["from the console"] == await site.delivered("carts", left=1)
+
+        await site.schedule("tick", "carts", id="hourly", every_s=HOUR_S, delay_s=0)
+        last_run = tab.get_by_role("row", name="hourly").locator("td").nth(2)
+        await expect(last_run).to_have_text(re.compile("now|s ago"))

@@ -12,5 +12,6 @@ export function pageAddress(page, parameters = {}) {
 export const topicAddress = (topic, show) => pageAddress("topics", { topic, show });
 export const recordAddress = (topic, partition, offset) => pageAddress("topics", { topic, partition, offset, record: `${partition}:${offset}` });
 export const groupAddress = (group) => pageAddress("groups", { group });
+export const queueAddress = (queue, show) => pageAddress("queues", { queue, show });
 export const nodeAddress = (node) => pageAddress("nodes", { node });
 export const subjectAddress = (subject, version) => pageAddress("schemas", { subject, version });

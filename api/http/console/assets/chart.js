@@ -14,8 +14,8 @@ const SHORTEST_MS = 300_000;
 const STEPS_MS = [10_000, 60_000, 300_000, 900_000, 3_600_000];
 
 /**
- * `format(value)` gives the texts; `isWhole`: values have no fractions. Returns `{root, setSeries}`: `setSeries([{name, points}],
- * [from, to], remark?)` takes points `[ms, value]` in order; a null value is a gap.
+ * `format(value)` gives the texts; `isWhole`: values have no fractions. Returns `{root, setSeries}`: `setSeries([{name, points, colour?}],
+ * [from, to], remark?)` takes points `[ms, value]` in order; a null value is a gap. `colour` is a class.
  */
 export function createChart({ title, format, isWhole = false }) {
   const plot = drawing("svg", { role: "img", "aria-label": title, height: HEIGHT, onpointermove: onMove, onpointerleave: () => showValues(null) });
@@ -47,12 +47,12 @@ export function createChart({ title, format, isWhole = false }) {
       drawing("line", { class: "grid", x1: LEFT, x2: width, y1: y(value), y2: y(value) }),
       drawing("text", { x: LEFT - 6, y: y(value) + 4, "text-anchor": "end" }, format(value)),
     ]);
-    const lines = series.map(({ points }, index) => {
+    const lines = series.map(({ points, colour }, index) => {
       const shown = points.filter(([ms]) => ms >= from);
       const [ms, value] = shown.at(-1) ?? [0, null];
       return drawing(
         "g",
-        { class: `colour-${index % COLOURS}` },
+        { class: colour ?? `colour-${index % COLOURS}` },
         series.length <= FILLED_MAX && drawing("path", { class: "area", d: pathOf(shown, x, y, y(0)) }),
         drawing("path", { class: "line", d: pathOf(shown, x, y) }),
         value !== null && drawing("circle", { cx: x(ms), cy: y(value), r: 2.5 }),
@@ -77,8 +77,8 @@ export function createChart({ title, format, isWhole = false }) {
     const found = series.map(({ points }) => (ms === null ? points.at(-1) : nearest(points, ms)));
     const at = ms !== null && found.find(Boolean)?.[0];
     if (at) plot.append(drawing("line", { class: "cursor", x1: x(at), x2: x(at), y1: TOP, y2: HEIGHT - BOTTOM }));
-    const texts = series.map(({ name }, index) =>
-      element("span", {}, element("i", { class: `colour-${index % COLOURS}` }), name && `${name} `, element("b", {}, found[index] ? format(found[index][1]) : "–")),
+    const texts = series.map(({ name, colour }, index) =>
+      element("span", {}, element("i", { class: colour ?? `colour-${index % COLOURS}` }), name && `${name} `, element("b", {}, found[index] ? format(found[index][1]) : "–")),
     );
     show(values, at && time(at).slice(11, 19), texts);
     if (ms === null) plot.setAttribute("aria-label", `${title}: ${values.textContent}`);

@@ -1,12 +1,12 @@
 // Dialogs that ask for something. Escape closes them, and the browser keeps the focus inside.
 
-import { element, show, visible } from "./elements.js";
+import { element, isPlainClick, show, visible } from "./elements.js";
 import { notice } from "./notices.js";
 
 /**
  * Shows a form. `submit()` does the work: the dialog closes when it has succeeded, and else shows its error and stays.
  * Without an `action` it only shows something. `buttons` stand before Cancel, for which `dismissal` is another word.
- * Returns a promise: true if it was submitted, false if it was closed.
+ * `title` may be a link, and following a link closes the dialog. Returns a promise: true if it was submitted, false if it was closed.
  */
 export function openForm({ title, fields, action, submit, buttons = [], isDangerous = false, isWide = false, dismissal = action ? "Cancel" : "Close" }) {
   const problem = element("div", { role: "alert" });
@@ -19,7 +19,8 @@ export function openForm({ title, fields, action, submit, buttons = [], isDanger
     problem,
     element("div", { class: "actions" }, buttons, element("button", { type: "button", onclick: () => dialog.close() }, dismissal), action && button),
   );
-  const dialog = element("dialog", { class: isWide && "is-wide", "aria-label": title }, form);
+  const onclick = (event) => isPlainClick(event) && event.target.closest("a[href]:not([target], [download])") && dialog.close();
+  const dialog = element("dialog", { class: isWide && "is-wide", "aria-label": title.textContent ?? title, onclick }, form);
   let isDone = false;
 
   async function onSubmit(event) {

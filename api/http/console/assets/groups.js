@@ -1,11 +1,10 @@
-// All consumer groups, or the one that the address names.
+// All consumer groups, or the one that the address names. Share groups are in queues.js.
 
 import { groupAddress } from "./addresses.js";
 import { element, pageHead, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count, counted } from "./format.js";
-import { membersOf, openGroup, stateBadge, stateOf, typeText } from "./group_page.js";
-import { DEAD_COLUMN } from "./lags.js";
+import { openGroup, stateBadge, typeText } from "./group_page.js";
 import { createLazyCells } from "./lazy_cells.js";
 import { call } from "./request.js";
 import { debounce } from "./store.js";
@@ -40,11 +39,10 @@ function openList(root, route) {
     onOpen: (group) => route.go(groupAddress(group.consumer_group_id)),
     columns: [
       { title: "Group", cell: (group) => element("a", { href: groupAddress(group.consumer_group_id) }, group.consumer_group_id), order: (group) => group.consumer_group_id },
-      { title: "State", cell: (group) => stateBadge(stateOf(group)), order: stateOf, width: "110px" },
+      { title: "State", cell: (group) => stateBadge(group.state), order: (group) => group.state, width: "110px" },
       { title: "Type", cell: typeText, order: typeText, isWide: true, width: "140px" },
-      { title: "Members", cell: (group) => count(membersOf(group)), isNumber: true, isWide: true, width: "90px", order: membersOf, hint: "For a queue, the number of its workers" },
+      { title: "Members", cell: (group) => count(group.members_count), isNumber: true, isWide: true, width: "90px", order: (group) => group.members_count },
       { title: "Lag", cell: lagCell, isNumber: true, width: "100px", hint: "Consumer lag: records that the group has not read yet" },
-      { ...DEAD_COLUMN, isWide: true },
       { title: "Coordinator", cell: (group) => `node ${group.coordinator_id}`, isWide: true, width: "110px", order: (group) => group.coordinator_id },
     ],
   });
@@ -59,7 +57,7 @@ function openList(root, route) {
   }
 
   async function load(signal) {
-    groups = (await call("listKafkaConsumerGroups", {}, { signal })).data;
+    groups = (await call("listKafkaConsumerGroups", {}, { signal })).data.filter((group) => group.type !== "SHARE");
     showRows();
   }
 

@@ -46,9 +46,9 @@ const route = {
   },
 };
 
-/** Shows another page, as a link to it does. */
-function go(address) {
-  history.pushState(null, "", address);
+/** Shows another page, as a link to it does. After a redirect, the browser's Back skips the page that is left. */
+function go(address, { isRedirect = false } = {}) {
+  history[isRedirect ? "replaceState" : "pushState"](null, "", address);
   openPage();
   root.focus({ preventScroll: true });
 }

@@ -1,14 +1,14 @@
 // The first page: whether the cluster is healthy, how busy it is, with which topics, and which groups fall behind.
 
-import { groupAddress, HOME, pageAddress, topicAddress } from "./addresses.js";
+import { HOME, pageAddress, topicAddress } from "./addresses.js";
 import { createChart, lastHour } from "./chart.js";
-import { badge, element, pageHead, pane, show } from "./elements.js";
+import { element, pageHead, pane, show } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { bytes, count, duration, rate } from "./format.js";
 import { createTroubles, health, verdictOf } from "./health.js";
-import { DEAD_COLUMN, isFallingBehind, LAG_COLUMNS, missingGroups } from "./lags.js";
-import { createLazyCells } from "./lazy_cells.js";
+import { isFallingBehind, LAG_COLUMNS, missingGroups } from "./lags.js";
 import { errorNotice, notice } from "./notices.js";
+import { createQueueTable } from "./queue_states.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
 import { createTraffic } from "./traffic.js";
@@ -20,7 +20,6 @@ const LAGS_MS = 10_000;
 const CLUSTER_MS = 60_000;
 const ROWS = 7;
 const LAGS_ASKED = 50;
-const QUEUES_AT_ONCE = 4;
 
 /** As many as the list of topics shows at first. Nodes of older releases do not count the internal ones apart. */
 const ownTopicsCount = (state) => state.topics_count - (state.internal_topics_count ?? 0);
@@ -47,7 +46,7 @@ export function open(root) {
         ["Without a leader", alarm(state.leaderless_partitions_count, "bad"), "Partitions that can be neither written nor read. Includes internal partitions"],
         ["Below min ISR", alarm(state.under_min_isr_partitions_count, "bad"), "Partitions that reject writes with acks=all. Includes internal partitions"],
         ["Under-replicated", alarm(state.under_replicated_partitions_count, "warning"), "Partitions with a replica that is offline or behind. Includes internal partitions"],
-        ["Records/s", rate(rates), "Records written per second, to all topics"],
+        ["Records/s", rate(rates), "Records written per second, not counting internal topics"],
         ...(store ? [["Remote storage", bytes(store.size_bytes), `${bytes(store.waiting_bytes)} more wait for their upload`], ["Checkpoint age", duration(store.checkpoint_age_ms), "If all nodes were lost, the changes since this checkpoint would be lost too"]] : []),
       ]),
     );
@@ -88,10 +87,10 @@ function createTrafficCharts(onRate) {
 
   async function load(signal) {
     await traffic.load(signal);
-    const written = [{ name: "", points: traffic.total("records_in_per_s") }];
+    const written = [{ name: "", points: traffic.total("records_in_per_s", "internal_records_in_per_s") }];
     const remark = traffic.silentIds().length > 0 && `without node ${traffic.silentIds().join(", ")}`;
     messages.setSeries(written, lastHour(written), remark);
-    volume.setSeries([{ name: "written", points: traffic.total("bytes_in_per_s") }, { name: "read", points: traffic.total("bytes_out_per_s") }], lastHour(written), remark);
+    volume.setSeries([{ name: "written", points: traffic.total("bytes_in_per_s", "internal_bytes_in_per_s") }, { name: "read", points: traffic.total("bytes_out_per_s") }], lastHour(written), remark);
     onRate(written[0].points.at(-1)?.[1]);
   }
 
@@ -147,22 +146,11 @@ function createLaggingGroups() {
 
 /**
  * A queue whose jobs have all died is not behind, so queues have their own list. It is hidden if there are none.
- * A queue's counts take a request, so only the rows in view get them. Queues with dead letters come first, then the longest.
+ * Queues with dead letters come first, then the longest.
  */
 function createQueues(largestLags) {
-  const readCounts = (group) => call("getKafkaConsumerGroupLagSummary", { group }).then((one) => one.queue, () => null);
-  const cell = createLazyCells({ read: (groups) => Promise.all(groups.map(readCounts)), together: QUEUES_AT_ONCE, freshMs: LAGS_MS / 2 });
-  const table = createTable({
-    label: "Queues",
-    columns: [
-      { title: "Queue", cell: (one) => [element("a", { href: groupAddress(one.share_group_id) }, one.share_group_id), ...(one.is_paused ? [" ", badge("paused", "warning")] : [])] },
-      { title: "Waiting", cell: (one) => cell(one.share_group_id, (jobs) => count(jobs?.waiting_count)), isNumber: true, width: "min(110px, 21vw)", hint: "Jobs that wait for a worker" },
-      { title: "Oldest job", cell: (one) => cell(one.share_group_id, (jobs) => duration(jobs?.oldest_age_ms)), isNumber: true, width: "min(100px, 22vw)", hint: "The age of the oldest unfinished job" },
-      { title: "Workers", cell: (one) => count(one.workers_count), isNumber: true, width: "100px", isWide: true },
-      { ...DEAD_COLUMN, width: "min(105px, 26vw)", order: null },
-    ],
-  });
-  const list = pane("Queues", table.root);
+  const table = createQueueTable();
+  const list = pane(["Queues", element("a", { href: pageAddress("queues") }, "All queues")], table.root);
   const root = element("div", { hidden: true }, list);
   list.classList.add("is-low");
 

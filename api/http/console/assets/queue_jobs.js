@@ -1,79 +1,96 @@
-// The single jobs of a share group: those that run or wait for their next try, and the state of any one record.
+// The single jobs of a queue: those that it has reached, the state of any one record, and an operator's actions on them.
 
 import { recordAddress } from "./addresses.js";
 import { decode } from "./decoders.js";
+import { confirmDeed, openForm } from "./dialog.js";
 import { badge, element, pane, select, show } from "./elements.js";
-import { count, duration } from "./format.js";
+import { count, counted, duration } from "./format.js";
 import { createLazyCells } from "./lazy_cells.js";
-import { errorNotice, notice } from "./notices.js";
+import { announce, errorNotice, notice } from "./notices.js";
 import { hex } from "./octets.js";
-import { readKey } from "./record_reader.js";
+import { readBeginning } from "./record_reader.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
 
 const JOBS_SHOWN = 500;
-const KEYS_AT_ONCE = 4;
-const KEY_FRESH_MS = 60_000;
+const JOBS_MAX = 10_000; // the most that one list has
+const RUN_AT_ONCE = 1000;
+const RECORDS_AT_ONCE = 4;
+const RECORD_FRESH_MS = 60_000;
 const KINDS = { running: "good", delayed: "warning", dying: "bad", dead: "bad" };
 
+export const jobName = (topic, partition, offset) => `${topic}-${partition} at ${offset}`;
 /** A link to the record of a job. */
-export const jobLink = (topic, partition, offset) => element("a", { href: recordAddress(topic, partition, offset) }, `${topic}-${partition} at ${offset}`);
+export const jobLink = (topic, partition, offset) => element("a", { href: recordAddress(topic, partition, offset) }, jobName(topic, partition, offset));
+export const textCell = (text) => (text ? element("span", { title: text }, text) : "–");
+/** A part of a dialog for a user's text, which may be long. */
+export const textSection = (title, text) => text && element("section", { class: "field", "aria-label": title }, element("span", {}, title), element("pre", { class: "wrapped" }, text));
 
-const textCell = (text) => (text ? element("span", { title: text }, text) : "–");
+/** A key or value, of which the page may have only the beginning. The link to its record leads to the rest. */
+export function contentText(part) {
+  if (!part) return null;
+  const { text, octets } = decode(part, "auto");
+  return (text ?? hex(octets)) + (part.size ? "…" : "");
+}
+
+/** Columns for lists of jobs. On a phone each row is a card, in which `area` says where a cell stands. */
+export const cardColumn = (title, area, cell, more) => ({ title, cell, class: `${area} ${["key", "payload"].includes(area) ? "mono" : ""}`, ...more });
+export const detailsColumn = (open) => cardColumn("", "action", (row) => element("button", { type: "button", onclick: () => open(row) }, "Details"), { width: "100px" });
+
+const chosen = ({ topic_name, partition_id, offset, delivery_count }) => ({ topic_name, partition_id, offset, delivery_count });
 
 function timeText({ running_ms, next_try_ms }) {
   if (running_ms !== null) return `for ${duration(running_ms)}`;
   return next_try_ms === null ? null : `retry in ${duration(next_try_ms)}`;
 }
 
-/** Returns a cell that reads a job's key from its topic. So only users who may read that topic see the key. */
-function createKeyCells() {
+/** Returns `cell(job, name)`, which reads a job's key or value from its topic. So only users who may read that topic see them. */
+function createRecordCells() {
   const denials = new Map(); // by topic; a node logs each one, so the topic is not asked again
 
-  async function readPlace(place) {
-    const [topic, partition, offset] = JSON.parse(place);
+  async function read(position) {
+    const [topic, partition, offset] = JSON.parse(position);
     if (denials.has(topic)) return { error: denials.get(topic) };
-    return readKey(topic, partition, offset).then((key) => ({ key }), (error) => {
+    return readBeginning(topic, partition, offset).catch((error) => {
       if (error.status === 403) denials.set(topic, error);
       return { error };
     });
   }
 
-  function draw({ key, error }) {
-    if (error) return element("span", { class: "muted", title: error.message }, error.status === 403 ? "hidden" : "not read");
-    if (key === null) return "–";
-    const { text, octets } = decode(key, "auto");
-    return textCell((text ?? hex(octets)) + (key.size ? "…" : ""));
-  }
-
-  const cell = createLazyCells({ read: (places) => Promise.all(places.map(readPlace)), together: KEYS_AT_ONCE, freshMs: KEY_FRESH_MS });
-  return (job) => cell(JSON.stringify([job.topic_name, job.partition_id, job.offset]), draw);
+  const draw = (name) => ({ error, ...record }) =>
+    error ? element("span", { class: "muted", title: error.message }, error.status === 403 ? "hidden" : "not read") : textCell(contentText(record[name]));
+  const cell = createLazyCells({ read: (positions) => Promise.all(positions.map(read)), together: RECORDS_AT_ONCE, freshMs: RECORD_FRESH_MS });
+  return (job, name) => cell(JSON.stringify([job.topic_name, job.partition_id, job.offset]), draw(name));
 }
 
-/** Returns `{root, update(queue, signal)}`. It is hidden until its first update. */
-export function createJobs(group) {
+/** Returns `{root, update(queue, signal)}`. `onChange` runs after the user has changed a job. */
+export function createJobs(group, onChange) {
   const remarks = element("div");
-  const finder = createFinder(group);
+  const recordCell = createRecordCells();
   let deliveriesMax = null;
+  const open = (job) => openJob(group, job, deliveriesMax, onChange);
+  const finder = createFinder(group, open);
+  const waitText = (job) => (typeof job.blocked_by_offset === "number" ? `blocked by ${job.blocked_by_offset}` : timeText(job));
   const table = createTable({
-    label: "Running and delayed jobs",
-    empty: "No job is running or waiting for a retry",
+    label: "Jobs",
+    empty: "No job is running, delayed or blocked",
+    onOpen: open,
     columns: [
-      { title: "Job", cell: (job) => jobLink(job.topic_name, job.partition_id, job.offset) },
-      { title: "Key", cell: createKeyCells(), class: "mono" },
-      { title: "State", cell: (job) => badge(job.state, KINDS[job.state]), order: (job) => job.state, width: "90px" },
-      { title: "Time", cell: (job) => timeText(job) ?? "–", width: "min(160px, 26vw)" },
-      { title: "Deliveries", cell: (job) => `${job.delivery_count} of ${deliveriesMax}`, order: (job) => job.delivery_count, isNumber: true, isWide: true, width: "95px" },
-      { title: "Worker", cell: (job) => textCell(job.worker), order: (job) => job.worker ?? "", isWide: true },
-      { title: "Last failure", cell: (job) => textCell([job.reason, job.note && `(${job.note})`].filter(Boolean).join(" ")), isWide: true },
+      cardColumn("Job", "job", (job) => jobLink(job.topic_name, job.partition_id, job.offset), { width: "15%" }),
+      cardColumn("Key", "key", (job) => recordCell(job, "key"), { width: "9%", isWide: true }),
+      cardColumn("Payload", "payload", (job) => recordCell(job, "value")),
+      cardColumn("State", "state", (job) => [badge(job.state, KINDS[job.state]), " ", waitText(job)], { order: (job) => job.state, width: "210px" }),
+      { title: "Deliveries", cell: (job) => `${job.delivery_count} of ${deliveriesMax}`, order: (job) => job.delivery_count, isNumber: true, isWide: true, width: "90px" },
+      cardColumn("Last failure, or why it waits", "reason", (job) => textCell([job.reason, job.note].filter(Boolean).join(" · "))),
+      detailsColumn(open),
     ],
   });
-  const root = pane("Jobs", table.root, remarks, finder.root);
-  root.classList.add("is-low");
-  root.hidden = true;
+  const runAll = element("button", { type: "button", hidden: true, onclick: () => runAllNow(group).then(onChange, (error) => announce(error.message, "bad")) }, "Run delayed jobs now");
+  const root = pane(["Jobs", runAll], table.root, remarks, finder.root);
+  root.classList.add("is-low", "has-cards");
 
   async function update(queue, signal) {
-    root.hidden = false;
+    runAll.hidden = !queue.delayed_count;
     finder.setTopics([...new Set(queue.partitions.map((one) => one.topic_name))]);
     try {
       const { jobs, total_count, deliveries_max, unanswered } = await call("listKraftShareGroupJobs", { group, limit: JOBS_SHOWN }, { signal });
@@ -85,6 +102,7 @@ export function createJobs(group) {
         total_count > jobs.length && element("small", {}, `${count(jobs.length)} of ${count(total_count)} are listed.`),
       );
     } catch (error) {
+      if (signal.aborted) return;
       table.setRows(null);
       show(remarks, error.status === 400 ? notice("", error.message) : errorNotice(error)); // 400 until the cluster is upgraded
     }
@@ -93,16 +111,69 @@ export function createJobs(group) {
   return { root, update };
 }
 
-function createFinder(group) {
-  const number = (label, required) => element("input", { type: "number", min: "0", placeholder: label, "aria-label": label, required, style: { width: "120px" } });
+/** Shows a job. An action names the delivery count that the dialog shows, so it leaves alone a job that has run since. */
+async function openJob(group, job, deliveries_max, onChange) {
+  const position = [job.topic_name, job.partition_id, job.offset];
+  const record = element("div", { class: "pane" });
+  readBeginning(...position).then(
+    ({ key, value }) => show(record, textSection("Key", contentText(key)), textSection("Payload", contentText(value))),
+    (error) => show(record, notice("warning", error.message)),
+  );
+  const blocker = typeof job.blocked_by_offset === "number" && element("p", {}, "Blocked by ", jobLink(job.topic_name, job.partition_id, job.blocked_by_offset), ".");
+
+  async function runNow() {
+    const { skipped } = await call("runKraftShareGroupJobsNow", { group }, { body: { jobs: [chosen(job)] } });
+    if (skipped.length > 0) throw new Error(`The job was left alone: ${skipped[0].problem}.`);
+    announce("The job is no longer delayed.");
+  }
+
+  async function cancel({ target }) {
+    const text = "The job becomes a dead letter, which you can retry.";
+    const submit = () => call("cancelKraftShareGroupJob", { group }, { body: chosen(job) });
+    if (!(await confirmDeed({ title: `Cancel ${jobName(...position)}`, text, action: "Cancel it", dismissal: "Keep it", submit }))) return;
+    announce("The job is cancelled.");
+    target.closest("dialog").close();
+  }
+
+  await openForm({
+    title: jobLink(...position),
+    fields: [element("p", {}, jobState({ jobs: [{ ...job, reason: null }], deliveries_max })), blocker, textSection("Last failure", job.reason), record, textSection("Traceback", job.dead_letter?.traceback)],
+    buttons: ["delayed", "waiting"].includes(job.state) && element("button", { type: "button", class: "danger", onclick: cancel }, "Cancel the job…"),
+    action: job.state === "delayed" && "Run now",
+    submit: runNow,
+    dismissal: "Close",
+    isWide: true,
+  });
+  onChange();
+}
+
+/** Acts on the jobs that were delayed when the user was asked, with the delivery counts that they had then. */
+async function runAllNow(group) {
+  const { jobs, total_count, unanswered } = await call("listKraftShareGroupJobs", { group, state: "delayed", limit: JOBS_MAX });
+  async function submit() {
+    let availableCount = 0;
+    for (let at = 0; at < jobs.length; at += RUN_AT_ONCE) {
+      availableCount += (await call("runKraftShareGroupJobsNow", { group }, { body: { jobs: jobs.slice(at, at + RUN_AT_ONCE).map(chosen) } })).available_count;
+    }
+    announce(`Ended the delay of ${counted(availableCount, "job")}.`);
+  }
+  const fields = [
+    element("p", {}, "They stop waiting for their retry. Their next delivery counts as usual, so a job that fails again may become a dead letter."),
+    (total_count > jobs.length || unanswered.length > 0) && notice("warning", "These may not be all delayed jobs. Repeat this for the others."),
+  ];
+  await openForm({ title: `Run ${counted(jobs.length, "delayed job")} now`, fields, action: "Run now", submit });
+}
+
+function createFinder(group, open) {
+  const number = (label, required) => element("input", { type: "number", min: "0", placeholder: label, "aria-label": label, required, style: { width: "110px" } });
   const [topic, partition, offset] = [select({ "aria-label": "Topic" }, []), number("Partition", false), number("Offset", true)];
-  const outcome = element("div", { role: "status", "aria-label": "State of the record" });
+  const outcome = element("div");
 
   async function onsubmit(event) {
     event.preventDefault();
     show(outcome);
     const wanted = { group, topic: topic.value || null, partition: partition.value || null, offset: offset.value };
-    show(outcome, await call("listKraftShareGroupJobs", wanted).then(stateNotice, errorNotice));
+    await call("listKraftShareGroupJobs", wanted).then(({ jobs }) => open(jobs[0]), (error) => show(outcome, errorNotice(error)));
   }
 
   function setTopics(names) {
@@ -111,11 +182,6 @@ function createFinder(group) {
 
   const form = element("form", { onsubmit }, element("div", { class: "toolbar" }, topic, partition, offset, element("button", {}, "Find job")));
   return { root: [form, outcome], setTopics };
-}
-
-function stateNotice(found) {
-  const [job] = found.jobs;
-  return notice("", element("span", {}, jobLink(job.topic_name, job.partition_id, job.offset), " ", jobState(found)));
 }
 
 /** The state and the details of the one job that `listKraftShareGroupJobs` returns for an offset. */

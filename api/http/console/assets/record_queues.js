@@ -1,6 +1,6 @@
 // The state of one record in each queue that reads its topic.
 
-import { groupAddress } from "./addresses.js";
+import { queueAddress } from "./addresses.js";
 import { badge, element, show } from "./elements.js";
 import { count } from "./format.js";
 import { missingGroups } from "./lags.js";
@@ -50,7 +50,7 @@ export function createRecordQueues(topic, signal) {
       show(rest);
       for (let foundCount = 0; groups.length > 0 && foundCount < QUEUES_SHOWN && root.isConnected; ) {
         const found = (await Promise.all(groups.splice(0, AT_ONCE).map((group) => stateIn(group, record)))).filter(Boolean);
-        for (const [group, state] of found) states.append(element("dt", {}, element("a", { href: groupAddress(group) }, group)), element("dd", {}, state));
+        for (const [group, state] of found) states.append(element("dt", {}, element("a", { href: queueAddress(group) }, group)), element("dd", {}, state));
         foundCount += found.length;
       }
       show(rest, groups.length > 0 ? element("button", { type: "button", onclick: () => loadMore(groups, remarks) }, "More queues") : remarks);

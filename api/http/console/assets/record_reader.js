@@ -151,11 +151,11 @@ export async function readRecord(topic, partition, offset, signal) {
   return record;
 }
 
-/** The key of one record, or as much of it as a list has; throws if the record is not there. */
-export async function readKey(topic, partition, offset) {
+/** As much of one record as a list has; throws if the record is not there. */
+export async function readBeginning(topic, partition, offset) {
   const [record] = (await readSome(topic, partition, { offset, max_records: 1 })).records;
   if (record?.offset !== offset) throw noRecord(partition, offset);
-  return record.key;
+  return record;
 }
 
 const noRecord = (partition, offset) => new RequestError(404, { message: `Partition ${partition} has no record at offset ${offset} now.` });

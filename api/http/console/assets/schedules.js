@@ -24,6 +24,8 @@ function distance(due) {
   return aheadMs > 0 ? `in ${duration(aheadMs)}` : `${duration(-aheadMs)} ago`;
 }
 
+const lastRun = ({ last_run }) => (last_run ? element("span", { title: zonedTime(Date.parse(last_run)) }, distance(last_run)) : "–");
+
 function repetition({ cron, timezone, every_s }) {
   if (cron !== null) return `${cron} ${timezone ?? ""}`;
   return every_s === null ? "once" : `every ${duration(every_s * 1000)}`;
@@ -78,7 +80,8 @@ function openTopic(root, topic) {
     onOpen: (row) => openSchedule(topic, row, loading.now),
     columns: [
       { title: "Id", cell: (row) => row.id },
-      { title: "Due", cell: (row) => (row.obstacle ? badge(distance(row.due), "bad") : distance(row.due)), width: "130px" },
+      { title: "Due", cell: (row) => (row.obstacle ? badge(distance(row.due), "bad") : distance(row.due)), width: "min(130px, 26vw)" },
+      { title: "Last run", cell: lastRun, width: "min(130px, 26vw)" },
       { title: "Time", cell: (row) => zonedTime(Date.parse(row.due)), isWide: true, width: "260px" },
       { title: "Repeats", cell: repetition, isWide: true },
       { title: "Size", cell: (row) => bytes(row.size_bytes), isNumber: true, isWide: true, width: "90px" },
@@ -132,7 +135,7 @@ async function openSchedule(topic, row, onChange) {
     ),
     (error) => show(record, notice("warning", error.message)),
   );
-  const facts = tiles([["Due", distance(row.due), zonedTime(Date.parse(row.due))], ["Repeats", repetition(row)], ["Missed", count(row.missed_count)], ["Owner", row.owner]]);
+  const facts = tiles([["Due", distance(row.due), zonedTime(Date.parse(row.due))], ["Last run", lastRun(row)], ["Repeats", repetition(row)], ["Missed", count(row.missed_count)], ["Owner", row.owner]]);
   const fields = [facts, row.obstacle && notice("bad", withCode(row.obstacle)), record];
   if (!(await openForm({ title: row.id, fields, action: "Cancel the schedule…", dismissal: "Close", submit: () => {}, isDangerous: true, isWide: true }))) return;
   async function submit() {

@@ -1,4 +1,4 @@
-// The settings of a topic or a node, each with its meaning: the changed and the common ones first, those without effect folded away.
+// The settings of a topic, a queue or a node, each with its meaning: the changed and the common ones first, those without effect folded away.
 
 import { openForm } from "./dialog.js";
 import { badge, element, field, searchBox, select, show } from "./elements.js";
@@ -9,9 +9,10 @@ import { call } from "./request.js";
 
 const SPREAD_MS = 1000;
 const NUMBERS = ["INT", "LONG", "SHORT", "DOUBLE"];
-const SOURCES = { STATIC_BROKER_CONFIG: "node's file", DYNAMIC_DEFAULT_BROKER_CONFIG: "all nodes", DYNAMIC_BROKER_CONFIG: "node" };
+const CHOICES = { "share.order": ["none", "key"] };
+const SOURCES = { PRESET_CONFIG: "preset", STATIC_BROKER_CONFIG: "node's file", DYNAMIC_DEFAULT_BROKER_CONFIG: "all nodes", DYNAMIC_BROKER_CONFIG: "node" };
 
-// Both return `{root, end}`.
+// Each returns `{root, end}`.
 
 export function createTopicSettings(topic, actions) {
   return createSettings({
@@ -19,6 +20,19 @@ export function createTopicSettings(topic, actions) {
     scopes: [{ source: "DYNAMIC_TOPIC_CONFIG", alter: (body) => call("updateKafkaTopicConfigBatch", { topic }, { body }) }],
     common: ["cleanup.policy", "retention.ms", "retention.bytes", "min.insync.replicas", "max.message.bytes", "compression.type"],
     read: async (signal) => (await call("listKafkaTopicConfigs", { topic }, { signal })).data.filter((one) => one.topic_name === topic), // "-" also stands for all topics
+  });
+}
+
+export function createQueueSettings(group, actions) {
+  const source = "DYNAMIC_GROUP_CONFIG";
+  return createSettings({
+    actions,
+    scopes: [{ source, alter: (body) => call("updateKafkaGroupConfigBatch", { group }, { body }) }],
+    common: ["share.delivery.count.limit", "share.retry.delays.ms", "share.record.lock.duration.ms", "share.rate.limit", "share.order", "share.urgent.topics", "errors.deadletterqueue.topic.name"],
+    async read(signal) {
+      const { data } = await call("listKafkaGroupConfigs", { group }, { signal });
+      return data.filter((one) => !one.name.startsWith("consumer.")).map((one) => ({ ...one, is_default: one.source !== source }));
+    },
   });
 }
 
@@ -71,7 +85,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
       "tr",
       {},
       element("th", { scope: "row" }, element("code", {}, one.name.split(/(?<=\.)/).map((word) => [word, element("wbr")]))),
-      element("td", {}, value || element("span", { class: "muted" }, "none"), " ", source),
+      element("td", {}, value || element("span", { class: "muted" }, "none"), " ", source, one.future_preset && element("p", { class: "muted" }, `The first HTTP worker makes it ${one.future_preset}.`)),
       element("td", { class: "wide muted" }, prose(one.documentation), one.warning && one.warning !== one.documentation && element("p", { class: "warning-text" }, one.warning)),
       element("td", { class: "end" }, !one.is_read_only && element("button", { type: "button", class: "plain", "aria-label": `Change ${one.name}`, onclick: edit }, "Change")),
     );
@@ -99,10 +113,10 @@ async function change(setting, scopes) {
   const own = scopes.find((one) => one.source === setting.source);
   const scope = select({}, scopes.map((one) => [one.source, one.text]), own?.source);
   const byDefault = setting.synonyms.find((one) => one.source !== own?.source)?.value ?? null;
-  const input =
-    setting.type === "BOOLEAN"
-      ? select({ autofocus: true }, ["true", "false"], value)
-      : element("input", { value: value ?? "", autofocus: true, autocomplete: "off", spellcheck: "false", inputMode: NUMBERS.includes(setting.type) ? "numeric" : "text" });
+  const choices = setting.type === "BOOLEAN" ? ["true", "false"] : CHOICES[name];
+  const input = choices
+    ? select({ autofocus: true }, choices, value)
+    : element("input", { value: value ?? "", autofocus: true, autocomplete: "off", spellcheck: "false", inputMode: NUMBERS.includes(setting.type) ? "numeric" : "text" });
   const reading = element("small");
   const read = () => show(reading, valueText(name, input.value) === input.value ? "" : valueText(name, input.value));
   input.addEventListener("input", read);

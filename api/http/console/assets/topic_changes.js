@@ -1,9 +1,9 @@
 // Dialogs that create, grow, trim and delete topics.
 
 import { confirmDeed, openForm } from "./dialog.js";
-import { element, field, select } from "./elements.js";
+import { element, field, select, show } from "./elements.js";
 import { count } from "./format.js";
-import { announce } from "./notices.js";
+import { announce, notice } from "./notices.js";
 import { call, orElse } from "./request.js";
 
 const DAY_MS = 86_400_000;
@@ -58,7 +58,22 @@ export async function createTopic() {
   return isDone ? name.value : null;
 }
 
+/** The names of the ordered queues that read the topic, as far as the user may see them. */
+async function orderedQueues(topic) {
+  const names = [];
+  for (const { share_group_id: group, is_ordered } of (await call("listKraftShareGroups")).data) {
+    if (is_ordered && (await call("getKraftShareGroup", { group })).partitions.some((one) => one.topic_name === topic)) names.push(group);
+  }
+  return names;
+}
+
 export async function growTopic(topic, partitionsCount) {
+  const warnings = element("div", { class: "troubles", role: "status" });
+  const warn = (text) => show(warnings, notice("warning", text));
+  orderedQueues(topic).then(
+    (names) => names.length > 0 && warn(`Ordered queues read this topic: ${names.join(", ")}. Keys will move, so their unfinished jobs lose their order. To keep it, stop the producers and let those jobs finish first.`),
+    (error) => warn(`Could not check whether an ordered queue reads this topic: ${error.message}`),
+  );
   const wanted = element("input", { type: "number", min: partitionsCount + 1, max: 10_000, value: partitionsCount + 1, required: true, autofocus: true });
   return openForm({
     title: `Add partitions to ${topic}`,
@@ -66,6 +81,7 @@ export async function growTopic(topic, partitionsCount) {
     fields: [
       field("Total partitions", wanted, `There are ${count(partitionsCount)} now. The number can't be reduced.`),
       element("p", { class: "muted" }, "Records with a key may go to another partition from then on, so the order of a key's records can break."),
+      warnings,
     ],
     submit: () => call("updatePartitionCountKafkaTopic", { topic }, { body: { partitions_count: Number(wanted.value) } }),
   });

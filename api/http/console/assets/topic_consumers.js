@@ -2,15 +2,20 @@
 
 import { groupAddress } from "./addresses.js";
 import { COLOURS, createChart, lastHour } from "./chart.js";
-import { element, show } from "./elements.js";
+import { badge, element, show } from "./elements.js";
 import { keepLoaded } from "./figures.js";
 import { count } from "./format.js";
-import { membersOf, stateBadge, stateOf } from "./group_page.js";
+import { stateBadge } from "./group_page.js";
 import { DEAD_COLUMN, LAG_COLUMNS, missingGroups, pointsOf } from "./lags.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
 
 const LOAD_MS = 5000;
+
+// To Kafka's protocol, a queue that has only HTTP workers is empty and has no members.
+const isQueue = (one) => "share_group_id" in one;
+const stateOf = (one) => (isQueue(one) ? `${one.is_paused ? "paused " : ""}queue` : one.state);
+const membersOf = (one) => one.workers_count ?? one.members_count;
 
 export function createConsumersTab({ topic, route }) {
   const problem = element("div");
@@ -23,7 +28,7 @@ export function createConsumersTab({ topic, route }) {
     onOpen: (one) => route.go(groupAddress(one.consumer_group_id)),
     columns: [
       group,
-      { title: "State", cell: (one) => stateBadge(stateOf(one)), order: stateOf, width: "150px", isWide: true },
+      { title: "State", cell: (one) => (isQueue(one) ? badge(stateOf(one), one.is_paused ? "warning" : "") : stateBadge(one.state)), order: stateOf, width: "150px", isWide: true },
       { title: "Members", cell: (one) => count(membersOf(one)), isNumber: true, isWide: true, width: "90px", order: membersOf, hint: "The members that read this topic. For a queue, all its workers" },
       line,
       lag,

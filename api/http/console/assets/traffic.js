@@ -6,7 +6,7 @@ const HOUR_MS = 3_600_000;
 const SPAN_MS = 5000;
 const POINTS_MAX = 90;
 
-/** Returns `{load(signal), byNode(name), total(name), silentIds()}`; `name` is a field of a sample, and the results are for charts. */
+/** Returns `{load(signal), byNode(name), total(name, without?), silentIds()}`; `name` and `without` are fields of a sample, and the results are for charts. */
 export function createTraffic() {
   const samples = new Map(); // by node
   let silent = []; // the nodes that did not answer
@@ -32,12 +32,12 @@ export function createTraffic() {
   }
 
   /** Nodes end their samples at the same times. The newest sum is left out while a node that had the one before lacks it. */
-  function total(name) {
+  function total(name, without) {
     const sums = new Map();
     for (const one of [...samples.values()].flat()) {
       const at = Math.round(one.timestamp / SPAN_MS) * SPAN_MS;
       const [sum, nodes] = sums.get(at)?.slice(1) ?? [0, 0];
-      sums.set(at, [at, sum + one[name], nodes + 1]);
+      sums.set(at, [at, sum + one[name] - (one[without] ?? 0), nodes + 1]);
     }
     const points = [...sums.values()].sort(([one], [other]) => one - other);
     if (points.at(-1)?.[2] < points.at(-2)?.[2]) points.pop();

@@ -1,45 +1,22 @@
-// The parts of a share group's page: its dead letters, its workers and its settings.
+// The dead letters of a queue: why their jobs have failed, and retrying or discarding them.
 
 import { recordAddress, topicAddress } from "./addresses.js";
-import { confirmDeed } from "./dialog.js";
+import { confirmDeed, openForm } from "./dialog.js";
 import { element, pane, show } from "./elements.js";
-import { count, counted, duration, zonedTime } from "./format.js";
+import { count, counted, zonedTime } from "./format.js";
 import { announce, errorNotice, notice } from "./notices.js";
-import { hex, octetsOf } from "./octets.js";
-import { jobLink } from "./queue_jobs.js";
+import { cardColumn, contentText, detailsColumn, jobLink, textCell, textSection } from "./queue_jobs.js";
 import { call, orElse } from "./request.js";
-import { plainTable } from "./table.js";
+import { createTable } from "./table.js";
 
 const LETTERS_SHOWN = 200;
 const DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name";
 
-/** `members`: those of Kafka's protocol. */
-export function workerPane(queue, members) {
-  const rows = [
-    ...queue.http_workers.map((worker) => [worker.user_agent || "–", worker.host, "HTTP", count(worker.acquired_count), `${duration(worker.idle_ms)} ago`]),
-    ...members.map((member) => [member.client_id, member.host.replace(/^\//, ""), "Kafka", "–", "–"]),
-  ];
-  const heads = [["Client"], ["Host"], ["Protocol", "wide"], ["Jobs", "end"], ["Last request", "end wide"]];
-  return pane("Workers", rows.length > 0 ? plainTable("Workers", heads, rows) : element("p", { class: "muted" }, "No worker is running."));
-}
-
-export async function settingsPane(group, signal) {
-  const { data } = await call("listKafkaGroupConfigs", { group }, { signal });
-  const rows = data
-    .filter(({ name, has_effect }) => has_effect && !name.startsWith("consumer."))
-    .map(({ name, value, source }) => [name, value || "–", source.toLowerCase().replace("_config", "").replaceAll("_", " ")]);
-  return pane("Settings", plainTable("Settings", [["Setting"], ["Value"], ["Source"]], rows));
-}
-
-/** The beginning of a key or value. The link of its letter leads to the whole record, with its decoders. */
-function contentText(part) {
-  if (!part) return "–";
-  return (part.type === "STRING" ? part.data : hex(octetsOf(part))) + (part.size ? "…" : "");
-}
+const jobOf = (letter) => jobLink(letter.job_topic_name, letter.job_partition_id, letter.job_offset);
 
 /** Returns `{root, update(queue, signal)}`. `onChange` runs after letters were tried again or discarded. */
 export function createDeadLetters(group, onChange) {
-  const root = element("div");
+  const root = element("div", { class: "is-low has-cards" });
   const outcome = element("div", { role: "status" });
   let listedFor = null;
 
@@ -49,7 +26,8 @@ export function createDeadLetters(group, onChange) {
     const key = JSON.stringify([topic, queue.partitions.map((partition) => partition.dead_count)]);
     if (key === listedFor) return;
     listedFor = key;
-    if (topic === "") return show(root, pane("Dead letters", notice("warning", `This queue has no dead-letter queue, so it drops jobs that fail for good. To keep them, set ${DEAD_LETTER_TOPIC}.`)));
+    const futureTopic = () => call("getKafkaGroupConfig", { group, config: DEAD_LETTER_TOPIC }).then((one) => one.future_preset, () => null);
+    if (topic === "" && !(await futureTopic())) return show(root, pane("Dead letters", notice("warning", `This queue has no dead-letter queue, so it drops jobs that fail for good. To keep them, set ${DEAD_LETTER_TOPIC}.`)));
     if (queue.dead_count === 0) return show(root, pane("Dead letters", outcome, element("p", { class: "muted" }, "No dead letters.")));
     const all = element("button", { type: "button", onclick: () => retryAll(queue.dead_count) }, "Retry all");
     const list = await firstLetters(signal).then((letters) => letterList(letters, queue.dead_count, topic), (error) => {
@@ -71,20 +49,47 @@ export function createDeadLetters(group, onChange) {
   }
 
   function letterList(letters, waitingCount, topic) {
-    const rows = letters.map((letter) => [
-      element("a", { href: recordAddress(topic, letter.partition_id, letter.offset) }, count(letter.offset)),
-      jobLink(letter.job_topic_name, letter.job_partition_id, letter.job_offset),
-      contentText(letter.key),
-      contentText(letter.value),
-      element("span", { title: letter.worker }, zonedTime(letter.failure_timestamp)),
-      count(letter.delivery_count),
-      [letter.reason, letter.problem && `(${letter.problem})`].filter(Boolean).join(" ") || "–",
-      [element("button", { type: "button", onclick: () => retryChosen(letter) }, "Retry"), " ", element("button", { type: "button", onclick: () => discard(letter) }, "Discard")],
-    ]);
-    const heads = [["Offset", "end", "70px"], ["Job", "wide", "13%"], ["Key", "wide", "8%"], ["Value", "wide"], ["Failed", "wide", "240px"], ["Deliveries", "end wide", "90px"], ["Reason"], ["Action", "end", "200px"]];
+    const open = (letter) => openLetter(letter, topic);
+    const table = createTable({
+      label: "Dead letters",
+      onOpen: open,
+      columns: [
+        cardColumn("Job", "job", jobOf, { width: "15%" }),
+        cardColumn("Key", "key", (letter) => textCell(contentText(letter.key)), { width: "9%", isWide: true }),
+        cardColumn("Payload", "payload", (letter) => textCell(contentText(letter.value))),
+        cardColumn("Failed", "state", (letter) => zonedTime(letter.failure_timestamp), { width: "210px" }),
+        { title: "Deliveries", cell: (letter) => count(letter.delivery_count), isNumber: true, isWide: true, width: "90px" },
+        cardColumn("Last failure", "reason", (letter) => textCell([letter.reason, letter.problem].filter(Boolean).join(" · "))),
+        detailsColumn(open),
+      ],
+    });
+    table.setRows(letters);
     const link = element("a", { href: topicAddress(topic) }, topic);
     const shown = letters.length < waitingCount ? `${count(letters.length)} of ${count(waitingCount)} are listed. ` : "";
-    return [plainTable("Dead letters", heads, rows), element("p", { class: "muted" }, shown, "The dead-letter queue is the topic ", link, ".")];
+    return [table.root, element("p", { class: "muted" }, shown, "The dead-letter queue is the topic ", link, ".")];
+  }
+
+  function openLetter(letter, topic) {
+    const { partition_id, offset } = letter;
+    const link = element("a", { href: recordAddress(topic, partition_id, offset) }, `Dead letter ${offset}`);
+    const facts = [`${letter.delivery_count} ${letter.delivery_count === 1 ? "delivery" : "deliveries"}`, letter.failure_timestamp && zonedTime(letter.failure_timestamp), letter.worker];
+    const onDiscard = async ({ target }) => (await discard(letter)) && target.closest("dialog").close();
+    return openForm({
+      title: jobOf(letter),
+      fields: [
+        element("p", {}, link, facts.filter(Boolean).map((fact) => ` · ${fact}`)),
+        letter.problem && notice("warning", `It can't be retried: ${letter.problem}.`),
+        textSection("Last failure", letter.reason),
+        textSection("Traceback", letter.traceback),
+        textSection("Key", contentText(letter.key)),
+        textSection("Payload", contentText(letter.value)),
+      ],
+      buttons: element("button", { type: "button", class: "danger", onclick: onDiscard }, "Discard…"),
+      action: "Retry",
+      submit: () => send([{ partition_id, offset }]),
+      dismissal: "Close",
+      isWide: true,
+    });
   }
 
   /** Follows the cursor until the end, or until a partition has no space for more jobs. */
@@ -107,7 +112,6 @@ export function createDeadLetters(group, onChange) {
     onChange();
   }
 
-  const retryChosen = ({ partition_id, offset }) => send([{ partition_id, offset }]).catch((error) => show(outcome, errorNotice(error)));
   const discard = ({ partition_id, offset }) =>
     confirmDeed({
       title: `Discard dead letter ${offset}`,

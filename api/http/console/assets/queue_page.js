@@ -1,0 +1,159 @@
+// One queue: why its jobs wait, how many finish and fail, its jobs, dead letters and workers, or its settings.
+
+import { pageAddress, queueAddress, topicAddress } from "./addresses.js";
+import { createChart, lastHour } from "./chart.js";
+import { createDeadLetters } from "./dead_letters.js";
+import { element, pageHead, pane, show, tabs, trail } from "./elements.js";
+import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
+import { count, counted, duration, rate } from "./format.js";
+import { groupActions } from "./group_page.js";
+import { announce, notice } from "./notices.js";
+import { createJobs } from "./queue_jobs.js";
+import { perMinute, queueBadge, reasonsToWait } from "./queue_states.js";
+import { call } from "./request.js";
+import { createQueueSettings } from "./settings.js";
+import { createTable, plainTable } from "./table.js";
+
+const LOAD_MS = 3000;
+const HISTORY_MS = 30_000;
+const TOPICS_MAX = 200; // the most that the list of lags has
+const HOUR_MS = 3_600_000;
+
+export function openQueue(root, route, group) {
+  const problem = element("div");
+  const state = element("span");
+  const reasons = element("div", { class: "troubles" });
+  const pause = element("button", { type: "button", hidden: true, onclick: togglePause });
+  const shown = route.query.get("show") === "settings" ? "settings" : null;
+  let queue = null;
+  const part = shown ? createSettingsTab(group, route, () => queue) : createJobsTab(group, () => loading.now());
+
+  async function load(signal) {
+    queue = await call("getKraftShareGroup", { group }, { signal });
+    show(state, queueBadge(queue));
+    show(pause, queue.is_paused ? "Resume" : "Pause").hidden = false;
+    pause.classList.toggle("primary", queue.is_paused);
+    const failures = new Set(queue.partitions.map((one) => one.copy_failure).filter(Boolean));
+    show(
+      reasons,
+      reasonsToWait(queue).map(({ state, kind, text }) => notice(kind, element("span", {}, element("b", {}, `${state[0].toUpperCase()}${state.slice(1)}. `), text))),
+      queue.dropped_count > 0 && notice("warning", `The queue has dropped ${counted(queue.dropped_count, "job")} without a dead letter.`),
+      [...failures].map((text) => notice("warning", `Dead letters can't be written: ${text}`)),
+    );
+    await part.update?.(queue, signal);
+  }
+
+  async function togglePause() {
+    const [change, done] = queue.is_paused ? [{ operation: "DELETE" }, "resumed"] : [{ value: "true" }, "paused"];
+    await call("updateKafkaGroupConfigBatch", { group }, { body: { data: [{ name: "share.paused", ...change }] } }).then(
+      () => announce(`${group} is ${done}.`),
+      (error) => announce(error.message, "bad"),
+    );
+    loading.now();
+  }
+
+  const links = [[null, "Jobs"], ["settings", "Settings"]].map(([value, text]) => [value, text, queueAddress(group, value)]);
+  const bar = element("div", { class: "tab-bar" }, tabs("Queue", links, shown, (value) => route.go(queueAddress(group, value))));
+  route.setTitle(group);
+  show(root, pageHead([trail("Queues", pageAddress("queues"), group), " ", state], pause), problem, bar, reasons, part.root);
+  const loading = keepLoaded(problem, load, LOAD_MS);
+  return () => [loading, part].forEach((one) => one.end());
+}
+
+function createSettingsTab(group, route, queue) {
+  const topics = () => queue()?.partitions.map((one) => one.topic_name) ?? [];
+  const text = "This deletes the queue's progress, so a new worker may run finished jobs again. Its topics and settings stay. The queue must have no workers.";
+  return createQueueSettings(group, groupActions(group, { topics, noun: "queue", text, onDelete: () => route.go(pageAddress("queues")) }));
+}
+
+/** Returns `{root, update(queue, signal), end}`. `onChange` runs after the user has changed a job. */
+function createJobsTab(group, onChange) {
+  const history = createHistory(group);
+  const jobs = createJobs(group, onChange);
+  const letters = createDeadLetters(group, onChange);
+  const figures = element("div");
+  const workers = element("div");
+  const column = (title, field, more) => ({ title, cell: (one) => count(one[field]), isNumber: true, order: (one) => one[field], ...more });
+  const time = (title, field) => column(title, field, { cell: (one) => duration(one[field]), isWide: true });
+  const partitions = createTable({
+    label: "Jobs by partition",
+    empty: "The queue reads no topic",
+    columns: [
+      { title: "Topic", cell: (one) => element("a", { href: topicAddress(one.topic_name, "consumers") }, one.topic_name), order: (one) => one.topic_name },
+      column("Partition", "partition_id", { width: "85px" }),
+      column("Waiting", "waiting_count"),
+      column("Running", "acquired_count"),
+      column("Delayed", "delayed_count", { isWide: true }),
+      column("Dead letters", "dead_count", { isWide: true }),
+      time("Oldest job", "oldest_age_ms"),
+      time("Longest run", "longest_run_ms"),
+    ],
+  });
+
+  async function update(queue, signal) {
+    history.add(queue);
+    show(figures, tiles(queueTiles(queue)));
+    partitions.setRows(queue.partitions);
+    const members = queue.members_count > 0 ? (await call("listKafkaConsumers", { group }, { signal })).data : [];
+    show(workers, workerPane(queue, members));
+    await Promise.all([jobs.update(queue, signal), letters.update(queue, signal)]);
+  }
+
+  const failures = element("div", { class: "pane first-on-phones" }, jobs.root, letters.root);
+  return { root: element("div", { class: "pane" }, history.root, figures, failures, workers, pane("Partitions", partitions.root)), update, end: history.end };
+}
+
+function queueTiles(queue) {
+  return [
+    ["Waiting", count(queue.waiting_count), "Jobs that no worker has now, and that are not delayed"],
+    queue.is_ordered && ["Blocked", count(queue.blocked_count), "The waiting jobs that wait for an earlier job with their key"],
+    ["Running", count(queue.acquired_count), "Jobs that a worker has acquired"],
+    ["Delayed", count(queue.delayed_count), "Jobs that were released, and wait for a retry"],
+    ["Dead letters", count(queue.dead_count), "Jobs that failed for good, and wait to be retried or discarded"],
+    ["Dropped", count(queue.dropped_count), "Jobs that failed for good without a dead letter"],
+    ["Expired", (queue.expired_count_min < queue.expired_count ? "up to " : "") + count(queue.expired_count), "Jobs whose records were deleted before the jobs finished"],
+    ["Oldest job", duration(queue.oldest_age_ms)],
+    ["Longest run", duration(queue.longest_run_ms), "How long the oldest running job has been with its worker"],
+  ].filter(Boolean);
+}
+
+/** The charts. They have the coordinator's samples, and after the last of those what `add(queue)` has got. */
+function createHistory(group) {
+  const outcomes = createChart({ title: "Jobs per minute", format: rate });
+  const backlog = createChart({ title: "Unfinished jobs", format: count, isWhole: true });
+  const root = element("div", { class: "pair" }, outcomes.root, backlog.root);
+  let sampled = []; // [time, the samples of the queue's topics]
+  let seen = [];
+
+  function draw() {
+    seen = seen.filter(([ms]) => ms > (sampled.at(-1)?.[0] ?? Date.now() - HOUR_MS));
+    const total = (samples, field) => (samples.every((one) => typeof one[field] === "number") ? samples.reduce((sum, one) => sum + one[field], 0) : null);
+    const line = (name, field, scale = (value) => value) => ({ name, points: [...sampled, ...seen].map(([ms, samples]) => [ms, scale(total(samples, field))]) });
+    const lag = [line("", "lag")];
+    outcomes.setSeries([line("finished", "finished_per_s", perMinute), { ...line("failed", "failed_per_s", perMinute), colour: "bad-text" }], lastHour(lag));
+    backlog.setSeries(lag, lastHour(lag));
+  }
+
+  async function load(signal) {
+    const { data } = await call("listKraftConsumerLags", { group, seconds: HOUR_MS / 1000, limit: TOPICS_MAX }, { signal });
+    sampled = [...Map.groupBy(data.flatMap((one) => one.samples), (one) => one.timestamp)].sort(([one], [other]) => one - other);
+    draw();
+  }
+
+  function add({ lag, finished_per_s, failed_per_s }) {
+    seen.push([Date.now(), [{ lag, finished_per_s, failed_per_s }]]);
+    draw();
+  }
+
+  return { root, add, end: keepLoadedIfAllowed(root, load, HISTORY_MS).end };
+}
+
+/** `members`: those of Kafka's protocol. */
+function workerPane(queue, members) {
+  const rows = [
+    ...queue.http_workers.map((worker) => [worker.user_agent || "–", worker.host, "HTTP", count(worker.acquired_count), `${duration(worker.idle_ms)} ago`]),
+    ...members.map((member) => [member.client_id, member.host.replace(/^\//, ""), "Kafka", "–", "–"]),
+  ];
+  const heads = [["Client"], ["Host"], ["Protocol", "wide"], ["Jobs", "end"], ["Last request", "end wide"]];
+  return rows.length > 0 && pane("Workers", plainTable("Workers", heads, rows));
+}

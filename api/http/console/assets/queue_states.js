@@ -1,0 +1,72 @@
+// Why the jobs of a queue wait, and the table of queues that shows it. A `queue` is the response of `getKraftShareGroup`.
+
+import { queueAddress } from "./addresses.js";
+import { badge, element } from "./elements.js";
+import { count, counted, duration, rate } from "./format.js";
+import { DEAD_COLUMN } from "./lags.js";
+import { createLazyCells } from "./lazy_cells.js";
+import { call } from "./request.js";
+import { createTable } from "./table.js";
+
+const LOCKS_MAX = "share.partition.max.record.locks";
+const ORDERED_LOCKS_MAX = 9900; // as in broker/shares/queue.py
+const QUEUES_AT_ONCE = 4;
+const FRESH_MS = 5000;
+
+/** Rates are shown for a minute, because a rare failure is less than 0.1 a second. */
+export const perMinute = (perSecond) => (typeof perSecond === "number" ? 60 * perSecond : null);
+
+/** The partitions in which jobs wait because the queue may not take more of them. */
+function fullPartitions({ partitions, settings, is_ordered }) {
+  const limit = Math.min(Number(settings[LOCKS_MAX]), is_ordered ? ORDERED_LOCKS_MAX : Infinity);
+  const unreached = (one) => one.waiting_count - (one.blocked_count ?? 0);
+  return partitions.filter((one) => unreached(one) > 0 && one.lag - unreached(one) >= limit);
+}
+
+/** Returns `{state, kind, text}` for each reason, the weightiest first. To wait behind a running job is no cause for a warning. */
+export function reasonsToWait(queue) {
+  const full = fullPartitions(queue);
+  const limit = queue.settings["share.rate.limit"];
+  const isStuck = (one) => one.delayed_count + one.dying_count > 0;
+  const reason = (state, isWarning, text) => ({ state, kind: isWarning ? "warning" : "", text });
+  return [
+    queue.is_paused && reason("paused", true, "The queue hands out no jobs, while retention continues."),
+    queue.lag === null && reason("unknown", true, "The leader of a partition does not respond."),
+    queue.workers_count === 0 && reason("no worker", queue.lag !== 0, "Start a worker to run this queue's jobs."),
+    queue.blocked_count > 0 &&
+      reason("blocked", queue.partitions.some((one) => one.blocked_count > 0 && isStuck(one)), `An earlier job with the same key blocks ${counted(queue.blocked_count, "job")}.`),
+    full.length > 0 &&
+      reason("blocked", full.some(isStuck), `${full[0].topic_name}-${full[0].partition_id} has as many unfinished jobs as ${LOCKS_MAX} allows, so its later jobs wait.`),
+    limit && reason("limited", false, `The queue hands out at most ${limit}, over all its workers.`),
+  ].filter(Boolean);
+}
+
+export function queueBadge(queue) {
+  const reasons = reasonsToWait(queue);
+  const reason = reasons.find((one) => one.kind) ?? reasons[0];
+  if (reason) return badge(reason.state, reason.kind);
+  if (queue.lag === 0) return badge("idle");
+  return queue.lag === queue.delayed_count ? badge("delayed", "warning") : badge("running", "good");
+}
+
+/** A table for the entries of `listKraftShareGroups`. A queue's counts take a request, so only the rows in view get them. */
+export function createQueueTable(options) {
+  const read = (group) => call("getKraftShareGroup", { group }).catch(() => null);
+  const cell = createLazyCells({ read: (groups) => Promise.all(groups.map(read)), together: QUEUES_AT_ONCE, freshMs: FRESH_MS });
+  const of = (draw) => (one) => cell(one.share_group_id, (queue) => (queue ? draw(queue) : "–"));
+  const figure = (title, draw, hint) => ({ title, cell: of(draw), isNumber: true, isWide: true, width: "115px", hint });
+  return createTable({
+    label: "Queues",
+    columns: [
+      { title: "Queue", cell: (one) => element("a", { href: queueAddress(one.share_group_id) }, one.share_group_id), order: (one) => one.share_group_id },
+      { title: "State", cell: of(queueBadge), width: "min(110px, 24vw)" },
+      { ...figure("Waiting", (queue) => count(queue.waiting_count)), isWide: false, width: "min(90px, 17vw)" },
+      figure("Oldest job", (queue) => duration(queue.oldest_age_ms), "The age of the oldest unfinished job"),
+      figure("Finished/min", (queue) => rate(perMinute(queue.finished_per_s))),
+      figure("Failed/min", (queue) => rate(perMinute(queue.failed_per_s)), "Deliveries that were released or rejected, or lost their lock"),
+      figure("Workers", (queue) => count(queue.workers_count)),
+      { ...DEAD_COLUMN, width: "min(105px, 25vw)" },
+    ],
+    ...options,
+  });
+}

@@ -1,0 +1,157 @@
+"""The tab "Queues": why jobs wait, what has failed, and an operator's actions."""
+
+import re
+from contextlib import closing
+
+import pytest
+from playwright.async_api import expect
+
+from tests.browser.controls import ask, button, figure
+from tests.browser.messages_page import address, create, text, write
+from tests.faults.harness import Cluster
+from tests.waiting import until
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+HOUR_MS = 3_600_000
+REASON = "<b>TimeoutError</b>: the payment provider did not respond within 30 seconds"
+TRACEBACK = f'Traceback (most recent call last):\n  File "<img src=x>shop/jobs.py", line 41, in charge\n{REASON}'
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with closing(Cluster(tmp_path_factory.mktemp("queues"), 1, ["offsets.topic.num.partitions=1"])) as made:
+        yield made
+
+
+def make_queue(node, name, keys, settings=(), *, acquired=1):
+    """Make a topic and a queue of this name with a job for each key, and return the receipts of its first jobs."""
+    create(node, name)
+    write(node, name, *({"key": text(key), "value": text(f'{{"order":"<b>{n}</b>"}}')} for n, key in enumerate(keys)))
+    for setting, value in dict(settings).items():
+        ask(node, "PUT", f"/groups/{name}/configs/{setting}", {"value": value})
+    if not acquired:
+        return ask(node, "POST", f"/share-groups/{name}/offsets:reset", {"topics": [name], "to": "earliest"})
+    return acquire(node, name, acquired)
+
+
+def acquire(node, name, count=1):
+    wanted = {"topics": [name], "max_records": count, "lock_ms": HOUR_MS, "timeout": 20_000}
+    return [job["receipt"] for job in ask(node, "POST", f"/share-groups/{name}/records:acquire", wanted)["records"]]
+
+
+def acknowledge(node, name, **body):
+    ask(node, "POST", f"/share-groups/{name}/records:acknowledge", {"reason": REASON, "delay_ms": HOUR_MS, **body})
+
+
+def row(tab, table, content):
+    return tab.get_by_role("grid", name=table, exact=True).locator("tbody tr").filter(has_text=content)
+
+
+async def test_each_queue_says_why_its_jobs_wait(tab, node):
+    await tab.goto(f"{address(node)}/queues?search=why-")
+    make_queue(node, "why-unread", "ab", acquired=0)
+    acknowledge(node, "why-key", release=make_queue(node, "why-key", "aab", {"share.order": "key"}, acquired=2)[:1])
+    acknowledge(node, "why-full", release=make_queue(node, "why-full", "ab", {"share.partition.max.record.locks": "1"}))
+    make_queue(node, "why-limit", "abc", {"share.rate.limit": "1/h"})
+    make_queue(node, "why-not", "ab")
+    await tab.reload()
+    states = tab.get_by_role("grid", name="Queues").locator(".badge")
+    await expect(states).to_have_text(["blocked", "blocked", "limited", "running", "no worker"])
+    await expect(states).to_have_class([f"badge {kind}" for kind in ("warning", "warning", "", "good", "warning")])
+
+    await tab.get_by_role("link", name="why-unread").click()
+    await expect(tab.get_by_text("Start a worker to run")).to_be_visible()
+    await expect(tab.get_by_text("No dead letters.")).to_be_visible()  # its first worker brings the dead-letter queue
+    await tab.get_by_role("link", name="Settings").click()
+    await expect(tab.get_by_text("The first HTTP worker makes it dlq.why-unread.")).to_be_visible()
+    await button(tab, "Delete queue").click()
+    await tab.get_by_role("dialog").get_by_role("textbox").fill("why-unread")
+    await tab.keyboard.press("Enter")
+    await expect(tab).to_have_url(f"{address(node)}/queues")
+
+    await tab.goto(f"{address(node)}/topics?topic=why-key&show=partitions")
+    await button(tab, "Add partitions").click()
+    await expect(tab.get_by_role("dialog")).to_contain_text("Ordered queues read this topic: why-key.")
+
+
+async def test_a_queue_is_paused_resumed_and_ordered_from_the_address_of_its_group(tab, node):
+    make_queue(node, "mails", "ab")
+    await tab.goto(f"{address(node)}/groups?group=mails")
+    await expect(tab).to_have_url(f"{address(node)}/queues?queue=mails")
+    await expect(button(tab, "Reset offsets")).to_have_count(0)
+    await button(tab, "Pause").click()
+    await expect(tab.get_by_role("heading", level=1)).to_have_text("Queues / mails paused")
+    await button(tab, "Resume").click()
+    await expect(tab.get_by_role("heading", level=1)).to_have_text("Queues / mails running")
+    await tab.get_by_role("link", name="Settings").click()
+    await expect(tab.get_by_role("table", name="Common settings")).to_contain_text("share.urgent.topics")
+    await button(tab, "Change share.order").click()
+    await tab.get_by_label("Value").select_option("key")
+    await button(tab, "Save").click()
+    await expect(tab.get_by_role("table", name="Changed settings").locator("tr")).to_have_count(1)
+    assert ask(node, "GET", "/share-groups/mails")["is_ordered"]
+
+
+async def test_delayed_jobs_are_run_now_and_a_blocked_job_is_cancelled(tab, node):
+    acknowledge(node, "orders", release=make_queue(node, "orders", "aabc", {"share.order": "key"}, acquired=3))
+    await tab.goto(f"{address(node)}/queues?queue=orders")
+    dialog = tab.get_by_role("dialog").last
+    await expect(figure(tab, "Blocked")).to_have_text("1")
+    await button(row(tab, "Jobs", "blocked by 0"), "Details").click()
+    await expect(dialog).to_contain_text("Blocked by orders-0 at 0.")
+    await expect(dialog.get_by_label("Payload")).to_contain_text('{"order":"<b>1</b>"}')
+    await button(dialog, "Cancel the job…").click()
+    await button(dialog, "Cancel it").click()
+    await expect(row(tab, "Dead letters", "orders-0 at 1")).to_contain_text("ancelled by")
+
+    # The job fails again while its dialog is open, so the button must not skip its next delay.
+    await button(row(tab, "Jobs", "orders-0 at 0"), "Details").click()
+    job = {"topic_name": "orders", "partition_id": 0, "offset": 0, "delivery_count": 1}
+    ask(node, "POST", "/share-groups/orders/jobs:run-now", {"jobs": [job]})
+    acknowledge(node, "orders", release=acquire(node, "orders"))
+    await button(dialog, "Run now").click()
+    await expect(dialog.get_by_role("alert")).to_contain_text("its delivery count is 2, not 1")
+    await button(dialog, "Close").click()
+    await button(row(tab, "Jobs", "2 of 5"), "Details").click()
+    await button(dialog, "Run now").click()
+    await expect(figure(tab, "Delayed")).to_have_text("2")
+    await button(tab, "Run delayed jobs now").click()
+    await button(tab.get_by_role("dialog", name="Run 2 delayed jobs now"), "Run now").click()
+    await expect(figure(tab, "Waiting")).to_have_text("3")
+
+
+async def test_a_phone_shows_failures_first_and_a_dead_letter_has_its_traceback(tab, node):
+    done, later, dead = make_queue(node, "payments", "abc", acquired=3)
+    acknowledge(node, "payments", accept=[done], release=[later], reject=[dead], traceback=TRACEBACK)
+    await until(lambda: ask(node, "GET", "/share-groups/payments")["dead_count"])
+    await tab.goto(f"{address(node)}/queues?queue=payments")
+    chart = tab.get_by_role("img", name=re.compile(r"Jobs per minute: finished [1-9].*failed [1-9]"))
+    failure = row(tab, "Jobs", "delayed").locator(".reason")
+    assert (await chart.bounding_box())["y"] < (await failure.bounding_box())["y"]
+    await tab.set_viewport_size({"width": 390, "height": 800})
+    await expect(failure).to_be_in_viewport(ratio=1)
+    assert (await chart.bounding_box())["y"] > (await failure.bounding_box())["y"]
+    assert await failure.evaluate("(cell) => cell.scrollHeight <= cell.clientHeight")
+    assert await tab.evaluate("page.scrollWidth <= innerWidth")
+    await button(row(tab, "Dead letters", REASON), "Details").click()
+    await expect(tab.get_by_label("Traceback").locator("pre")).to_have_text(TRACEBACK)
+    assert 0 == await tab.locator(":is(dialog, td) :is(img, b)").count()
+    await button(tab.get_by_role("dialog"), "Retry").click()
+    await expect(tab.get_by_text("No dead letters.")).to_be_visible()
+
+
+async def test_the_overview_leaves_out_the_records_of_internal_topics(tab, node):
+    make_queue(node, "quiet", "a")
+    offsets = [{"topic_name": "quiet", "partition_id": 0, "offset": 0}]
+
+    def has_only_internal_records():
+        ask(node, "POST", "/consumer-groups/readers/offsets:commit", {"offsets": offsets})
+        samples = ask(node, "GET", "/brokers/1/rates")["samples"]
+        return samples and 0 < samples[-1]["records_in_per_s"] == samples[-1]["internal_records_in_per_s"]
+
+    await until(has_only_internal_records)
+    rates = ask(node, "GET", "/brokers/-/rates")
+    await tab.route("**/brokers/-/rates*", lambda route: route.fulfill(json=rates))
+    await tab.goto(address(node))
+    await expect(figure(tab, "Records/s")).to_have_text("0")
