@@ -1,8 +1,9 @@
-"""Rewrites the site's search index, so that guides rank above the reference, and both above all other pages.
+"""Rewrites the site's search index, so that guides rank above the reference, and no page for contributors is found.
 
 The generator's search has no weights for pages. It ranks a match in a section's title first, then one in its navigation
-path, and then one in its text. Among equals, the earlier section of the index wins. So a section of the reference gets
-its heading moved into its path, and a section of a generated page or of one for contributors into its text.
+path, and then one in its text. Among equals, the match that is earlier in its section wins. So a section of the
+reference gets its heading moved into its path, and a section of a generated page into its text. There is no rank below
+that, so a page for contributors would outrank a guide that has the word later in its text. Such pages are left out.
 """
 
 import json
@@ -38,9 +39,8 @@ def rank(index_file: Path, *, left_out: Collection[str]) -> None:
             reference.append(
                 {**section, "title": "Reference", "path": [page_title, section["title"]]} if anchor else section
             )
-        else:
-            title = page_title if page in GENERATED_PAGES | FRONT_PAGES else "For contributors"
+        elif page in GENERATED_PAGES | FRONT_PAGES:
             others.append(
-                {**section, "title": title, "path": [], "text": f"<p>{section['title']}</p> {section['text']}"}
+                {**section, "title": page_title, "path": [], "text": f"<p>{section['title']}</p> {section['text']}"}
             )
     index_file.write_text(json.dumps({**index, "items": guides + reference + others}), encoding="utf-8")
