@@ -32,9 +32,9 @@ async def work(bootstrap):
 async def test_every_panel_shows_data_and_alerts_fire_when_a_node_is_gone(tmp_path, monkeypatch):
     skip_without("prometheus")
     monkeypatch.setattr(group_series, "PAUSE_S", 0.05)
-    async with group_cluster(tmp_path) as api:
+    async with group_cluster(tmp_path, settings=["default.replication.factor=3"]) as api:
         await api.ready("orders", 3, replicas=3)
-        queue = await HttpQueue(api).create("job")
+        queue = await HttpQueue(api).create("job", replicas=3)
         await queue.acknowledge("accept", await queue.acquire(timeout=30_000))
         targets = {f"127.0.0.1:{one.http.port}": {} for one in api.cluster.nodes}
         working = asyncio.create_task(work(api.cluster.bootstrap))
