@@ -64,6 +64,7 @@ MODULES: Final = (
     "broker.job_threads",
     "broker.purgatory",
     "broker.replication.divergence",
+    "broker.replication.due_partitions",
     "broker.replication.fetch_session",
     "broker.replication.fetched",
     "broker.replication.fetcher",

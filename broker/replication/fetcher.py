@@ -2,14 +2,14 @@
 
 One Fetch request for all these partitions is in flight at a time. The fetcher appends the answer's records in time
 slices, and waits until all changed logs are synced. The next Fetch then acknowledges the records. The pure core in
-`follower.py` decides what to do with each partition's answer. Invariants:
+`follower.py` decides what to do with each partition's answer, and `due_partitions.py` when it is due. Invariants:
 
 - S2: the fetch offset is always a synced end of the log. A partition with unsynced records is not fetched.
 - S11: only the answer to the request in flight is used. `follow`, `unfollow` and a new connection make that answer
   stale.
 - S31: consumers may read a partition here only while it is in sync and is being copied (`_is_copying`).
 - A partition that has an error, is fenced or is throttled does not delay the other partitions. Nor does a partition
-  with a new folder or segment, whose sync takes several fsyncs: it sits out the rounds until that sync has ended.
+  with a new folder or segment, whose sync takes several fsyncs: it is left out of fetches until that sync has ended.
 
 After an empty answer, the next fetch is a long poll of several seconds, because each pair of brokers repeats that fetch
 for as long as the cluster is idle. The leader ends the poll when something changes on its side, and this fetcher ends
@@ -20,7 +20,6 @@ here, the fetch asks the leader to send it at once (KIP-1166), which can cost a 
 """
 
 import asyncio
-import heapq
 from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import partial
@@ -29,6 +28,7 @@ from uuid import UUID
 
 from broker.event_log import logger
 from broker.replication.divergence import EpochEnd
+from broker.replication.due_partitions import DuePartitions
 from broker.replication.fetch_session import FetchSession, Key, SessionRequest
 from broker.replication.fetch_settings import IDLE_WAIT_MS, FetchSettings
 from broker.replication.follower import (
@@ -121,16 +121,7 @@ class LeaderFetcher:
         self._followed: dict[Key, FollowedPartition] = {}
         self._session = FetchSession()
         self._round_size = RoundSize()
-        self._due: dict[Key, None] = {}
-        """The partitions whose fetch position must be computed again before the next request."""
-        self._full: dict[Key, None] = {}
-        """Partitions whose disk is full."""
-        self._later: list[tuple[float, int, int]] = []
-        """A heap of the partitions that pause, as (loop time at which the pause ends, topic id, partition)."""
-        self._unsynced: dict[Key, int] = {}
-        """For each partition with records in this round, the offset up to which its log must still be synced."""
-        self._sitting_out: dict[Key, Append] = {}
-        """The partitions whose new files are being synced, each with the step to `_commit`. No round waits for them."""
+        self._partitions = DuePartitions()
         self._loop = asyncio.get_running_loop()
         self._all_synced: asyncio.Future[None] | None = None
         self._answered_s = 0.0
@@ -190,14 +181,14 @@ class LeaderFetcher:
             followed.is_in_sync
             and followed.core.leader_high_watermark >= 0
             and followed.takes_records
-            and (followed.key in self._session.wanted or followed.key in self._sitting_out)
+            and (followed.key in self._session.wanted or followed.key in self._partitions.left_out)
             and not self.is_unanswered
-            and not (self._unsynced and self._loop.time() > self._answered_s + SYNC_OVERDUE_S)
+            and not (self._partitions.unsynced and self._loop.time() > self._answered_s + SYNC_OVERDUE_S)
         )
 
     def fetch_soon(self, key: Key) -> None:
         """Include this partition in the next request, and end a long poll that would delay that request."""
-        self._due[key] = None
+        self._partitions.due[key] = None
         self._has_newcomers = True
         self._soon.set()
         self._end_long_poll()
@@ -210,8 +201,8 @@ class LeaderFetcher:
             followed.replica.on_durable = followed.replica.is_copying = None
             followed.replica.wake_follower_readers()
             self._session.drop(key)
-            self._due.pop(key, None)
-            self._sitting_out.pop(key, None)
+            self._partitions.due.pop(key, None)
+            self._partitions.left_out.pop(key, None)
             self._mark_synced(key)
             is_polling = self._connection is not None and self._connection.is_waiting
             if is_polling and self._was_answer_empty and self._idle_poll_end is None:
@@ -248,14 +239,14 @@ class LeaderFetcher:
         self._connection = connection
         self._reconnects_at_once = self._is_poll_long = False
         self._session.reset()
-        self._due.update(dict.fromkeys(self._followed))
+        self._partitions.due.update(dict.fromkeys(self._followed))
         try:
             while self._followed and endpoint == self._endpoint:
-                while self._sitting_out and (synced := self._take_back_synced()):
+                while self._partitions.left_out and (synced := self._take_back_synced()):
                     await self._commit_all(synced)
                 self._request_due()
                 if not self._session.wanted:
-                    await self._wake(self._next_s())
+                    await self._wake(self._partitions.next_pause_end_s())
                     continue
                 # This is called in each round, because the secret may become known after the connection opened.
                 await connection.log_in(settings.broker_id, settings.secret())
@@ -313,29 +304,24 @@ class LeaderFetcher:
                     step = self._take(followed, data)
                     if isinstance(step, Append):
                         step_bytes += len(step.records)
-                        if not self._sits_out(followed, step):
+                        has_new_files = followed.replica.log.has_unsynced_names
+                        if not (has_new_files and self._partitions.leave_out(followed.key, step.log_start_offset)):
                             touched.append((followed, step))
-        if self._unsynced:
+        if self._partitions.unsynced:
             self._all_synced = loop.create_future()
             await self._all_synced
         await self._commit_all(touched)
 
-    def _sits_out(self, followed: FollowedPartition, step: Append) -> bool:
-        """Leave a partition out of the rounds if its records wait for the sync of new files, and return whether so."""
-        if not followed.replica.log.has_unsynced_names or self._unsynced.pop(followed.key, None) is None:
-            return False
-        self._sitting_out[followed.key] = Append(b"", step.log_start_offset)
-        self._due[followed.key] = None  # takes it out of the fetch session
-        return True
-
     def _take_back_synced(self) -> list[tuple[FollowedPartition, Append]]:
-        """Return the partitions that need not sit out any longer, for `_commit`.
+        """Return the partitions that need not be left out of fetches any longer, for `_commit`.
 
         The leader may never repeat the high watermark and the log start that came with their records.
         """
-        waiting = [self._followed[key] for key in self._sitting_out]
-        synced = [one for one in waiting if one.replica.log.durable_end_offset >= one.replica.log.log_end_offset]
-        return [(one, self._sitting_out.pop(one.key)) for one in synced]
+        return [(self._followed[key], Append(b"", start)) for key, start in self._partitions.take_back(self._is_synced)]
+
+    def _is_synced(self, key: Key) -> bool:
+        log = self._followed[key].replica.log
+        return log.durable_end_offset >= log.log_end_offset
 
     async def _commit_all(self, touched: list[tuple[FollowedPartition, Append]]) -> None:
         trimmed: list[tuple[FollowedPartition, Append]] = []
@@ -354,7 +340,7 @@ class LeaderFetcher:
         followed.replica.advance_high_watermark(followed.core.high_watermark(log))
         if step.log_start_offset > log.log_start_offset:
             trimmed.append((followed, step))
-        self._due[followed.key] = None
+        self._partitions.due[followed.key] = None
 
     async def _adopt_starts(self, trimmed: list[tuple[FollowedPartition, Append]]) -> None:
         """Adopt the leader's log start offsets. Its retention moves those of many partitions at the same moment."""
@@ -377,7 +363,7 @@ class LeaderFetcher:
         # so that the deletion is tried again.
         self._session.drop(followed.key)
         self._session.reset()
-        self._due.pop(followed.key, None)
+        self._partitions.due.pop(followed.key, None)
         self._wait(followed.key, self._loop.time() + RECONNECT_S_MAX)
 
     # ---- one partition's answer
@@ -423,7 +409,7 @@ class LeaderFetcher:
                 return step  # damaged, and unfollowed before the damage was reported (S18)
             if refused.code == ErrorCode.KAFKA_STORAGE_ERROR:
                 followed.takes_records = False
-                self._full[followed.key] = None
+                self._partitions.full[followed.key] = None
         except OSError as error:
             self._log.error("replica fetch failed", log=log.name, reason=str(error))
         return self._carry_out(followed, followed.core.on_failure(asked))
@@ -440,11 +426,11 @@ class LeaderFetcher:
                     "truncating log", log=log.name, offset=offset, log_end=log.log_end_offset, committed=committed_lost
                 )
                 followed.replica.truncate_to(offset, leader_start_offset=leader_start_offset)
-                self._due[key] = None
+                self._partitions.due[key] = None
             case StartAt(offset):
                 self._log.info("log truncated fully", log=log.name, offset=offset, log_end=log.log_end_offset)
                 followed.replica.skip_to_leaders_start(offset, has_agreed=followed.core.leader_high_watermark >= 0)
-                self._due[key] = None
+                self._partitions.due[key] = None
             case BackOff(delay_ms, error_code):
                 self._log.info("retrying fetch", log=log.name, error=_name(error_code), delay_ms=delay_ms)
                 self._wait(key, self._loop.time() + delay_ms / 1000)
@@ -467,53 +453,39 @@ class LeaderFetcher:
         if followed.is_throttled:
             self._settings.throttle.spend(len(records))
         if log.durable_end_offset < log.log_end_offset:
-            self._unsynced[followed.key] = log.log_end_offset
+            self._partitions.unsynced[followed.key] = log.log_end_offset
 
-    def _has_space(self, followed: FollowedPartition) -> bool:
+    def _try_resume(self, key: Key) -> bool:
+        """Let a partition take records again if its disk has space. Return False if it must still wait for space."""
+        if (followed := self._followed.get(key)) is None:
+            return True
         try:
             followed.replica.log.admit_append(self._settings.bounds.partition_max_bytes, self._settings.clock.wall_ms())
         except (RefusedError, OSError):
             return False
+        followed.takes_records = True
         return True
 
     def _on_synced(self, replica: ReplicaRole) -> None:
         log, key = replica.log, _key_of(replica)
-        if (wanted := self._unsynced.get(key)) is not None:
+        if (wanted := self._partitions.unsynced.get(key)) is not None:
             if log.durable_end_offset >= wanted:
                 self._mark_synced(key)
-        elif key in self._sitting_out:
+        elif key in self._partitions.left_out:
             self._soon.set()  # a poll that is in flight is short, and need not be ended
         elif key not in self._session.wanted:
             self.fetch_soon(key)  # it was not fetched before, since its end was not durable
 
     def _mark_synced(self, key: Key) -> None:
-        self._unsynced.pop(key, None)
-        if not self._unsynced and self._all_synced is not None and not self._all_synced.done():
+        self._partitions.unsynced.pop(key, None)
+        if not self._partitions.unsynced and self._all_synced is not None and not self._all_synced.done():
             self._all_synced.set_result(None)
 
     # ---- the next request
 
-    def _check_space(self) -> None:
-        """Resume the partitions whose disk has space again.
-
-        Each round calls this method, because the leader may send nothing about these partitions that would resume them
-        (L1).
-        """
-        for key in list(self._full):
-            followed = self._followed.get(key)
-            if followed is None or self._has_space(followed):
-                del self._full[key]
-                if followed is not None:
-                    followed.takes_records = True
-                    self._due[key] = None
-
     def _request_due(self) -> None:
         now_s = self._loop.time()
-        while self._later and self._later[0][0] <= now_s:
-            _, topic_id, partition = heapq.heappop(self._later)
-            self._due[topic_id, partition] = None
-        self._check_space()
-        due, self._due = self._due, {}
+        due = self._partitions.take(now_s, self._try_resume)
         throttled_s = self._settings.throttle.wait_s(now_s)
         for key in due:
             followed = self._followed.get(key)
@@ -605,9 +577,9 @@ class LeaderFetcher:
 
     def _max_wait_ms(self) -> int:
         """Return how long the leader may delay its answer: the poll's time, or less if a pause ends sooner."""
-        if self._sitting_out or self._has_newcomers or self._due:
+        if self._partitions.left_out or self._has_newcomers or self._partitions.due:
             return min(self._settings.bounds.max_wait_ms, SHORT_POLL_MS)
-        next_s = self._next_s()
+        next_s = self._partitions.next_pause_end_s()
         if next_s is None:
             return self._poll_ms()
         left_ms = int((next_s - self._loop.time()) * 1000) + 1
@@ -629,7 +601,7 @@ class LeaderFetcher:
         - The cluster may have leaders that do not support the long wait.
         """
         bounds = self._settings.bounds
-        if self._was_answer_empty and not self._full and bounds.min_bytes == 1 and self._settings.may_idle():
+        if self._was_answer_empty and not self._partitions.full and bounds.min_bytes == 1 and self._settings.may_idle():
             return max(bounds.max_wait_ms, IDLE_WAIT_MS)
         return bounds.max_wait_ms
 
@@ -642,7 +614,7 @@ class LeaderFetcher:
         may be answered soon, so it is left alone and checked again later.
         """
         connection = self._connection
-        if connection is None or not self._is_poll_long or not self._due or self._poll_check.is_set:
+        if connection is None or not self._is_poll_long or not self._partitions.due or self._poll_check.is_set:
             return
         young_s = STALE_POLL_S - connection.waiting_s
         if young_s > 0:
@@ -669,10 +641,7 @@ class LeaderFetcher:
     def _wait(self, key: Key, until_s: float) -> None:
         """Leave this partition out of the fetches until `until_s`."""
         self._session.drop(key)
-        heapq.heappush(self._later, (until_s, *key))
-
-    def _next_s(self) -> float | None:
-        return self._later[0][0] if self._later else None
+        self._partitions.pause(key, until_s)
 
     async def _wake(self, until_s: float | None) -> None:
         """Wait until the followed partitions change, or until `until_s`."""

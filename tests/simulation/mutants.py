@@ -161,7 +161,7 @@ def followers_fetch_before_their_sync() -> Iterator[None]:
 
     def take_as_durable(fetcher: LeaderFetcher, followed: Any, data: Any) -> Any:
         step = take(fetcher, followed, data)
-        fetcher._unsynced.clear()
+        fetcher._partitions.unsynced.clear()
         log = followed.replica.log
         log.durable_end_offset = log.log_end_offset
         return step
