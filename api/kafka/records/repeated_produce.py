@@ -10,6 +10,8 @@ Three rules ensure that:
 - The records go through the same `Replica.append_now`.
 - Anything unusual takes the usual way: a request that must wait for earlier requests (S14), a request with several
   batches, a batch that needs a check in a thread, and the first batch of a transaction.
+
+`tests/api/kafka/test_produce_rules.py` fails when `produce.py` gains a rule, so that this module can't miss it.
 """
 
 import asyncio
