@@ -78,10 +78,6 @@ class ConnectionCount:
         """Return how many more connections of clients `max.connections` allows."""
         return self.connections_max - len(self._clients)
 
-    @property
-    def overflow_count(self) -> int:
-        return len(self._unidentified) + len(self._probes) + len(self._listings) + len(self._for_nodes)
-
     def add(self, address: str, evict: Evict) -> Slot:
         """Count a new connection, as a client's or as an overflow connection. Call `remove` when it has ended."""
         slot = Slot(address, self._check_limits(address))

@@ -139,7 +139,6 @@ class Flusher:
         self.submit = submit
         self.post = post
         self.failure: OSError | None = None
-        self.syncs_total = 0
         self.on_job_ended: Callable[[], None] | None = None
         self.defer = defer
         self._requests = 0
@@ -382,7 +381,6 @@ class Flusher:
         if self._running.get(log) is not sync:
             return
         del self._running[log]
-        self.syncs_total += 1
         log.finish_sync(sync)
         if log in self._requested_again:
             self._requested_again.discard(log)

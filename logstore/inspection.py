@@ -197,7 +197,7 @@ def list_all_logs(storage: Storage, directory: str) -> list[InspectedLog]:
     """
     parent, _, name = directory.rpartition("/")
     own = places(storage, parent) if name in _STATES_BY_FOLDER else []
-    paths = [place.path for place in (*own, *places(storage, directory)) if place.path.startswith(f"{directory}/")]
+    paths = [path for path in (*own, *places(storage, directory)) if path.startswith(f"{directory}/")]
     return [log for path in (directory, *paths) for log in list_logs(storage, path)]
 
 
@@ -396,9 +396,3 @@ def _verify_indexes(storage: Storage, path: str, positions: dict[int, tuple[int,
     times = time_index.entries()
     if any(later[0] <= earlier[0] for earlier, later in pairwise(times)):
         yield Finding(Severity.NOTE, time_index.path, 0, -1, "timestamps in the index do not increase")
-
-
-def verify_directory(storage: Storage, directory: str) -> Iterator[VerifiedLog]:
-    """Yield the result of `verify_log` for every partition of a log directory."""
-    for log in list_logs(storage, directory):
-        yield verify_log(storage, log)

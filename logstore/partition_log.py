@@ -18,7 +18,7 @@ from logstore.log.damage import known_producers, known_transactions, mark_damage
 from logstore.log.log_reader import ReadRequest, find_timestamp, load_next_timestamp, newest_timestamp, read_slice
 from logstore.log.log_state import LogState
 from logstore.log.replicated_append import check_replicated, start_of_whole_batch
-from logstore.log.retention import delete_records_before, delete_records_together, expire_segments
+from logstore.log.retention import delete_records_before, delete_records_together
 from logstore.log.rolling import must_roll, roll
 from logstore.log.truncation import truncate_fully_and_start_at, truncate_to
 from logstore.log_answers import ALL_OFFSETS, AppendResult, LogSlice, OpenTransaction, TimestampOffset
@@ -412,10 +412,6 @@ class PartitionLog(LogState):
     def delete_records_together(offsets: dict[LogState, int]) -> dict[LogState, RefusedError | OSError]:
         """Do `delete_records_before` for several logs with few checkpoints, and return the errors by log."""
         return delete_records_together(offsets)
-
-    def apply_retention(self, now_ms: int) -> int:
-        """Delete segments by age and size; returns the bytes freed."""
-        return expire_segments([self], now_ms)
 
 
 def _any_idempotent(batches: list[RecordBatch]) -> bool:

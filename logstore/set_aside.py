@@ -34,13 +34,6 @@ Reason = Literal["cut", "unknown", "duplicate", "redo"]
 """
 
 
-class Place(NamedTuple):
-    """A folder under `set-aside/` (if `is_permanent`), `cut-tails/` or `unplaced/`, with partition folders."""
-
-    path: str
-    is_permanent: bool
-
-
 class SegmentFile(NamedTuple):
     """A segment file with set-aside records. Its content never changes, so the path and size identify it."""
 
@@ -63,12 +56,10 @@ def time_label(now_ms: int) -> str:
     return f"{datetime.fromtimestamp(now_ms // 1000, UTC):%Y%m%dT%H%MZ}"
 
 
-def places(storage: Storage, directory: str) -> list[Place]:
+def places(storage: Storage, directory: str) -> list[str]:
     """Return the folders under `set-aside/`, `cut-tails/` and `unplaced/`, each in the order of their names."""
     return [
-        Place(path, is_permanent=parent == SET_ASIDE)
-        for parent in (SET_ASIDE, CUT_TAILS, UNPLACED)
-        for path in folders_in(storage, f"{directory}/{parent}")
+        path for parent in (SET_ASIDE, CUT_TAILS, UNPLACED) for path in folders_in(storage, f"{directory}/{parent}")
     ]
 
 

@@ -258,10 +258,6 @@ class HttpListener:
         port: int = self._server.sockets[0].getsockname()[1]
         return port
 
-    @property
-    def connections(self) -> int:
-        return self._count.total
-
     async def start(self) -> None:
         """Bind and listen. Raises OSError (address in use, not permitted, no such host)."""
         self._app.freeze()

@@ -82,10 +82,6 @@ class QuotaUsage:
 
     # -- clients ----------------------------------------------------------------------------------------------------
 
-    def limits(self, key: QuotaKey) -> bool:
-        """Whether the cluster has a quota of this kind for any client."""
-        return key in self._rules.keys
-
     def charge(self, key: QuotaKey, client: QuotaClient, amount: float) -> int:
         """Add `amount` to a client's usage, and return how many ms the client must wait before it may use more."""
         limit = self._limit(key, client)

@@ -56,11 +56,6 @@ class Fetchers:
             self._fetchers[leader_id].unfollow(known)
             self._stop_if_unused(leader_id)
 
-    def leader_of(self, key: tuple[UUID, int]) -> int | None:
-        """Return the id of the broker from which this partition is copied, or None if it is not followed."""
-        known = self._followed.get(key)
-        return None if known is None else known.core.leader_id
-
     def follows(self, leader_id: int) -> bool:
         """Whether some partition is copied from this broker."""
         return leader_id in self._fetchers and not self._fetchers[leader_id].is_idle

@@ -111,10 +111,6 @@ class Turns:
         """The `served_s` that the latest holder had when its turn began."""
         self._patience: asyncio.TimerHandle | None = None
 
-    @property
-    def is_taken(self) -> bool:
-        return self._holder is not None
-
     async def acquire(self) -> None:
         """Wait until `current_owner` gets its turn. The caller must then call `release`.
 

@@ -285,11 +285,6 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
         self._size_bytes = len(data)
         self._settle()
 
-    @property
-    def size_bytes(self) -> int:
-        """The size of the journal's file."""
-        return self._size_bytes
-
     def close(self) -> None:
         self._file.close()
 

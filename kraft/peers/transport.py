@@ -137,13 +137,6 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
         )
         self._update_dialers()
 
-    @property
-    def listen_address(self) -> tuple[str, int]:
-        """The bound address, with the actual port if 0 was configured."""
-        assert self._server is not None
-        host, port = self._server.sockets[0].getsockname()[:2]
-        return host, port
-
     async def stop(self) -> None:
         """Close the listener and all connections, and wait until their sockets are closed."""
         self.destroy()

@@ -35,10 +35,6 @@ class OffsetMap:
         # The kernel supplies these zeroed pages as they are used. Filling a large table would hold the interpreter.
         self._first, self._second, self._ends = (aligned_buffer(8 * self._slots).cast("Q") for _ in range(3))
 
-    @property
-    def size_bytes(self) -> int:
-        return self._slots * SLOT_BYTES
-
     def put(self, key: bytes, offset: int) -> bool:
         """Set the last offset of `key`; returns False if the key is new and the map is full."""
         first, second = _hash_of(blake2s(key, digest_size=HASH_BYTES).digest())

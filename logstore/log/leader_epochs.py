@@ -42,10 +42,6 @@ class LeaderEpochs:
         """Whether the entries have changed, so that the next checkpoint must write their file."""
 
     @property
-    def entries(self) -> tuple[EpochStart, ...]:
-        return tuple(self._entries)
-
-    @property
     def latest(self) -> int | None:
         """The newest epoch; None if the log was never written."""
         return self._entries[-1].epoch if self._entries else None

@@ -32,6 +32,10 @@ from wire.messages.api_versions import ApiVersionsRequest
 CLUSTER = "/v3/clusters/-"
 
 
+def overflow_count(count: ConnectionCount) -> int:
+    return len(count._unidentified) + len(count._probes) + len(count._listings) + len(count._for_nodes)
+
+
 def test_the_reserve_is_bounded_and_a_flood_evicts_only_the_oldest_unidentified_connections():
     count, evicted = ConnectionCount(connections_max=1, per_address_max=9), []
 
@@ -46,11 +50,11 @@ def test_the_reserve_is_bounded_and_a_flood_evicts_only_the_oldest_unidentified_
     for keep in [count.keep_for_probe, count.keep_for_node] * 200:
         slots.append(add("more"))
         keep(slots[-1])
-    assert (1, UNIDENTIFIED_MAX + PROBES_MAX + FOR_NODES_MAX) == (count.total, count.overflow_count)
+    assert (1, UNIDENTIFIED_MAX + PROBES_MAX + FOR_NODES_MAX) == (count.total, overflow_count(count))
     assert {"probe"} == {"client", "probe", "node"}.intersection(evicted)
     for slot in 2 * slots:
         count.remove(slot)
-    assert (0, 0) == (count.total, count.overflow_count)
+    assert (0, 0) == (count.total, overflow_count(count))
 
 
 @pytest.mark.parametrize("routes", [["listKafkaClusters", "listKafkaTopics"], ["updateKafkaClusterConfig"] * 2])
@@ -167,7 +171,7 @@ async def test_a_full_node_answers_probes_and_other_nodes_and_no_new_http_client
             answer = await forwarder.get(other.node.image.brokers[1], "/brokers/1", timeout_s=30)
             assert (200, None) == (answer.status, answer.headers.get("Connection"))
         await forwarder.close()
-        await until(lambda: not full.http._count.overflow_count)
+        await until(lambda: not overflow_count(full.http._count))
 
 
 async def test_the_reserve_shows_no_metrics_and_no_addresses_to_a_client_without_the_right(tmp_path):

@@ -82,9 +82,9 @@ async def test_a_write_whose_client_has_given_up_is_dropped(api):
     with held(node_of(api).work_queue) as hold:
         asking = asyncio.create_task(api("POST", RECORDS, json=RECORD))
         await until(lambda: hold.waiting_count)
-        connections = api.cluster.members[1].http.connections
+        connections = api.cluster.members[1].http._count.total
         asking.cancel()
-        await until(lambda: api.cluster.members[1].http.connections < connections)
+        await until(lambda: api.cluster.members[1].http._count.total < connections)
         hold.pass_time(1)
         await hold.serve_all()
     await until(lambda: not client_tasks())
@@ -269,9 +269,9 @@ async def test_a_job_whose_worker_leaves_while_its_response_waits_is_given_back(
     wanted = {"topics": ["t"], "timeout": 20_000, "lock_ms": 60_000}
     leaving = asyncio.create_task(api(*request, json=wanted))
     await has_locked.wait()
-    connections = api.cluster.members[1].http.connections
+    connections = api.cluster.members[1].http._count.total
     leaving.cancel()
-    await until(lambda: api.cluster.members[1].http.connections < connections)
+    await until(lambda: api.cluster.members[1].http._count.total < connections)
     may_continue.set()
     assert [1] == [job["delivery_count"] for job in (await api(*request, json=wanted)).body["records"]]
 

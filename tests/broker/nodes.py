@@ -59,7 +59,7 @@ def set_aside(directory: Path) -> list[bytes]:
     return [
         record.value
         for place in places(storage, str(directory))
-        for log in list_logs(storage, place.path)
+        for log in list_logs(storage, place)
         for found in iterate_folder(storage, log.folder)
         for record in found.batch.records()
     ]

@@ -144,7 +144,7 @@ def test_a_cut_at_any_byte_loses_only_what_was_not_whole():
     ends = {}
     for index in range(2, 7):
         fill(journal, [index])
-        ends[journal.size_bytes] = index
+        ends[journal._size_bytes] = index
     whole = disk.read("journal")
     start = min(ends)
     for cut in range(start, len(whole)):
@@ -211,10 +211,10 @@ def test_the_commit_index_is_clamped_to_the_end_of_the_log():
 def test_compaction_keeps_the_rest_and_the_file_small():
     disk, journal = new_journal()
     fill(journal, range(2, 500))
-    before = journal.size_bytes
+    before = journal._size_bytes
     journal.compact_to(490)
     assert (490, 499) == (journal.first_index, journal.last_index)
-    assert journal.size_bytes < before / 20
+    assert journal._size_bytes < before / 20
     fill(journal, [500])
     again = reopen(disk)
     assert (490, 500) == (again.first_index, again.last_index)
@@ -305,7 +305,7 @@ def test_on_a_real_disk_a_journal_is_written_compacted_torn_and_read_back(tmp_pa
     assert (40, 50) == (again.first_index, again.last_index)
     fill(again, [51])
     assert 51 == reopen(disk).last_index
-    assert (tmp_path / "journal").stat().st_size == again.size_bytes
+    assert (tmp_path / "journal").stat().st_size == again._size_bytes
 
 
 def test_one_directory_is_one_process(tmp_path):

@@ -93,8 +93,14 @@ async def pair(start, tmp_path):
     return one, two
 
 
+def listen_address(transport) -> tuple[str, int]:
+    """The bound address, with the actual port if 0 was configured."""
+    assert transport._server is not None
+    return transport._server.sockets[0].getsockname()[:2]
+
+
 async def raw_connection(peer: Peer) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    return await asyncio.open_connection(*peer.transport.listen_address)
+    return await asyncio.open_connection(*listen_address(peer.transport))
 
 
 @contextlib.asynccontextmanager
@@ -286,7 +292,7 @@ class TestLinks:
 
     async def test_only_the_configured_address_is_bound(self, pair):
         one, _ = pair
-        host, port = one.transport.listen_address
+        host, port = listen_address(one.transport)
         assert "127.0.0.1" == host
         with pytest.raises(ConnectionRefusedError):
             await asyncio.open_connection("127.0.0.2", port)
@@ -453,7 +459,7 @@ def test_running_out_of_descriptors_costs_a_delay_and_never_the_listener(tmp_pat
                 except OSError:
                     break
             try:
-                client.connect(one.listen_address)
+                client.connect(one._server.sockets[0].getsockname()[:2])
             except BlockingIOError:
                 pass
             await until(lambda: complaints, what="accept fails")

@@ -69,4 +69,4 @@ def test_s5_a_bit_flipped_in_the_leader_epochs_changes_no_history():
         storage, path = made()
         flip(storage, path, position // 8, position % 8)
         _, log = reopen(storage)
-        assert [(1, 0), (3, 4)] == list(log.leader_epochs.entries), position
+        assert [(1, 0), (3, 4)] == log.leader_epochs._entries, position

@@ -10,7 +10,6 @@ import pytest
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import find_cleanable, note_damage_found, replace_segments
 from logstore.compaction.cleaning import DamagedSegmentError
-from logstore.inspection import verify_directory
 from tests.logstore.cleaning_harness import (
     COMPACT,
     append_keyed,
@@ -24,6 +23,7 @@ from tests.logstore.cleaning_harness import (
 from tests.logstore.fragile_storage import FragileStorage, PowerCutError
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
+from tests.logstore.verification import verify_directory
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch
 
@@ -188,9 +188,9 @@ def copied(leader, follower, *, max_bytes=200):
 
 def test_a_follower_takes_a_compacted_log_with_its_holes_and_epochs():
     leader = filled(Owner(SimulatedStorage()).open(COMPACT), epochs=4)
-    starts = leader.leader_epochs.entries
+    starts = list(leader.leader_epochs._entries)
     clean(leader)
-    assert starts == leader.leader_epochs.entries
+    assert starts == list(leader.leader_epochs._entries)
     storage = SimulatedStorage()
     owner = Owner(storage).open(COMPACT)
     follower = owner.log(config=COMPACT)
@@ -199,12 +199,12 @@ def test_a_follower_takes_a_compacted_log_with_its_holes_and_epochs():
     for start in starts:
         end_offset = leader.leader_epochs.end_offset_for(start.epoch, 25)[1]
         assert follower.leader_epochs.end_offset_for(start.epoch, 25)[1] <= end_offset
-    known = follower.leader_epochs.entries
+    known = list(follower.leader_epochs._entries)
     owner.settle()
     storage.kill()
     again = Owner(storage).open(COMPACT).log(config=COMPACT)
     assert read_keyed(leader) == read_keyed(again)
-    assert known[1:] == again.leader_epochs.entries[1:]
+    assert known[1:] == again.leader_epochs._entries[1:]
 
 
 def test_a_hole_in_a_topic_that_is_not_compacted_is_accepted_the_second_time():

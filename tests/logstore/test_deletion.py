@@ -103,9 +103,9 @@ def test_a_new_start_rewrites_no_leader_epochs_and_they_are_the_same_after_a_cra
     if has_tail:
         append(log, [b"new"])
         owner.settle()
-    assert [START] == [entry.start_offset for entry in log.leader_epochs.entries]
+    assert [START] == [entry.start_offset for entry in log.leader_epochs._entries]
     storage.crash(Random(1))
-    assert log.leader_epochs.entries == Owner(storage).open(CONFIG).log(0, CONFIG).leader_epochs.entries
+    assert log.leader_epochs._entries == Owner(storage).open(CONFIG).log(0, CONFIG).leader_epochs._entries
 
 
 def test_retention_reads_one_segment_in_a_step_and_none_at_its_end():

@@ -1,6 +1,7 @@
 """Without free file descriptors an operation is refused or repeated; the disk does not count as failed."""
 
 import errno
+from unittest.mock import patch
 
 import pytest
 
@@ -148,11 +149,11 @@ def test_a_sync_whose_segment_cannot_be_opened_is_done_at_the_next_tick():
     log.disk.open_files.close_all()
     storage.fail("open", errno.EMFILE, path=".log")
     log.sync_again()
-    before = owner.flusher.syncs_total
-    owner.settle()
-    owner.directory.tick(1)
-    owner.settle()
-    assert before + 1 == owner.flusher.syncs_total
+    with patch.object(type(log), "finish_sync", autospec=True, side_effect=type(log).finish_sync) as finish_sync:
+        owner.settle()
+        owner.directory.tick(1)
+        owner.settle()
+    assert 1 == finish_sync.call_count
     assert not owner.directory.is_offline
 
 

@@ -6,11 +6,11 @@ from logstore.inspection import (
     iterate_segment,
     list_logs,
     segment_paths,
-    verify_directory,
 )
 from logstore.log_config import LogConfig
 from tests.logstore.owner import TOPIC_ID, Owner, append
 from tests.logstore.simulated_storage import SimulatedStorage
+from tests.logstore.verification import verify_directory
 
 CONFIG = LogConfig(segment_bytes=500, index_interval_bytes=100)
 

@@ -51,7 +51,7 @@ def test_an_epoch_without_records_gives_way_to_its_successor():
     history = epochs((2, 5))
     history.assign(3, 9)
     history.assign(4, 9)
-    assert [(2, 5), (4, 9)] == list(history.entries)
+    assert [(2, 5), (4, 9)] == history._entries
 
 
 @pytest.mark.parametrize(("offset", "epoch"), [(4, None), (5, 2), (9, 2), (10, 5), (99, 5)])
@@ -62,19 +62,19 @@ def test_every_offset_was_written_in_the_epoch_that_was_in_force(offset, epoch):
 def test_cutting_the_end_forgets_what_began_there():
     history = epochs((2, 5), (5, 10), (8, 20))
     history.truncate_from_end(10)
-    assert [(2, 5)] == list(history.entries)
+    assert [(2, 5)] == history._entries
     assert history.is_dirty
 
 
 def test_cutting_the_start_keeps_the_epoch_in_force():
     history = epochs((2, 5), (5, 10), (8, 20))
     history.truncate_from_start(15)
-    assert [(5, 15), (8, 20)] == list(history.entries)
+    assert [(5, 15), (8, 20)] == history._entries
 
 
 def test_the_file_reads_back():
     history = epochs((2, 5), (5, 10))
-    assert history.entries == LeaderEpochs.parse(history.render()).entries
+    assert history._entries == LeaderEpochs.parse(history.render())._entries
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ import pytest
 
 from logstore.append_rules import check_append
 from logstore.compaction.cleaner import find_cleanable
+from logstore.log.retention import expire_segments
 from logstore.log_config import FOREVER_MS, LogConfig, TimestampType
 from tests.logstore.cleaning_harness import clean, commit
 from tests.logstore.owner import Owner, append
@@ -118,7 +119,7 @@ def test_a_cleaned_segment_is_as_old_as_the_segments_it_replaces(owner, storage)
     storage.now_ms = NOW_MS + DAY_MS
     assert 2 == clean(log).totals.removed_records
     log.config = config
-    log.apply_retention(NOW_MS + DAY_MS + 3)
+    expire_segments([log], NOW_MS + DAY_MS + 3)
     assert 3 == log.log_start_offset
 
 
@@ -146,17 +147,17 @@ def with_one_from_the_future(owner, timestamp_ms=MICROSECONDS, **settings):
 
 def test_one_record_from_the_future_does_not_stop_retention(owner):
     log = with_one_from_the_future(owner)
-    log.apply_retention(NOW_MS + DAY_MS)
+    expire_segments([log], NOW_MS + DAY_MS)
     assert 0 == log.log_start_offset
-    log.apply_retention(NOW_MS + DAY_MS + 3)
+    expire_segments([log], NOW_MS + DAY_MS + 3)
     assert 3 == log.log_start_offset
 
 
 def test_a_topic_that_allows_the_future_keeps_it_until_then(owner):
     log = with_one_from_the_future(owner, NOW_MS + 10 * DAY_MS, **TAKES_ALL)
-    log.apply_retention(NOW_MS + 11 * DAY_MS)
+    expire_segments([log], NOW_MS + 11 * DAY_MS)
     assert 0 == log.log_start_offset
-    log.apply_retention(NOW_MS + 11 * DAY_MS + 1)
+    expire_segments([log], NOW_MS + 11 * DAY_MS + 1)
     assert log.log_end_offset == log.log_start_offset
 
 
@@ -174,9 +175,9 @@ def copied_while_the_clock_was_behind(owner):
 
 def test_a_clock_that_jumps_back_makes_no_copied_replica_old(owner, storage):
     log = copied_while_the_clock_was_behind(owner)
-    log.apply_retention(NOW_MS)
+    expire_segments([log], NOW_MS)
     for back_ms in (2 * HOUR_MS, 2 * DAY_MS):
-        log.apply_retention(NOW_MS - back_ms)
+        expire_segments([log], NOW_MS - back_ms)
         assert 0 == log.log_start_offset
 
 
@@ -186,7 +187,7 @@ def test_nor_does_one_that_jumps_back_while_the_node_is_off(owner, storage):
     owner.close()
     log = Owner(storage).open().log(config=LogConfig(segment_bytes=200, retention_ms=DAY_MS))
     log.advance_high_watermark(3)
-    log.apply_retention(NOW_MS - 2 * HOUR_MS)
+    expire_segments([log], NOW_MS - 2 * HOUR_MS)
     assert 0 == log.log_start_offset
 
 
@@ -210,7 +211,7 @@ def test_ages_survive_a_restart_with_damaged_indexes(owner, storage):
         storage.file(path).sync()
     log = Owner(storage).open().log(config=LogConfig(segment_bytes=200, retention_ms=DAY_MS))
     log.advance_high_watermark(4)
-    log.apply_retention(NOW_MS + DAY_MS + 3)
+    expire_segments([log], NOW_MS + DAY_MS + 3)
     assert 3 == log.log_start_offset
 
 

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from logstore.log.retention import expire_segments
 from logstore.log_answers import DamagedRangeError
 from logstore.log_config import LogConfig
 from tests.logstore.damaged_logs import BATCH_BYTES, CONFIG, a_log, cut_file, flip, records_around_damage, reopen
@@ -238,7 +239,7 @@ def test_leader_epochs_are_learned_from_the_batches_when_their_file_is_gone(what
     else:
         storage.file(file).live[:] = b"0\n1\nx y\n"
     _, log = reopen(storage)
-    assert [(1, 0), (2, 3), (3, 6)] == list(log.leader_epochs.entries)
+    assert [(1, 0), (2, 3), (3, 6)] == log.leader_epochs._entries
 
 
 def test_records_of_another_batch_inside_a_value_are_not_taken_for_what_follows_a_flipped_bit():
@@ -269,7 +270,7 @@ def test_damage_that_retention_deletes_is_forgotten():
     owner, log = reopen(storage, config)
     assert [0, 1, 3, 4, 5, 6, 7] == records_around_damage(log)
     log.advance_high_watermark(8)
-    log.apply_retention(10**9)
+    expire_segments([log], 10**9)
     assert log.damaged_from is None
     assert 8 == append(log, [b"next"], epoch=9).base_offset
     owner.settle()

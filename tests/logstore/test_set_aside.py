@@ -35,7 +35,7 @@ def kept(storage):
     return [
         (record.offset, record.value)
         for place in places(storage, "data")
-        for log in list_logs(storage, place.path)
+        for log in list_logs(storage, place)
         for found in iterate_folder(storage, log.folder)
         if found.batch is not None
         for record in found.batch.records()
@@ -49,7 +49,7 @@ def test_s21_a_cut_keeps_exactly_the_records_that_leave_the_log(offset):
     storage.crash(Random(offset))
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
     assert (RECORDS[:offset], RECORDS[offset:]) == (read_all(log), kept(storage))
-    assert ["data/set-aside/20270115T0800Z-cut"] == [place.path for place in places(storage, "data")]
+    assert ["data/set-aside/20270115T0800Z-cut"] == places(storage, "data")
 
 
 def test_set_aside_records_are_counted_without_markers_and_without_a_torn_end(monkeypatch):
@@ -95,7 +95,7 @@ def test_s21_retention_deletes_old_tails_and_nothing_that_is_set_aside():
         owner.directory.run_retention(NOW_MS + later_ms)
         owner.settle()
         assert left == sorted(kept(storage))
-    assert [True] == [place.is_permanent for place in places(storage, "data")]
+    assert [True] == [path.startswith("data/set-aside/") for path in places(storage, "data")]
     assert owner.directory.measure_set_aside()[0] > 6 * len(batch([b"record-00"]))
 
 

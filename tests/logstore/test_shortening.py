@@ -6,7 +6,8 @@ from random import Random
 
 import pytest
 
-from logstore.inspection import Severity, verify_directory
+from logstore.inspection import Severity
+from logstore.log.retention import expire_segments
 from logstore.log_config import LogConfig
 from logstore.shortening import Shortening, find_cut
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
@@ -14,6 +15,7 @@ from tests.logstore.fragile_storage import FragileStorage, PowerCutError
 from tests.logstore.owner import Owner, append, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import end, read_committed, send
+from tests.logstore.verification import verify_directory
 from wire.errors import RefusedError
 
 KEEPS = LogConfig(retention_ms=-1, index_interval_bytes=200)
@@ -68,7 +70,7 @@ def stored_bytes(owner, storage):
 def test_retention_by_size_keeps_the_newest_batches_that_have_that_size(segment_bytes, retention_bytes, first):
     storage = SimulatedStorage()
     owner, log = forty_records(replace(KEEPS, segment_bytes=segment_bytes, retention_bytes=retention_bytes), storage)
-    assert 0 == log.apply_retention(0)
+    assert 0 == expire_segments([log], 0)
     assert shorten(log)
     assert records(range(first, 40)) == read_all(log)
     assert (40 - first) * BATCH_BYTES == stored_bytes(owner, storage)

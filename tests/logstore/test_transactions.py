@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from logstore.compaction.cleaner import find_cleanable
-from logstore.inspection import verify_directory
+from logstore.log.retention import expire_segments
 from logstore.log_answers import OpenTransaction
 from logstore.log_config import LogConfig
 from logstore.producers import producer_table
@@ -18,6 +18,7 @@ from tests.logstore.damaged_logs import cut_file, flip
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import committed_values, copy, end, send
+from tests.logstore.verification import verify_directory
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -167,7 +168,7 @@ def test_t3_neither_a_setting_nor_the_reserve_refuses_a_marker_and_retention_goe
     leader.commit()
     copy(leader.log, follower.log)
     assert [b"a"] == committed_values(follower.log)
-    assert 0 < leader.log.apply_retention(0)
+    assert 0 < expire_segments([leader.log], 0)
     assert (3, True) == (leader.restart().last_stable_offset, leader.log.has_open_transaction(2, 0))
 
 

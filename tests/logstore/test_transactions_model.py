@@ -13,8 +13,8 @@ import pytest
 from logstore.compaction import cleaner
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaning import TransactionData, TransactionWalk
-from logstore.inspection import verify_directory
 from logstore.log import aborts
+from logstore.log.retention import expire_segments
 from logstore.producers.producer_table import ProducerTable
 from logstore.producers.transactions import Transactions
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, as_map, begin
@@ -23,6 +23,7 @@ from tests.logstore.owner import Owner
 from tests.logstore.redo.rings import give_rings
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import copy, end, read_committed, send
+from tests.logstore.verification import verify_directory
 
 PLAIN = -1
 PRODUCERS = (1, 2, 3)
@@ -188,7 +189,7 @@ class LogAgainstList:
         if self.config.deletes_old_segments and self.random.random() < 0.5:
             self.log.delete_records_before(self.random.randint(0, self.log.high_watermark))
         else:
-            self.log.apply_retention(1000)
+            expire_segments([self.log], 1000)
 
     def forget_producers(self):
         """Not with compaction, where a restart finds older sequences of a forgotten producer, but not its last."""

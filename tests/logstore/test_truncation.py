@@ -100,7 +100,7 @@ def test_a_cut_forgets_epochs_and_offsets_beyond_it():
     _, _, log = a_synced_log()
     log.advance_high_watermark(8)
     log.truncate_to(5)
-    assert [(1, 0), (2, 4)] == list(log.leader_epochs.entries)
+    assert [(1, 0), (2, 4)] == log.leader_epochs._entries
     assert (5, 5, 5) == (log.high_watermark, log.durable_end_offset, log.log_end_offset)
     assert (2, 5) == log.leader_epochs.end_offset_for(2, log.log_end_offset)
 
@@ -131,7 +131,7 @@ def test_a_fully_truncated_log_is_empty_after_any_crash(offset, seed):
     storage.crash(Random(seed))
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
     assert (offset, offset) == (log.log_start_offset, log.log_end_offset)
-    assert () == log.leader_epochs.entries
+    assert [] == log.leader_epochs._entries
     assert log.damaged_from is None
     assert offset == append(log, [b"x"], epoch=9).base_offset
 

@@ -132,7 +132,7 @@ def test_a_flipped_sign_of_a_leader_epoch_does_not_keep_a_node_from_starting():
     storage, path = a_log(6, checkpointed=1)
     flip(storage, path, 3 * BATCH_BYTES + 12, bit=7)
     _, log = reopen(storage)
-    assert [(1, 0), (2, 4)] == list(log.leader_epochs.entries), "the last one before, until another is borne out"
+    assert [(1, 0), (2, 4)] == log.leader_epochs._entries, "the last one before, until another is borne out"
 
 
 @pytest.mark.parametrize("has_file", [True, False])
@@ -150,7 +150,7 @@ def test_s5_a_leader_epoch_that_seems_to_fall_moves_no_epochs_start(has_file):
     storage.kill()
     flip(storage, log.segments[0].file.path, 5 * BATCH_BYTES + 15, bit=1)
     _, log = reopen(storage)
-    assert [(1, 0), (3, 3)] == list(log.leader_epochs.entries)
+    assert [(1, 0), (3, 3)] == log.leader_epochs._entries
     end = EpochEnd(*log.leader_epochs.end_offset_for(1, log.log_end_offset))
     assert has_diverged(end, fetch_offset=5, last_fetched_epoch=1)
 
@@ -196,7 +196,7 @@ def test_s5_an_epoch_that_falls_below_the_previous_one_is_the_flipped_one():
     storage, path = a_log(9, checkpointed=1)
     flip(storage, path, 4 * BATCH_BYTES + 15, bit=1)
     _, log = reopen(storage)
-    assert [(1, 0), (2, 3), (3, 6)] == list(log.leader_epochs.entries)
+    assert [(1, 0), (2, 3), (3, 6)] == log.leader_epochs._entries
 
 
 @pytest.mark.parametrize("position", [7, 11, 16, 26], ids=["base offset", "length", "magic", "last offset"])
@@ -205,7 +205,7 @@ def test_s5_a_lost_history_of_epochs_is_read_again_past_a_broken_header(position
     storage.unlink(storage.paths("leader-epoch-checkpoint")[0])
     flip(storage, path, BATCH_BYTES + position, bit=2)
     _, log = reopen(storage)
-    assert [(1, 0), (2, 3), (3, 6)] == list(log.leader_epochs.entries)
+    assert [(1, 0), (2, 3), (3, 6)] == log.leader_epochs._entries
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EIO])
@@ -238,7 +238,7 @@ def test_s5_a_flipped_base_offset_in_a_compacted_log_moves_no_start_of_a_lost_hi
     storage.unlink(storage.paths("leader-epoch-checkpoint")[0])
     flip(storage, path, number * BATCH_BYTES + 7, bit=bit)
     _, log = reopen(storage, COMPACTED)
-    assert [(1, 0), (2, 3), (3, 6)] == list(log.leader_epochs.entries)
+    assert [(1, 0), (2, 3), (3, 6)] == log.leader_epochs._entries
 
 
 def test_s5_of_two_possible_starts_of_an_epoch_the_earlier_one_counts():
@@ -246,7 +246,7 @@ def test_s5_of_two_possible_starts_of_an_epoch_the_earlier_one_counts():
     intact = bytes(storage.file(path).live)
     flip(storage, path, 7 * BATCH_BYTES + 15, bit=0)  # 2, 3, 2, 3
     _, leader = reopen(storage)
-    assert [(1, 0), (2, 3), (3, 6)] == list(leader.leader_epochs.entries)
+    assert [(1, 0), (2, 3), (3, 6)] == leader.leader_epochs._entries
     assert intact == copy_of(leader, 1)
 
 

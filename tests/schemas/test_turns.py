@@ -77,7 +77,7 @@ async def test_a_cancelled_job_does_not_keep_the_turn(has_its_turn):
     for step in reversed(steps) if has_its_turn else steps:
         step()
     await following
-    assert (["bob"], False) == (worker.done, worker.turns.is_taken)
+    assert (["bob"], False) == (worker.done, worker.turns._holder is not None)
 
 
 async def test_clients_that_do_not_log_in_take_turns_by_address():
@@ -101,7 +101,7 @@ async def test_the_coordinator_knows_the_clients_of_all_nodes_and_drops_the_work
     os.kill(worker._process.pid, signal.SIGSTOP)
     try:
         staying = asyncio.create_task(api.register(name, ORDER))
-        await until(lambda: worker._turns.is_taken)
+        await until(lambda: worker._turns._holder is not None)
         writers = [(await asyncio.open_connection("127.0.0.1", node.http.port))[1] for node in api.cluster.nodes]
         for writer in writers:
             writer.write(head.encode() + body)

@@ -67,7 +67,7 @@ class LagHistory:
         """The samples of each group and topic, the oldest first, as a flat array of time, lag and the two rates."""
         self.last_lags: Mapping[GroupTopic, int | None] = {}
         """All lags of the last round of samples, including the lags that are too small to have a history."""
-        self.sampling = context.tasks.start(self._sample_regularly(), "lag history")
+        context.tasks.start(self._sample_regularly(), "lag history")
 
     def samples(self, key: GroupTopic, *, since_ms: int) -> list[tuple[int, int | None, JobRates | None]]:
         """Return the samples (time, lag, rates) of a group and topic after `since_ms`, the oldest first."""

@@ -57,7 +57,7 @@ class TestDeadlines:
         await api.topic()
         async with RawConnection(cluster.listeners[0].port) as connection:
             await connection.send_head("POST", RECORDS, "Content-Length: 2", "Content-Type: application/json")
-            await until(lambda: cluster.listeners[0].connections == 2)
+            await until(lambda: cluster.listeners[0]._count.total == 2)
             assert 200 == (await connection.ask(b"{}"))[0]
             assert not await connection.is_closed(within_s=0.5)
 
@@ -165,13 +165,13 @@ class TestCaps:
         opened = [RawConnection(port) for _ in range(4)]
         for connection in opened:
             await connection.__aenter__()
-        await until(lambda: cluster.listeners[0].connections == 4)
+        await until(lambda: cluster.listeners[0]._count.total == 4)
         async with RawConnection(port) as fifth:
             head = await fifth.read_head()
             assert (429, 42901) == (head.status, json.loads(await fifth.read_body(head))["error_code"])
             assert await fifth.is_closed()
         await opened[0].__aexit__()
-        await until(lambda: cluster.listeners[0].connections == 3)
+        await until(lambda: cluster.listeners[0]._count.total == 3)
         async with RawConnection(port) as again:
             assert 200 == (await again.ask(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"))[0]
         for connection in opened[1:]:
@@ -193,7 +193,7 @@ class TestSlowReader:
             request = f"GET {TOPICS}/t/partitions/0/records?offset=0 HTTP/1.1\r\nHost: x\r\n\r\n"
             sock.sendall(request.encode() * 20)
             await until(lambda: cluster.context(1).in_flight.held_bytes > 0)
-            await until(lambda: cluster.listeners[0].connections == 1)  # the test's own pooled client holds it
+            await until(lambda: cluster.listeners[0]._count.total == 1)  # the test's own pooled client holds it
         await until(lambda: not cluster.context(1).in_flight.held_bytes)
 
 
@@ -213,5 +213,5 @@ async def test_a_client_that_goes_away_is_no_error_of_this_node(cluster, api, ca
             await connection.reader.readexactly(1000)
             connection.writer.transport.abort()
         await until(lambda: not cluster.context(1).in_flight.held_bytes)
-        await until(lambda: cluster.listeners[0].connections == 1)  # the test's own pooled client holds it
+        await until(lambda: cluster.listeners[0]._count.total == 1)  # the test's own pooled client holds it
     assert [] == [record.getMessage() for record in caplog.records]

@@ -65,7 +65,7 @@ class TestTooManyConnections:
     async def test_a_browser_gets_a_stream_that_ends_so_that_it_reconnects(self, cluster, accept, answer):
         listener = cluster.listeners[0]
         async with RawConnection(listener.port):
-            await until(lambda: listener.connections)
+            await until(lambda: listener._count.total)
             async with RawConnection(listener.port) as overflow:
                 await overflow.send_head("GET", STREAM, f"Accept: {accept}")
                 assert answer == (await overflow.reader.read())[:12]

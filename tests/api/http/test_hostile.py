@@ -264,7 +264,7 @@ async def test_invalid_http_is_answered_in_json(cluster, request_bytes):
         status, body = await connection.ask(request_bytes)
         assert (400, 40002) == (status, json.loads(body)["error_code"]), body
         assert await connection.is_closed()
-    await until(lambda: cluster.listeners[0].connections == 0)
+    await until(lambda: cluster.listeners[0]._count.total == 0)
 
 
 async def test_an_expectation_that_cannot_be_met_is_refused_in_json(cluster):

@@ -27,7 +27,7 @@ async def test_a_drained_listener_takes_no_more_and_finishes_what_it_has(api, cl
     await api.topic()
     port = cluster.listeners[0].port
     async with RawConnection(port) as idle:
-        await until(lambda: cluster.listeners[0].connections == 2)
+        await until(lambda: cluster.listeners[0]._count.total == 2)
         await cluster.listeners[0].drain(5.0)
         assert await idle.is_closed()
     with pytest.raises(OSError, match=r"refused|Connect call failed"):
@@ -45,10 +45,10 @@ async def test_a_connection_whose_check_fails_is_closed_and_the_others_are_still
     monkeypatch.setattr("runtime.background.timer.RETRY_S", 0.01)
     monkeypatch.setattr(loop, "call_exception_handler", errors.append)
     async with RawConnection(listener.port), RawConnection(listener.port):
-        await until(lambda: listener.connections == 2)
+        await until(lambda: listener._count.total == 2)
         monkeypatch.setattr(GuardedConnection, "check_progress", check_progress)
         await until(lambda: len(set(checked)) == 2)
-        assert (1, [ValueError]) == (listener.connections, [type(one["exception"]) for one in errors])
+        assert (1, [ValueError]) == (listener._count.total, [type(one["exception"]) for one in errors])
 
 
 class TestKept:

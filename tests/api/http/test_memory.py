@@ -44,9 +44,9 @@ async def test_a_client_that_leaves_during_a_large_answer_causes_no_warning(api,
     await filled(api, 3)
     with contextlib.ExitStack() as stack:
         sock = await asyncio.to_thread(stack.enter_context, asking(listener.port, tls, fetching()[:-1]))
-        await until(lambda: listener.connections)
+        await until(lambda: listener._count.total)
         send_and_leave(sock, fetching()[-1:])
-    await until(lambda: not listener.connections and not cluster.context(1).in_flight.held_bytes)
+    await until(lambda: not listener._count.total and not cluster.context(1).in_flight.held_bytes)
     assert [] == [record.message for record in caplog.records if record.name == "asyncio"]
 
 
@@ -74,7 +74,7 @@ class TestSlowReader:
             await asyncio.to_thread(stack.enter_context, asking(listener.port, tls, fetching()))
             # Until the records are read, the request has reserved more: the size of the largest response.
             await until(lambda: megabytes * 900_000 < account.answer_bytes < megabytes * 1_000_000 + 600_000)
-            await until(lambda: not listener.connections)
+            await until(lambda: not listener._count.total)
             await until(lambda: not account.held_bytes)
 
 

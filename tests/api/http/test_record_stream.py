@@ -230,5 +230,5 @@ async def test_a_client_that_goes_away_leaves_nothing_behind(api, cluster):
         await connection.send_head("POST", RECORDS, "Transfer-Encoding: chunked", "Content-Type: application/json")
         await connection.send_chunk(document("x"))
         assert 200 == (await connection.read_head()).status
-    await until(lambda: cluster.listeners[0].connections == 1)  # the test's own pooled client holds it
+    await until(lambda: cluster.listeners[0]._count.total == 1)  # the test's own pooled client holds it
     assert 0 == cluster.context(1).in_flight.held_bytes

@@ -195,7 +195,7 @@ async def test_a_search_ends_soon_after_its_reader_has_left(api, monkeypatch):
     monkeypatch.setattr(stream, "batches_to_parse", batches_to_parse)
     async with stream_of(api, "offset=0&contains=needle"):
         await until(lambda: searched)
-    await until(lambda: not api.cluster.listeners[0].connections, timeout_s=1 + 9)
+    await until(lambda: not api.cluster.listeners[0]._count.total, timeout_s=1 + 9)
     seen = len(searched)
     await asyncio.sleep(0.1)  # sleeps: several slices would be searched meanwhile
     assert len(searched) <= seen + 1 < 300

@@ -21,8 +21,10 @@ GROUPS = ("a", "b", "c", "d")
 async def api(tmp_path_factory):
     """`t` has 10 records on each of three nodes; the groups have read 0, 1, 2 and 3 of each, and `a` all of `u`."""
     async with group_cluster(tmp_path_factory.mktemp("lags"), replicas=1) as api:
-        for node in api.cluster.nodes:
-            node.http._app[LAG_HISTORY].sampling.cancel()  # the tests choose the times
+        samplers = [task for task in asyncio.all_tasks() if task.get_name() == "lag history"]
+        assert len(api.cluster.nodes) == len(samplers)
+        for task in samplers:
+            task.cancel()  # the tests choose the times
         await api.ready("t", 3)
         await api.ready("u", 1)
         for partition in range(3):

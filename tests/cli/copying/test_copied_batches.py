@@ -34,7 +34,7 @@ async def test_r5_batches_keep_offsets_and_times_whatever_the_topic_says_and_a_r
     for _ in range(2):
         assert (4, 2 * FAR, [4, 9, FAR]) == await offsets(source)
         assert 1234 == (await source.read())[2][1]["timestamp"]
-        assert [0] == [entry.epoch for entry in source.replica().log.leader_epochs.entries]
+        assert [0] == [entry.epoch for entry in source.replica().log.leader_epochs._entries]
         await source.cluster.members[1].stop()
         await source.start_again()
 

@@ -27,7 +27,7 @@ def all_records(disk: Disk) -> set[Record]:
 def all_logs(storage: SimulatedStorage) -> list[inspection.InspectedLog]:
     """The folders that `all_records` reads."""
     directories = storage.list_directory("")
-    directories += [place.path for directory in directories for place in places(storage, directory)]
+    directories += [path for directory in directories for path in places(storage, directory)]
     return [log for directory in directories for log in inspection.list_logs(storage, directory)]
 
 
