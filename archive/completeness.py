@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from archive.checkpoints import Checkpoint, Gap, GapCause, TopicCopy
 from archive.group_offsets import GroupOffset
-from metadata.image import LATEST_METADATA_VERSION, PROGRESS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION
+from metadata.image import LATEST_METADATA_VERSION, METADATA_V5, METADATA_V6
 from metadata.remote.topic_rules import TAKE_OVER_MARK
 
 _PASSING_CAUSES: Final = frozenset({GapCause.UNANSWERED, GapCause.TRANSACTION})
@@ -25,7 +25,7 @@ stand still for that.
 """
 _NAME_CHARACTERS_MAX: Final = 100
 UPGRADE_ADVICE: Final = "upgrade Kraft where the backups are made"
-_STATE_BY_VERSION: Final = {PROGRESS_METADATA_VERSION: "the cluster's schedules and formation"}
+_STATE_BY_VERSION: Final = {METADATA_V6: "the cluster's schedules and formation"}
 """What a metadata version has added to checkpoints, for each version that has added anything."""
 
 
@@ -82,7 +82,7 @@ def state_unknown_to_writer(checkpoint: Checkpoint, state: Checkpoint) -> list[s
 
 def _version_by_fields(checkpoint: Checkpoint) -> int:
     """Return the latest version that a writer before release 0.5.0 knew. Only release 0.4.0 has written a history."""
-    return SAFEGUARDS_METADATA_VERSION if checkpoint.history is None else PROGRESS_METADATA_VERSION
+    return METADATA_V5 if checkpoint.history is None else METADATA_V6
 
 
 # ---- the groups

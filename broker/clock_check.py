@@ -22,7 +22,7 @@ from broker.event_log import logger
 from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import WrongClock
 from metadata.deciding.clock_comparison import APART_MS_MAX, CLOCKS_MIN
-from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
+from metadata.image import METADATA_V5, Image
 
 NOTHING_IS_OLD_MS: Final = 0
 """The time that deletion rules get while the clock can't be trusted: the start of the Unix epoch.
@@ -147,5 +147,5 @@ class ClockCheck:
 
     def _is_compared(self) -> bool:
         image = self._image()
-        has_version = image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION
+        has_version = image.cluster_metadata_version >= METADATA_V5
         return has_version and len(image.brokers) >= CLOCKS_MIN and not self.is_shared

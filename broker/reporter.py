@@ -38,10 +38,10 @@ from metadata.broker_reports import (
 )
 from metadata.deciding.hold import hold_reason
 from metadata.image import (
-    CONTINUITY_METADATA_VERSION,
-    OPERATIONS_METADATA_VERSION,
-    PROGRESS_METADATA_VERSION,
-    SAFEGUARDS_METADATA_VERSION,
+    METADATA_V4,
+    METADATA_V5,
+    METADATA_V6,
+    METADATA_V7,
 )
 from metadata.keeping import keeping_settings
 
@@ -95,9 +95,9 @@ class Reporter:
         """The report for the next heartbeat."""
         relieved_ms, (linked, unreached) = self._relieved_ms, self._peers()
         full_disks = self._directories.space.full_disks()
-        reports_disks = self._node.image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
-        compares_disks = self._node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION
-        reports_webhooks = self._node.image.cluster_metadata_version >= PROGRESS_METADATA_VERSION
+        reports_disks = self._node.image.cluster_metadata_version >= METADATA_V4
+        compares_disks = self._node.image.cluster_metadata_version >= METADATA_V5
+        reports_webhooks = self._node.image.cluster_metadata_version >= METADATA_V6
         return BrokerReport(
             linked=linked[:NAMED_MAX],
             unreached=unreached[:NAMED_MAX],
@@ -126,7 +126,7 @@ class Reporter:
         return [finding for source in self._sources for finding in source()]
 
     def _reported_findings(self) -> tuple[ReportedFinding, ...]:
-        if self._node.image.cluster_metadata_version < CONTINUITY_METADATA_VERSION or not (found := self._findings()):
+        if self._node.image.cluster_metadata_version < METADATA_V7 or not (found := self._findings()):
             return ()
         counts, reported = Counter[Condition](), []
         for condition, text in found:
@@ -136,7 +136,7 @@ class Reporter:
         return tuple(reported)
 
     def _reported_checks(self) -> tuple[str, ...]:
-        if self._node.image.cluster_metadata_version < PROGRESS_METADATA_VERSION:
+        if self._node.image.cluster_metadata_version < METADATA_V6:
             return ()
         # The controller compares the clocks itself, as soon as it has this report.
         return tuple([check.value for check in self._pending_checks() if check is not Check.CLOCK])
@@ -156,7 +156,7 @@ class Reporter:
         return list(pending_reasons(self._node.image, troubles, node_id=self._broker_id, own=self._pending_checks()))
 
     def _reported_set_aside(self) -> tuple[SetAsideRecords, ...]:
-        if self._node.image.cluster_metadata_version >= PROGRESS_METADATA_VERSION:
+        if self._node.image.cluster_metadata_version >= METADATA_V6:
             return self._directories.set_aside
         return tuple(structs.replace(one, records_count=UNSET) for one in self._directories.set_aside)
 

@@ -99,9 +99,9 @@ def _warn_of_tokens(client: HttpClient, version: int) -> None:
     After the upgrade, such a node refuses all tokens that name an audience.
     """
     from broker.access.token_settings import AUDIENCE_KEY, KEYS_URL_KEY, WITHOUT_AUDIENCE  # noqa: PLC0415 - rare
-    from metadata.image import OPERATIONS_METADATA_VERSION  # noqa: PLC0415 - slow to import
+    from metadata.image import METADATA_V4  # noqa: PLC0415 - slow to import
 
-    for broker in list_brokers(client) if version < OPERATIONS_METADATA_VERSION else ():
+    for broker in list_brokers(client) if version < METADATA_V4 else ():
         node = f"node {broker['broker_id']}"
         try:
             rows = client.api.list_broker_configs(broker["broker_id"])["data"]

@@ -21,8 +21,8 @@ from metadata.answers import PartitionRefusal
 from metadata.image import (
     ACCESS_METADATA_VERSION,
     FIRST_METADATA_VERSION,
-    OPERATIONS_METADATA_VERSION,
-    SAFEGUARDS_METADATA_VERSION,
+    METADATA_V4,
+    METADATA_V5,
     TRANSACTIONS_METADATA_VERSION,
     BrokerIds,
     BrokerMark,
@@ -226,7 +226,7 @@ class MarkBroker(_Command, frozen=True, kw_only=True):
     Nothing changes if `expected` is given and is not the mark.
     """
 
-    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V4
     broker_id: bounds.BrokerIdField
     mark: BrokerMark | None
     expected: BrokerMark | None = None
@@ -238,7 +238,7 @@ class EndGrowth(_Command, frozen=True, kw_only=True):
     `minimum`, if given, becomes the topic's `min.insync.replicas`, unless the topic has a value of its own.
     """
 
-    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V4
     topic_id: UUID
     minimum: Annotated[int, Meta(ge=1, le=MAX_INT32)] | None
 
@@ -249,7 +249,7 @@ class ForgetLosses(_Command, frozen=True, kw_only=True):
     A loss stays if a later event of the same cause has renewed it.
     """
 
-    METADATA_VERSION: ClassVar[int] = SAFEGUARDS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V5
     last_index: bounds.LogIndexField
 
 
@@ -284,7 +284,7 @@ class AlterBrokerConfigs(_Command, frozen=True, kw_only=True):
 class AlterGroupConfigs(_Command, frozen=True, kw_only=True):
     """Set and delete settings of a group. Precondition: no more than `GROUPS_MAX` groups have settings afterwards."""
 
-    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V4
     group_id: bounds.GroupIdField
     set_configs: Configs
     deleted_configs: Annotated[tuple[bounds.ConfigNameField, ...], Meta(max_length=bounds.MAX_CONFIGS)]
@@ -315,7 +315,7 @@ class SetMetadataVersion(_Command, frozen=True, kw_only=True):
 class ChangeRemote(_Command, frozen=True, kw_only=True):
     """Change the image's state of tiered storage (`RemoteState`)."""
 
-    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V4
     change: RemoteChange
 
 
@@ -367,7 +367,7 @@ class SetTransactionVersion(_Command, frozen=True, kw_only=True):
 class BeginTimeline(_Command, frozen=True, kw_only=True):
     """Begin a new timeline (see `image.Timeline`). It is the first command of each new controller."""
 
-    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V4
     timeline_id: UUID
 
 

@@ -15,7 +15,7 @@ from uuid import UUID
 from msgspec import Meta, Struct
 
 from metadata import bounds
-from metadata.image import OPERATIONS_METADATA_VERSION, TIMELINES_MAX, Broker, Image
+from metadata.image import METADATA_V4, TIMELINES_MAX, Broker, Image
 from metadata.verdicts import Verdict
 
 RECOVERING_INCARNATION: Final = UUID(int=1 << 127)
@@ -119,7 +119,7 @@ def judge(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProo
         return Verdict.AHEAD  # another history has given this epoch to another start
     # The last registration had this directory and ran a release that writes proofs. The proof lacks that registration,
     # so the directory is an older copy.
-    if directory_id in broker.directory_ids and broker.metadata_version_max >= OPERATIONS_METADATA_VERSION:
+    if directory_id in broker.directory_ids and broker.metadata_version_max >= METADATA_V4:
         return Verdict.STALE
     # A timeline that the image has forgotten looks like one of another quorum.
     is_known = any(timeline.timeline_id == proof.position.timeline_id for timeline in image.timelines)

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from metadata.image import LONGEVITY_METADATA_VERSION, METADATA_V9
+from metadata.image import METADATA_V8, METADATA_V9
 from metadata.integers import MAX_INT32
 from metadata.topic_configs import ConfigType, TopicConfig, unknown_config, validate_value
 from wire.errors import ErrorCode, RefusedError
@@ -122,10 +122,10 @@ _CONFIGS: Final = (
             "once. With 1, jobs run in the partition's order."),
     replace(_text(SHARE_PAUSED, ConfigType.BOOLEAN, "false",
                   "Pause the queue: it delivers no jobs, but running jobs finish. Kafka does not have this setting."),
-            metadata_version=LONGEVITY_METADATA_VERSION),
+            metadata_version=METADATA_V8),
     replace(_text(SHARE_RATE_LIMIT, ConfigType.STRING, "",
                   "The rate limit for deliveries over all workers and partitions, such as `20/s`, `100/min` or "
-                  "`500/h`. Kafka does not have this setting."), metadata_version=LONGEVITY_METADATA_VERSION),
+                  "`500/h`. Kafka does not have this setting."), metadata_version=METADATA_V8),
     _number(SHARE_LOCK_DURATION, 30_000, (TIME_MS_MIN, WAIT_MS_MAX),
             "The visibility timeout: how long a worker has for a record, unless it renews the lock."),
     _text(SHARE_RENEW, ConfigType.BOOLEAN, "true", "Whether members of Kafka's protocol may renew their locks."),

@@ -22,15 +22,15 @@ ACCESS_METADATA_VERSION = 2
 """From this version on a cluster has users, ACLs and quotas."""
 TRANSACTIONS_METADATA_VERSION = 3
 """From this version on every node knows transactions and their markers."""
-OPERATIONS_METADATA_VERSION = 4
+METADATA_V4 = 4
 """From this version on nodes report more about their disks, and prove to which history their files belong."""
-SAFEGUARDS_METADATA_VERSION = 5
+METADATA_V5 = 5
 """From this version on every node runs release 0.3.0 or a later one, and reads what that release stores and sends."""
-PROGRESS_METADATA_VERSION = 6
+METADATA_V6 = 6
 """From this version on every node runs release 0.4.0 or a later one, and reads what that release stores and sends."""
-CONTINUITY_METADATA_VERSION = 7
+METADATA_V7 = 7
 """From this version on every node runs release 0.5.0 or a later one, and reads what that release stores and sends."""
-LONGEVITY_METADATA_VERSION = 8
+METADATA_V8 = 8
 """From this version on every node runs release 0.6.0 or a later one, and reads what that release stores and sends."""
 METADATA_V9 = 9
 """From this version on every node runs release 0.7.0 or a later one, and reads what that release stores and sends."""

@@ -19,10 +19,10 @@ from metadata.broker_reports import BrokerReport
 from metadata.directory_proofs import DirectoryProof
 from metadata.image import (
     ACCESS_METADATA_VERSION,
-    CONTINUITY_METADATA_VERSION,
     FIRST_METADATA_VERSION,
     LATEST_METADATA_VERSION,
-    OPERATIONS_METADATA_VERSION,
+    METADATA_V4,
+    METADATA_V7,
     TRANSACTIONS_METADATA_VERSION,
     CommandId,
     Crash,
@@ -101,7 +101,7 @@ class AlterBrokerConfigsRequest(_Request, frozen=True, kw_only=True):
 class AlterGroupConfigsRequest(_Request, frozen=True, kw_only=True):
     """Change settings of a group, which need not exist. The fields work as in `AlterConfigsRequest`."""
 
-    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V4
     group_id: bounds.RequestedGroupIdField
     changes: RequestedConfigs
     replaces: bool = False
@@ -128,14 +128,14 @@ class UnregisterBrokerRequest(_Request, frozen=True, kw_only=True):
 class DrainBrokerRequest(_Request, frozen=True, kw_only=True):
     """Mark a broker as drained, so that no automatic move gives it replicas and the cluster replaces it as a voter."""
 
-    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V4
     broker_id: bounds.BrokerIdField
 
 
 class ChangeVoterRequest(_Request, frozen=True, kw_only=True):
     """Make a node a voter of the quorum, or an observer. Safe to repeat."""
 
-    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V4
     node_id: bounds.BrokerIdField
     is_voter: bool
     directory_id: UUID | None = None
@@ -237,7 +237,7 @@ class ReturnedReplicasRequest(_Request, frozen=True, kw_only=True):
     `replicas` has the topic id, the partition, and the partition epoch at which the broker has checked its log.
     """
 
-    METADATA_VERSION: ClassVar[int] = CONTINUITY_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V7
     broker_id: bounds.BrokerIdField
     broker_epoch: bounds.EpochField
     replicas: Annotated[
@@ -358,7 +358,7 @@ class SetReplicationThrottleRequest(_Request, frozen=True, kw_only=True):
 class ChangeRemoteRequest(_Request, frozen=True, kw_only=True):
     """Change the image's state of tiered storage (`RemoteState`). Only nodes send this request, never clients."""
 
-    METADATA_VERSION: ClassVar[int] = OPERATIONS_METADATA_VERSION
+    METADATA_VERSION: ClassVar[int] = METADATA_V4
     change: RemoteChange
 
 

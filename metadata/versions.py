@@ -15,7 +15,7 @@ from metadata.image import (
     FIRST_METADATA_VERSION,
     LATEST_METADATA_VERSION,
     LATEST_TRANSACTION_VERSION,
-    OPERATIONS_METADATA_VERSION,
+    METADATA_V4,
     TRANSACTIONS_METADATA_VERSION,
     Image,
 )
@@ -63,8 +63,8 @@ def check_transactions(image: Image) -> None:
 
 def check_groups(image: Image, subject: str) -> None:
     """Refuse a new kind of group (UNSUPPORTED_VERSION) while some node of the cluster might skip its records."""
-    if image.cluster_metadata_version < OPERATIONS_METADATA_VERSION:
-        raise _needs(image, OPERATIONS_METADATA_VERSION, subject)
+    if image.cluster_metadata_version < METADATA_V4:
+        raise _needs(image, METADATA_V4, subject)
 
 
 def check_setting(image: Image, name: str, needed: int) -> None:

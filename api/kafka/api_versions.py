@@ -18,7 +18,7 @@ from metadata.image import (
     FIRST_METADATA_VERSION,
     LATEST_METADATA_VERSION,
     LATEST_TRANSACTION_VERSION,
-    OPERATIONS_METADATA_VERSION,
+    METADATA_V4,
 )
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -77,7 +77,7 @@ def list_versions(caller: Client, header: RequestHeader, request: ApiVersionsReq
         return ApiVersionsResponse(error_code=ErrorCode.REBOOTSTRAP_REQUIRED)
     image = node.image
     levels = {METADATA_FEATURE: image.cluster_metadata_version, TRANSACTION_FEATURE: image.transaction_version}
-    if image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION:
+    if image.cluster_metadata_version >= METADATA_V4:
         levels |= FIXED_FEATURES
     return ApiVersionsResponse(
         api_keys=_keys(caller),

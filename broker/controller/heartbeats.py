@@ -23,7 +23,7 @@ from kraft.status import RoleChange
 from metadata.answers import HeartbeatAnswer, PartitionsChanged
 from metadata.broker_reports import BrokerReport
 from metadata.delta import Delta
-from metadata.image import SAFEGUARDS_METADATA_VERSION, Image, SyncedEnd, SyncedEnds
+from metadata.image import METADATA_V5, Image, SyncedEnd, SyncedEnds
 from metadata.requests import Heartbeat, LostReplicasRequest
 from wire.errors import ErrorCode, RefusedError
 
@@ -177,7 +177,7 @@ class Heartbeats:
             )
             if not mine.lost_everything:  # the controller knows that by itself
                 self._unreported += [("MISSING", replica) for replica in missing]
-        if not proofs.has_registered and self._node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION:
+        if not proofs.has_registered and self._node.image.cluster_metadata_version >= METADATA_V5:
             self._unreported += [("SHORTENED", replica) for replica in self._shortened_replicas()]
         await self._report_losses(mine.epoch)
         proofs.on_registered(mine.epoch, self._node.image)

@@ -39,7 +39,7 @@ from logstore.partition_log import PartitionLog
 from logstore.redo_keeper import RedoSettings
 from logstore.set_aside import SET_ASIDE, Reason, permanent_place
 from metadata.broker_reports import DiskSpeed, SetAsideRecords
-from metadata.image import PROGRESS_METADATA_VERSION, Crash, Image
+from metadata.image import METADATA_V6, Crash, Image
 from metadata.topic_names import INTERNAL_TOPICS
 from runtime.system import IS_LINUX
 from wire.errors import ErrorCode, RefusedError
@@ -224,7 +224,7 @@ class LogDirectories:
         """Store the image's position in the proofs, and allow the redo logs once no node of 0.3.0 can return."""
         self.proofs.on_image(image)
         for directory in self._directories:
-            directory.redo.is_allowed = image.cluster_metadata_version >= PROGRESS_METADATA_VERSION
+            directory.redo.is_allowed = image.cluster_metadata_version >= METADATA_V6
 
     def on_config_change(self, config: NodeConfig) -> None:
         """Apply the settings that can change while the node runs."""

@@ -13,7 +13,7 @@ from broker.coordination.effects import LogRecord
 from broker.groups.mirrored_offsets import marks_own_offsets
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.records import offset_record
-from metadata.image import PROGRESS_METADATA_VERSION, Image
+from metadata.image import METADATA_V6, Image
 
 
 class Stamp(NamedTuple):
@@ -38,7 +38,7 @@ PreparedOffsets = Mapping[TopicPartition, PreparedOffset]
 
 def storable_topic_ids(image: Image) -> Mapping[str, UUID]:
     """Return the ids that offsets are stored with, by topic name. There are none before metadata version 6."""
-    return image.topic_ids if image.cluster_metadata_version >= PROGRESS_METADATA_VERSION else {}
+    return image.topic_ids if image.cluster_metadata_version >= METADATA_V6 else {}
 
 
 def stamp_of(commit: OffsetsToCommit, topic: str, image: Image) -> Stamp:

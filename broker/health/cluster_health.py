@@ -46,7 +46,7 @@ from metadata.broker_reports import (
 from metadata.broker_settings import SLOW_DISK_HANDOVER
 from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.group_configs import is_paused
-from metadata.image import OPERATIONS_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION, Image, Partition, Topic
+from metadata.image import METADATA_V4, METADATA_V5, Image, Partition, Topic
 from metadata.keeping import GROWN_MIN_IN_SYNC_REPLICAS, GROWN_REPLICAS
 from metadata.locations import Locations, location_of, spread_of
 from metadata.topic_names import INTERNAL_TOPICS, OFFSETS_TOPIC, has_internal_id, is_internal, is_schedule_log
@@ -423,7 +423,7 @@ def growth_advice(image: Image, *, voters: Collection[int], wanted_voters: int, 
     staying = sorted(one.broker_id for one in image.brokers.values() if one.mark not in ("drained", "lost"))
     if len(voters) == 1 and len(staying) > 1 and wanted_voters <= 1:
         steps = ["add a node"] if len(staying) < GROWN_REPLICAS else []
-        steps += ["`kraft cluster upgrade`"] if image.cluster_metadata_version < OPERATIONS_METADATA_VERSION else []
+        steps += ["`kraft cluster upgrade`"] if image.cluster_metadata_version < METADATA_V4 else []
         way = ", then ".join([*steps, "`kraft quorum keep 3`"])
         yield f"node {min(voters)} is the only voter, so its loss stops the cluster; to get three voters: {way}"
     if min(len(staying), wanted_voters) < GROWN_REPLICAS or (
@@ -549,8 +549,8 @@ def recovering_disk_notices(speeds: DiskSpeeds) -> Iterator[Finding]:
 def _consequence(disk: DiskSpeed, speeds: DiskSpeeds, running: Collection[int], image: Image) -> str:
     if len(image.brokers) == 1:
         return "Writes wait for it"
-    if image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
-        return f"Writes wait for it, because disks are compared from metadata version {SAFEGUARDS_METADATA_VERSION} on"
+    if image.cluster_metadata_version < METADATA_V5:
+        return f"Writes wait for it, because disks are compared from metadata version {METADATA_V5} on"
     if not disk.may_yield:
         return f"Writes wait for it, because of {SLOW_DISK_HANDOVER}=false"
     if not any(speeds.must_yield(disk.broker_id, to=other) for other in running):

@@ -28,7 +28,7 @@ from broker.replication.stored_records import CopyEnd, continues, is_as_written,
 from logstore.log_config import KEEP_ALL, LogConfig
 from logstore.partition_log import PartitionLog
 from logstore.tiered_log import bytes_from, position_of
-from metadata.image import SAFEGUARDS_METADATA_VERSION, Image
+from metadata.image import METADATA_V5, Image
 from metadata.integers import MAX_INT64
 from metadata.remote.remote_changes import NewManifest, NewManifestWithCrc
 from metadata.remote.remote_state import UNKNOWN_CRC, StoredPartition
@@ -138,7 +138,7 @@ def _last_crc(led: LedPartition, end_offset: int) -> int:
 
 def with_crc(change: NewManifest, last_crc: int, image: Image) -> NewManifest:
     """Return the change with the CRC of its last batch, if the CRC is known and every node can read that field."""
-    if last_crc == UNKNOWN_CRC or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+    if last_crc == UNKNOWN_CRC or image.cluster_metadata_version < METADATA_V5:
         return change
     return NewManifestWithCrc(**asdict(change), last_crc=last_crc)
 

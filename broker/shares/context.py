@@ -11,10 +11,10 @@ from broker.node_context import NodeContext
 from broker.shares.deliveries import DeliveryTotals
 from broker.shares.tracebacks import Tracebacks
 from metadata.image import (
-    CONTINUITY_METADATA_VERSION,
-    LONGEVITY_METADATA_VERSION,
+    METADATA_V5,
+    METADATA_V7,
+    METADATA_V8,
     METADATA_V9,
-    SAFEGUARDS_METADATA_VERSION,
 )
 from wire.errors import ErrorCode, RefusedError
 
@@ -40,17 +40,17 @@ class ShareContext:
     @property
     def has_version_5(self) -> bool:
         """Whether all nodes know the fields that metadata version 5 adds to states, calls and reports."""
-        return self.node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION
+        return self.node.image.cluster_metadata_version >= METADATA_V5
 
     @property
     def has_version_7(self) -> bool:
         """Whether all nodes know the calls and the fields that metadata version 7 adds."""
-        return self.node.image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION
+        return self.node.image.cluster_metadata_version >= METADATA_V7
 
     @property
     def has_version_8(self) -> bool:
         """Whether all nodes can store the changes of a queue's state."""
-        return self.node.image.cluster_metadata_version >= LONGEVITY_METADATA_VERSION
+        return self.node.image.cluster_metadata_version >= METADATA_V8
 
     @property
     def has_version_9(self) -> bool:

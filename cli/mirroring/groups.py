@@ -33,7 +33,7 @@ from kraft_log.core.calls import Call
 from kraft_log.core.error_codes import GROUP_NOT_EMPTY
 from kraft_log.core.session import CALLS
 from metadata.group_configs import SHARE_START
-from metadata.image import SAFEGUARDS_METADATA_VERSION
+from metadata.image import METADATA_V5
 from wire.messages import ApiKey
 from wire.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest, RequestGroup
 from wire.messages.list_groups import ListedGroup, ListGroupsRequest
@@ -152,7 +152,7 @@ class GroupCopier:
     @property
     def _marks_own_offsets(self) -> bool:
         """Whether this cluster is new enough to distinguish copied offsets from offsets that were set here."""
-        return self._target.metadata_version >= SAFEGUARDS_METADATA_VERSION
+        return self._target.metadata_version >= METADATA_V5
 
     def share_groups(self) -> list[str]:
         """Return the printable names of the share groups that have offsets in mirrored partitions."""

@@ -61,9 +61,9 @@ from metadata.commands import (
 from metadata.delta import NOTHING, Delta
 from metadata.image import (
     ACCESS_METADATA_VERSION,
-    OPERATIONS_METADATA_VERSION,
-    PROGRESS_METADATA_VERSION,
-    SAFEGUARDS_METADATA_VERSION,
+    METADATA_V4,
+    METADATA_V5,
+    METADATA_V6,
     CommandId,
     Image,
 )
@@ -123,11 +123,11 @@ def _remember(image: Image, command_id: CommandId, answer: Answer) -> Image:
 
 def _with_first_timeline(image: Image, command: SetMetadataVersion) -> Image:
     """Begin the first timeline at metadata version 4, and keep its id for good from version 6 on."""
-    if command.version >= OPERATIONS_METADATA_VERSION and not image.timelines:
+    if command.version >= METADATA_V4 and not image.timelines:
         # Every node must get the same id for the first timeline, so the id is derived from the command's random secret.
         random_bytes = command.secret if isinstance(command.secret, bytes) else b""
         image = history_entries.with_timeline(image, UUID(bytes=sha256(b"timeline" + random_bytes).digest()[:16]))
-    if command.version >= PROGRESS_METADATA_VERSION and image.first_timeline_id is None:
+    if command.version >= METADATA_V6 and image.first_timeline_id is None:
         image = structs.replace(image, first_timeline_id=image.timelines[0].timeline_id)
     return image
 
@@ -165,7 +165,7 @@ def _set_metadata_version(image: Image, index: int, command: SetMetadataVersion)
     if command.first_voters_count:
         session_ms = command.session_timeout_ms or image.session_timeout_ms
         after = structs.replace(after, first_voters_count=command.first_voters_count, session_timeout_ms=session_ms)
-    skips_from = SAFEGUARDS_METADATA_VERSION if command.first_voters_count == 1 else PROGRESS_METADATA_VERSION
+    skips_from = METADATA_V5 if command.first_voters_count == 1 else METADATA_V6
     if command.first_voters_count and command.version >= skips_from:
         # A sole voter may be the first node of a grown cluster that has lost its disk and forms a second quorum (V14).
         # Its producers will go on in the older cluster. If their ids were in use there, their batches would pass for

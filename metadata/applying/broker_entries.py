@@ -21,7 +21,7 @@ from metadata.commands import (
     UnregisterBroker,
 )
 from metadata.delta import NOTHING, Delta
-from metadata.image import OPERATIONS_METADATA_VERSION, Broker, BrokerMark, Image
+from metadata.image import METADATA_V4, Broker, BrokerMark, Image
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -55,7 +55,7 @@ def _mark_of(image: Image, existing: Broker | None) -> BrokerMark | UnsetType:
     """
     if existing is not None:
         return UNSET if existing.mark == "lost" else existing.mark
-    return "new" if image.topics and image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION else UNSET
+    return "new" if image.topics and image.cluster_metadata_version >= METADATA_V4 else UNSET
 
 
 def _new_registration(index: int, command: RegisterBroker, existing: Broker | None) -> Broker:

@@ -19,7 +19,7 @@ from metadata.answers import Done
 from metadata.applying.apply_result import ApplyResult
 from metadata.commands import ForgetLosses
 from metadata.delta import NOTHING
-from metadata.image import CONTINUITY_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION, Image, Loss, LossCause, Topic
+from metadata.image import METADATA_V5, METADATA_V7, Image, Loss, LossCause, Topic
 from metadata.integers import MAX_INT32
 
 CUTS_KEPT: Final = 8
@@ -34,7 +34,7 @@ def with_cuts(image: Image, topic: Topic, partitions: Collection[int]) -> Topic:
 
     Before metadata version 5 the topic stays unchanged, because some nodes might not be able to read the cuts.
     """
-    if not partitions or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+    if not partitions or image.cluster_metadata_version < METADATA_V5:
         return topic
     added = {index: (*topic.cuts_of(index), topic.partitions[index].leader_epoch)[-CUTS_KEPT:] for index in partitions}
     return structs.replace(topic, cut_epochs={**(topic.cut_epochs or {}), **added})
@@ -53,7 +53,7 @@ def with_forks(topic: Topic, fork_offsets: Mapping[int, int]) -> Topic:
 
 def with_loss(image: Image, index: int, cause: LossCause, partitions: Mapping[UUID, Collection[int]]) -> Image:
     """Return the image with a note that the entry at `index` may have given up records of these partitions (H1)."""
-    if not any(partitions.values()) or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+    if not any(partitions.values()) or image.cluster_metadata_version < METADATA_V5:
         return image
     names = [
         f"{image.topics[topic_id].name}-{min(indexes)}"
@@ -72,7 +72,7 @@ def with_loss(image: Image, index: int, cause: LossCause, partitions: Mapping[UU
         index=index,
         partitions_count=count,
         example=example,
-        partitions=counted if image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION else UNSET,
+        partitions=counted if image.cluster_metadata_version >= METADATA_V7 else UNSET,
     )
     return structs.replace(image, losses=(*(other for other in image.losses if other.cause != cause), loss))
 

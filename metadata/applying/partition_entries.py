@@ -21,7 +21,7 @@ from metadata.applying.failure_entries import with_failures, with_returned_repli
 from metadata.applying.keeping_entries import with_moves
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.delta import NOTHING, Delta
-from metadata.image import EPOCH_STEP, OPERATIONS_METADATA_VERSION, Broker, Image, Partition, Topic
+from metadata.image import EPOCH_STEP, METADATA_V4, Broker, Image, Partition, Topic
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -92,7 +92,7 @@ def _may_have_two_histories(image: Image, partition: Partition) -> bool:
 
     A recovery shows in the leader epoch, which it raises by at least `EPOCH_STEP`.
     """
-    return partition.leader_epoch >= EPOCH_STEP and image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
+    return partition.leader_epoch >= EPOCH_STEP and image.cluster_metadata_version >= METADATA_V4
 
 
 def _next(current: Partition, change: PartitionChange) -> Partition:

@@ -24,8 +24,8 @@ from metadata.commands import (
 from metadata.delta import NOTHING, Delta
 from metadata.image import (
     DELETED_MAX,
-    LONGEVITY_METADATA_VERSION,
-    SAFEGUARDS_METADATA_VERSION,
+    METADATA_V5,
+    METADATA_V8,
     DeletedEpochs,
     Image,
     Partition,
@@ -90,11 +90,7 @@ def with_writable_offsets(image: Image) -> Image:
     that have a single copy. `replica_repair.py` puts the minimum back later.
     """
     topic = image.topic(OFFSETS_TOPIC)
-    if (
-        topic is None
-        or topic.usual_min_in_sync is not UNSET
-        or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION
-    ):
+    if topic is None or topic.usual_min_in_sync is not UNSET or image.cluster_metadata_version < METADATA_V5:
         return image
     lowered = structs.replace(
         topic, configs={**topic.configs, MIN_IN_SYNC: "1"}, usual_min_in_sync=topic.configs.get(MIN_IN_SYNC, "")
@@ -119,7 +115,7 @@ def delete(image: Image, index: int, command: DeleteTopic) -> ApplyResult:
 
 def _with_deleted_epoch(image: Image, topic: Topic) -> DeletedEpochs:
     """Return the image's `deleted_epochs`, with the highest leader epoch that a topic of this name has had."""
-    if image.cluster_metadata_version < LONGEVITY_METADATA_VERSION:
+    if image.cluster_metadata_version < METADATA_V8:
         return image.deleted_epochs
     highest = max(_unused_epoch(image, topic.name) - 1, *(partition.leader_epoch for partition in topic.partitions))
     others = (entry for entry in image.deleted_epochs if entry[0] != topic.name)

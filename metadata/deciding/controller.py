@@ -51,12 +51,12 @@ from metadata.deciding.hold import StaleMetadataHold
 from metadata.deciding.leader_balance import ColdStart, preferred_elections
 from metadata.directory_proofs import is_of_another_quorum, is_of_removed_broker, judge
 from metadata.image import (
-    CONTINUITY_METADATA_VERSION,
     EARLIER_SESSION_TIMEOUT_MS,
     FIRST_METADATA_VERSION,
     LATEST_METADATA_VERSION,
-    PROGRESS_METADATA_VERSION,
-    SAFEGUARDS_METADATA_VERSION,
+    METADATA_V5,
+    METADATA_V6,
+    METADATA_V7,
     SESSION_TIMEOUT_MS,
     Broker,
     CommandId,
@@ -356,7 +356,7 @@ class Controller:
         facts = reports, controller_id, silent, without_disk, image.brokers, image.cluster_metadata_version
         if self._summary[0] != facts:
             troubles = troubles_of(reports, controller_id=controller_id, silent=silent, without_disk=without_disk)
-            if image.cluster_metadata_version >= PROGRESS_METADATA_VERSION:
+            if image.cluster_metadata_version >= METADATA_V6:
                 epochs = {broker.broker_id: broker.epoch for broker in image.brokers.values()}
                 troubles = with_unreported(troubles, epochs, reports.keys())
             self._summary = facts, troubles
@@ -526,7 +526,7 @@ class Controller:
         The brokers that are fenced early must remain a minority of those that were in service. If most brokers seem
         dead at once, the fault is more likely in the network of this node.
         """
-        if not self._dead_since_ms or image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+        if not self._dead_since_ms or image.cluster_metadata_version < METADATA_V5:
             return []
         dead = [image.brokers[broker_id] for broker_id in self._dead_since_ms if broker_id in image.brokers]
         # An early fence counts against the minority for one session only, because by then the timeout would have fenced
@@ -636,7 +636,7 @@ def registration_of(image: Image, request: RegistrationRequest) -> RegisterBroke
         rack=request.rack,
         clean_shutdown=request.clean_shutdown,
         metadata_version_max=request.metadata_version_max,
-        crash=request.crash if image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION else UNSET,
+        crash=request.crash if image.cluster_metadata_version >= METADATA_V7 else UNSET,
     )
 
 

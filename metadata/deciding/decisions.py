@@ -46,8 +46,8 @@ from metadata.deciding.partition_moves import reassign_partitions
 from metadata.deciding.placement import in_turns, spread, without_crowded
 from metadata.deciding.stored_topics import new_topic_configs
 from metadata.image import (
-    CONTINUITY_METADATA_VERSION,
-    OPERATIONS_METADATA_VERSION,
+    METADATA_V4,
+    METADATA_V7,
     Image,
     Topic,
 )
@@ -197,7 +197,7 @@ def _as_growing(command: CreateTopic, context: DecisionContext) -> CreateTopic:
     `min.insync.replicas=2`, unless the request or the brokers' defaults set that minimum.
     """
     if len(command.assignments[0].replicas) < GROWN_REPLICAS:
-        can_mark = context.image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION
+        can_mark = context.image.cluster_metadata_version >= METADATA_V4
         return structs.replace(command, grows=True) if can_mark else command
     if topic_configs.MIN_IN_SYNC in context.topic_defaults:
         return command
@@ -252,7 +252,7 @@ def _wanted_racks(assignments: Sequence[PartitionAssignment], context: DecisionC
     image, replicas = context.image, assignments[0].replicas
     wanted = min(len(replicas), len({one.rack for one in image.brokers.values() if one.mark != "drained"}))
     is_narrow = spread_of(replicas, context.locations).racks < wanted
-    return wanted if is_narrow and image.cluster_metadata_version >= CONTINUITY_METADATA_VERSION else UNSET
+    return wanted if is_narrow and image.cluster_metadata_version >= METADATA_V7 else UNSET
 
 
 def _random_start_and_shift(context: DecisionContext) -> tuple[int, int]:

@@ -8,7 +8,7 @@ from metadata.applying.failure_entries import with_returned_replica
 from metadata.commands import ChangePartitions, Command, PartitionChange
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.elections import next_state, raise_partition_epoch
-from metadata.image import CONTINUITY_METADATA_VERSION, SAFEGUARDS_METADATA_VERSION, Image, SyncedEnds
+from metadata.image import METADATA_V5, METADATA_V7, Image, SyncedEnds
 from metadata.requests import LostReplicasRequest, ReturnedReplicasRequest
 from wire.errors import ErrorCode, RefusedError
 
@@ -50,7 +50,7 @@ def lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Com
 
 def _ends_of_last_replicas(request: LostReplicasRequest, image: Image, changes: list[PartitionChange]) -> SyncedEnds:
     """Return the reported ends of the replicas with which their partitions lose the last complete replica."""
-    if image.cluster_metadata_version < CONTINUITY_METADATA_VERSION:
+    if image.cluster_metadata_version < METADATA_V7:
         return ()
     if image.brokers[request.broker_id].lost_everything:
         return ()  # its replicas are empty, even if no election has taken them out of the in-sync replicas yet
@@ -90,7 +90,7 @@ def _shortened_logs(request: LostReplicasRequest, image: Image) -> Command | Adm
     A cut lets groups move their commits back (G4). A partition that has a leader needs no cut, because the shorter log
     only catches up with that leader. Return `Done` if no partition needs a cut.
     """
-    if image.cluster_metadata_version < SAFEGUARDS_METADATA_VERSION:
+    if image.cluster_metadata_version < METADATA_V5:
         return Done(index=image.applied_index)
     changes = []
     for topic_id, index in dict.fromkeys(request.replicas):

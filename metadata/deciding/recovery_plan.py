@@ -24,7 +24,7 @@ from metadata.deciding.controller import registration_of
 from metadata.image import (
     EPOCH_STEP,
     LATEST_METADATA_VERSION,
-    OPERATIONS_METADATA_VERSION,
+    METADATA_V4,
     Image,
     Partition,
     Topic,
@@ -148,7 +148,7 @@ def plan_recovery(image: Image, nodes: Sequence[NodeLogs]) -> RecoveryPlan:
         partitions_behind_count=sum(_is_behind(image.partition(*key), logs) for key, logs in holders.items()),
     )
     indexes_ahead = max([0, *(_entries_ahead(position.index, image) for position in positions)])
-    has_older_readers = image.cluster_metadata_version < OPERATIONS_METADATA_VERSION
+    has_older_readers = image.cluster_metadata_version < METADATA_V4
     is_complete = not report.silent_node_ids and not has_older_readers
     return RecoveryPlan(commands, indexes_ahead + (0 if is_complete else INDEX_STEP), report)
 

@@ -6,7 +6,7 @@ from metadata import codec
 from metadata.broker_settings import CLUSTER_WIDE, dynamic_topic_defaults, throttle_bytes_per_s
 from metadata.commands import AlterBrokerConfigs
 from metadata.delta import Delta
-from metadata.image import OPERATIONS_METADATA_VERSION
+from metadata.image import METADATA_V4
 from metadata.requests import (
     AlterBrokerConfigsRequest,
     AlterConfigsRequest,
@@ -42,7 +42,7 @@ def alter_brokers(world: World, broker_id: int, *given: tuple[str, str | None, s
 
 
 def upgrade(world: World) -> None:
-    world.ask(SetMetadataVersionRequest(version=OPERATIONS_METADATA_VERSION))
+    world.ask(SetMetadataVersionRequest(version=METADATA_V4))
 
 
 def refused(call, *arguments, **options) -> ErrorCode:

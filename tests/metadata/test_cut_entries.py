@@ -11,10 +11,10 @@ from metadata.codec import encode_snapshot
 from metadata.commands import ForgetLosses, Recover, RecoveredTopic, SetMetadataVersion
 from metadata.deciding.keeper import LOSS_NOTICE_MS, RedundancyKeeper
 from metadata.image import (
-    CONTINUITY_METADATA_VERSION,
-    OPERATIONS_METADATA_VERSION,
-    PROGRESS_METADATA_VERSION,
-    SAFEGUARDS_METADATA_VERSION,
+    METADATA_V4,
+    METADATA_V5,
+    METADATA_V6,
+    METADATA_V7,
 )
 from metadata.remote.remote_changes import AdoptPartitions
 from metadata.remote.remote_state import StoredPartition
@@ -63,13 +63,13 @@ def restore_a_folder(world: World) -> None:
 
 @pytest.mark.parametrize("event", [elect_uncleanly, recover, take_over, restore_a_folder])
 def test_g4_a_cut_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_that(event):
-    world = world_at(SAFEGUARDS_METADATA_VERSION)
+    world = world_at(METADATA_V5)
     event(world)
     world.restore()
     assert 0 < world.partition("pay").leader_epoch
     assert {0: (world.partition("pay").leader_epoch,)} == world.image.topic("pay").cut_epochs
 
-    older = world_at(OPERATIONS_METADATA_VERSION)
+    older = world_at(METADATA_V4)
     event(older)
     assert b"cut_epochs" not in encode_snapshot(older.image)
     assert b"losses" not in encode_snapshot(older.image)
@@ -85,7 +85,7 @@ def test_g4_a_cut_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_that(
     ],
 )
 def test_h1_a_cut_has_a_notice_for_a_day_although_no_node_has_set_anything_aside(event, words):
-    world, keeper = world_at(SAFEGUARDS_METADATA_VERSION), RedundancyKeeper()
+    world, keeper = world_at(METADATA_V5), RedundancyKeeper()
 
     def notices() -> list[str]:
         return health_of(
@@ -108,7 +108,7 @@ def test_h1_a_cut_has_a_notice_for_a_day_although_no_node_has_set_anything_aside
 
 @pytest.mark.parametrize(
     ("version", "first", "both"),
-    [(PROGRESS_METADATA_VERSION, "up to 15 partitions", "up to 17"), (CONTINUITY_METADATA_VERSION, "pay-0", "2 part")],
+    [(METADATA_V6, "up to 15 partitions", "up to 17"), (METADATA_V7, "pay-0", "2 part")],
 )
 def test_h1_a_partition_with_many_losses_counts_once(version, first, both):
     world = world_at(version)
@@ -120,11 +120,11 @@ def test_h1_a_partition_with_many_losses_counts_once(version, first, both):
     assert f"records of {first}" in next(loss_notices(image.losses)).text
     image = with_loss(image, 15, "unclean election", {topic_id: [0, 1]})
     assert f"records of {both}" in next(loss_notices(image.losses)).text
-    assert (version == PROGRESS_METADATA_VERSION) == (image.losses[0].partitions is UNSET), "older nodes refuse it"
+    assert (version == METADATA_V6) == (image.losses[0].partitions is UNSET), "older nodes refuse it"
 
 
 def test_a_recovered_partition_with_too_few_replicas_may_end_early():
-    world = world_at(CONTINUITY_METADATA_VERSION)
+    world = world_at(METADATA_V7)
 
     def reasons() -> str:
         survey = PartitionSurvey(world.image, {"min.insync.replicas": "2"})
@@ -139,7 +139,7 @@ def test_a_recovered_partition_with_too_few_replicas_may_end_early():
 
 
 def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_cut():
-    world = world_at(SAFEGUARDS_METADATA_VERSION)
+    world = world_at(METADATA_V5)
     world.die(1)
     report_shorter_log(world, 1)
     assert 2 == world.partition("pay").leader
@@ -149,7 +149,7 @@ def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_cut():
 @pytest.mark.parametrize("order", [(1, 2), (2, 1)])
 def test_g4_a_power_loss_with_relaxed_flush_is_a_cut_in_whatever_order_the_brokers_return(order):
     world = World(brokers=2)
-    world.propose(SetMetadataVersion(expected_version=1, version=SAFEGUARDS_METADATA_VERSION, secret=bytes(16)))
+    world.propose(SetMetadataVersion(expected_version=1, version=METADATA_V5, secret=bytes(16)))
     world.create("pay", (1, 2), flush_messages="1000", min_insync_replicas="2")
     world.die(2)
     world.die(1)

@@ -6,12 +6,12 @@ from metadata.codec import encode_snapshot
 from metadata.commands import SetMetadataVersion
 from metadata.deciding.crash_elections import CrashElections, best_replica
 from metadata.deciding.recovery_plan import LogEnd
-from metadata.image import CONTINUITY_METADATA_VERSION, PROGRESS_METADATA_VERSION, SyncedEnd
+from metadata.image import METADATA_V6, METADATA_V7, SyncedEnd
 from metadata.requests import ElectLeadersRequest, LostReplicasRequest, ReturnedReplicasRequest
 from tests.metadata.world import SESSION_MS, World, an_id
 
 
-def world_at(version: int = CONTINUITY_METADATA_VERSION, minimum: int = 2) -> World:
+def world_at(version: int = METADATA_V7, minimum: int = 2) -> World:
     world = World(brokers=3)
     world.propose(SetMetadataVersion(expected_version=1, version=version, secret=bytes(16)))
     world.create("pay", (1, 2, 3), min_insync_replicas=str(minimum))
@@ -128,7 +128,7 @@ def test_a_new_disk_that_fails_at_once_has_no_complete_replica():
 
 
 def test_an_older_cluster_elects_as_before_and_stores_nothing_new():
-    world = world_at(PROGRESS_METADATA_VERSION, minimum=3)
+    world = world_at(METADATA_V6, minimum=3)
     world.die(1, 2, 3)
     restart(world, 1, "doubtful")
     assert [1] == world.leaders("pay")

@@ -7,7 +7,7 @@ import pytest
 from metadata.answers import Done, Refused, TopicCreated
 from metadata.codec import encode_snapshot
 from metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, PartitionAssignment
-from metadata.image import CONTINUITY_METADATA_VERSION
+from metadata.image import METADATA_V7
 from metadata.requests import (
     AlterConfigsRequest,
     ConfigChange,
@@ -305,8 +305,8 @@ def test_a_recreated_partition_that_was_never_led_has_epoch_0(world):
 
 
 def test_a_cluster_with_an_older_node_remembers_no_deleted_topic():
-    world = World(brokers=3, releases={1: CONTINUITY_METADATA_VERSION})
-    world.ask(SetMetadataVersionRequest(version=CONTINUITY_METADATA_VERSION))
+    world = World(brokers=3, releases={1: METADATA_V7})
+    world.ask(SetMetadataVersionRequest(version=METADATA_V7))
     delete_after_elections(world, "t", 1)
     assert b"deleted_epochs" not in encode_snapshot(world.image)
     assert [0, 0] == first_epochs(world, "t")

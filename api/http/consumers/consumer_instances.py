@@ -42,7 +42,7 @@ from broker.groups.stored_members import Claim
 from broker.now_or_later import result_of
 from broker.steps import collect
 from metadata.access.acls import ResourceType
-from metadata.image import CONTINUITY_METADATA_VERSION, PROGRESS_METADATA_VERSION
+from metadata.image import METADATA_V6, METADATA_V7
 from metadata.integers import MAX_INT64
 from metadata.topic_names import check_name
 from runtime.background.client_tasks import pause
@@ -166,8 +166,8 @@ def _checked_settings(context: Context, wanted: NewInstance) -> InstanceSettings
     # A client may send its requests to any node, and a node of an earlier release would not forward those it does not
     # know.
     for name, is_set, version in (
-        ("rebalance.timeout.ms", settings.rebalance_timeout_ms is not None, PROGRESS_METADATA_VERSION),
-        ("numbered.requests", settings.is_numbered, CONTINUITY_METADATA_VERSION),
+        ("rebalance.timeout.ms", settings.rebalance_timeout_ms is not None, METADATA_V6),
+        ("numbered.requests", settings.is_numbered, METADATA_V7),
     ):
         if is_set and context.node.image.cluster_metadata_version < version:
             raise consumer_config_error(f"{name} needs metadata version {version}: see kraft cluster upgrade")

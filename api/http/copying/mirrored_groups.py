@@ -33,7 +33,7 @@ from broker.access.audit import REQUESTER
 from broker.groups.mirrored_offsets import PresentOffset, takes_copy
 from broker.groups.offsets import CommittedOffset, TopicPartition
 from broker.groups.share.state import SharedPartition
-from metadata.image import SAFEGUARDS_METADATA_VERSION
+from metadata.image import METADATA_V5
 from metadata.versions import check_version
 
 
@@ -86,7 +86,7 @@ async def post_copy(request: web.Request, context: Context) -> web.StreamRespons
         raise bad_request("a share group needs a name: group_id is empty")
 
     async def copy(received: GroupRequest) -> web.StreamResponse:
-        check_version(received.context.node.image, SAFEGUARDS_METADATA_VERSION, "a copy that keeps own offsets")
+        check_version(received.context.node.image, METADATA_V5, "a copy that keeps own offsets")
         offsets = await check_offsets(
             received,
             (

@@ -23,7 +23,7 @@ from broker.errors import OutcomeUnknownError
 from broker.groups.all_offsets import collect_all_offsets
 from broker.steps import collect, keep
 from metadata.access.acls import Operation, ResourceType
-from metadata.image import OPERATIONS_METADATA_VERSION
+from metadata.image import METADATA_V4
 from metadata.requests import BARRIER
 from metadata.versions import check_version
 from wire.errors import RefusedError
@@ -78,7 +78,7 @@ async def _read_state(request: web.Request) -> Checkpoint:
 
     context = context_of(request)
     node = context.node
-    check_version(node.image, OPERATIONS_METADATA_VERSION, "a backup")
+    check_version(node.image, METADATA_V4, "a backup")
     try:
         await context.admin(BARRIER)
         before = node.image

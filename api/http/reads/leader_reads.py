@@ -36,7 +36,7 @@ from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import STORE_WAIT_MS
 from broker.steps import PARTITION_BYTES_MAX
 from logstore.log_answers import ALL_OFFSETS, LogSlice, OffsetOutOfRangeError
-from metadata.image import OPERATIONS_METADATA_VERSION
+from metadata.image import METADATA_V4
 from metadata.integers import MAX_INT32
 from runtime.background.client_tasks import pause
 from wire.errors import RefusedError
@@ -406,7 +406,7 @@ def forwarded_query(image: Image, wanted: FetchQuery) -> dict[str, str]:
         "timeout": str(wanted.timeout_ms),
         **forwarded_isolation(image, wanted.isolation),
     }
-    if wanted.max_records != MAX_INT32 and image.cluster_metadata_version >= OPERATIONS_METADATA_VERSION:
+    if wanted.max_records != MAX_INT32 and image.cluster_metadata_version >= METADATA_V4:
         query["max_records"] = str(wanted.max_records)
     if wanted.timestamp_ms is not None:
         query["timestamp"] = str(wanted.timestamp_ms)

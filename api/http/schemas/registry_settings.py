@@ -19,7 +19,7 @@ from api.http.schemas.bodies import CurrentLevel, CurrentMode, LevelUpdate, Mode
 from api.http.schemas.registry_requests import ask, audited_change, body_of, config_of, registry_route, subject_in
 from broker.schemas import calls
 from metadata.access.acls import CLUSTER_NAME
-from metadata.image import SAFEGUARDS_METADATA_VERSION
+from metadata.image import METADATA_V5
 from schemas.errors import Code, RegistryError, shorten
 from schemas.model import GLOBAL, Level, Mode, SubjectSettings
 from schemas.registry import subject_not_found
@@ -161,7 +161,7 @@ async def _set_normalize(request: web.Request, subject: str, *, normalize: bool 
 
     An older coordinator can't store the setting. The request need not fail for that, because the setting has no effect.
     """
-    if context_of(request).node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION:
+    if context_of(request).node.image.cluster_metadata_version >= METADATA_V5:
         with audited_change("set schema normalization", subject=subject, normalize=normalize):
             await ask(request, calls.SetSubjectNormalize(subject, normalize))
 

@@ -32,7 +32,7 @@ from broker.shares.job_reports import place_in_list
 from broker.steps import sort
 from metadata.access.acls import Operation, ResourceType
 from metadata.group_configs import SHARE_UNFINISHED_MAX
-from metadata.image import CONTINUITY_METADATA_VERSION
+from metadata.image import METADATA_V7
 from metadata.versions import check_version
 from wire.errors import RefusedError
 
@@ -97,7 +97,7 @@ class JobList(Answer):
 
 async def _at_coordinator(request: web.Request, respond: Responder) -> web.StreamResponse:
     """Check the metadata version before the request is forwarded, because an older coordinator lacks the route."""
-    check_version(context_of(request).node.image, CONTINUITY_METADATA_VERSION, "a list of jobs")
+    check_version(context_of(request).node.image, METADATA_V7, "a list of jobs")
     return await at_coordinator(request, respond, wait_s=CALL_S, not_found=share_group_not_found)
 
 

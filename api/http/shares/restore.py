@@ -20,7 +20,7 @@ from broker.groups.share.settings import safe_presets
 from broker.groups.share.state import RecordState, SharedPartition, ShareState, StoredRange, WaitingLetters
 from broker.steps import collect
 from metadata.group_configs import SHARE_DELIVERIES_MAX, SHARE_UNFINISHED_MAX
-from metadata.image import SAFEGUARDS_METADATA_VERSION
+from metadata.image import METADATA_V5
 from metadata.integers import MAX_INT32
 from metadata.versions import check_groups
 
@@ -97,7 +97,7 @@ async def restore_wanted(received: GroupRequest, wanted: ShareGroupRestore) -> N
     def entry(one: RestoredPartition) -> tuple[SharedPartition, ShareState]:
         find_topic_partition(context, one.topic_name, one.partition_id)
         state = _state(one)
-        if one.seal_key and context.node.image.cluster_metadata_version >= SAFEGUARDS_METADATA_VERSION:
+        if one.seal_key and context.node.image.cluster_metadata_version >= METADATA_V5:
             state = structs.replace(state, seal_key=one.seal_key, waiting_letters=_waiting_letters(one))
         return SharedPartition(topic_by_name(context, one.topic_name).topic_id, one.partition_id), state
 

@@ -18,7 +18,7 @@ from api.kafka.declaration import kafka_api
 from api.kafka.lists.list_rule import FEW_MAX, AtMost
 from api.kafka.rights.needs import for_cluster
 from metadata.access.acls import Operation
-from metadata.image import OPERATIONS_METADATA_VERSION, TRANSACTIONS_METADATA_VERSION, Image
+from metadata.image import METADATA_V4, TRANSACTIONS_METADATA_VERSION, Image
 from metadata.requests import AdminRequest, SetMetadataVersionRequest, SetTransactionVersionRequest
 from metadata.versions import check_transactions, decide_version
 from wire.errors import ErrorCode, RefusedError
@@ -74,7 +74,7 @@ def _changes(updates: dict[str, FeatureUpdateKey], image: Image) -> Iterator[Adm
         metadata_version = updates[METADATA_FEATURE].max_version_level
         yield SetMetadataVersionRequest(version=metadata_version)
     for name in FIXED_FEATURES.keys() & updates.keys():
-        level = FIXED_FEATURES[name] if metadata_version >= OPERATIONS_METADATA_VERSION else 0
+        level = FIXED_FEATURES[name] if metadata_version >= METADATA_V4 else 0
         if updates[name].max_version_level != level:
             raise _invalid(f"{name} has level {level}: it comes with `kraft cluster upgrade`, and never falls")
     if (update := updates.get(TRANSACTION_FEATURE)) is not None:

@@ -121,7 +121,7 @@ async def test_a_letter_that_is_written_late_still_names_its_worker(nodes):
 
 
 async def test_no_new_call_is_sent_before_version_7(queue, monkeypatch):
-    monkeypatch.setattr(jobs, "CONTINUITY_METADATA_VERSION", 99)
+    monkeypatch.setattr(jobs, "METADATA_V7", 99)
     monkeypatch.setattr(ShareContext, "has_version_7", False)
     assert "upgrade" in (await listed(queue, 400))["message"]
     (letter,) = (await queue.api("GET", f"{queue.path}/dead-letters")).body["letters"]

@@ -186,7 +186,7 @@ async def test_a_job_that_is_given_back_keeps_even_its_last_delivery(nodes):
 async def test_no_job_is_given_back_while_a_leader_may_not_know_that_verdict(nodes, monkeypatch):
     queue = await HttpQueue(nodes).create("a")
     (job,) = await queue.acquire()
-    monkeypatch.setattr(acknowledge, "PROGRESS_METADATA_VERSION", 99)
+    monkeypatch.setattr(acknowledge, "METADATA_V6", 99)
     answer = await nodes("POST", f"{queue.path}/records:acknowledge", json={"give_back": [job["receipt"]]})
     assert (400, True) == (answer.status, "metadata version" in answer.body["message"])
     await queue.described(acquired_count=1)

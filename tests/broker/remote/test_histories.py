@@ -27,7 +27,7 @@ def age(request, monkeypatch):
         monkeypatch.setattr(checkpoints, "PartitionCopy", lambda **fields: replace(copy(**fields), last_crc=-1))
     if request.param == "metadata without CRCs":
         for module in (adoption, uploads):
-            monkeypatch.setattr(module, "SAFEGUARDS_METADATA_VERSION", 1_000)
+            monkeypatch.setattr(module, "METADATA_V5", 1_000)
     return request.param
 
 
