@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, TypeVar
 
-from archive.store import StoreError, cut_file, missing_file
+from archive.store import StoreError, missing_file, truncated_file
 from logstore.storage import PosixStorage, write_fully
 from runtime.system.syncs import sync_file
 from wire.record_batch import Buffer
@@ -73,7 +73,7 @@ class FolderStore:
                 self._check_root()
                 raise missing_file(self, key) from None
             if end is not None and len(data) < end - start:
-                raise cut_file(self, key, end)
+                raise truncated_file(self, key, end)
             return data
 
         return await self._run("read", key, read)

@@ -15,7 +15,7 @@ from archive.frames import damaged_file, decode_frame, encode_frame
 from archive.manifests import Entry, Manifest, Page, entries_from, is_gapless, page_entry
 from archive.names import FileKind, Writer, partition_prefix
 from archive.objects import Block, ObjectHead, StoredObject, check_blocks, decode_head, decode_object
-from archive.store import Store, cut_file, missing_file
+from archive.store import Store, missing_file, truncated_file
 
 _MANIFEST: Final = b"KRmf"
 _PAGE: Final = b"KRpg"
@@ -56,7 +56,7 @@ class PartitionFiles:
         """Download a whole object with one request, and check its CRCs."""
         data = await self.store.read(self.prefix + entry.name)
         if len(data) < entry.head_bytes + entry.size_bytes:
-            raise cut_file(self.store, self.prefix + entry.name, entry.head_bytes + entry.size_bytes)
+            raise truncated_file(self.store, self.prefix + entry.name, entry.head_bytes + entry.size_bytes)
         stored = decode_object(data, place=self._place(entry.name))
         self._check_head(entry, stored.head)
         return stored
@@ -92,7 +92,7 @@ class PartitionFiles:
             if key not in sizes:
                 raise missing_file(self.store, key)
             if sizes[key] < entry.head_bytes + entry.size_bytes:
-                raise cut_file(self.store, key, entry.head_bytes + entry.size_bytes)
+                raise truncated_file(self.store, key, entry.head_bytes + entry.size_bytes)
 
     async def check_not_archived(self, manifest: Manifest, offset: int) -> None:
         """Raise ArchivedFileError if an object from `offset` on is archived. It reads one byte of each object."""

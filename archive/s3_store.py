@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from archive.s3_failures import S3RequestError, is_panic
 from archive.s3_settings import CHECKSUM, choose_settings, hide_unused_variables
-from archive.store import ArchivedFileError, DeniedError, MissingFileError, StoreError, cut_file, missing_file
+from archive.store import ArchivedFileError, DeniedError, MissingFileError, StoreError, missing_file, truncated_file
 from runtime.background.backoff import Backoff
 from runtime.background.timer import Timer
 
@@ -235,7 +235,7 @@ class S3Store:
 
         data = await self._request("read", key, download, end=end)
         if end is not None and len(data) < end - start:
-            raise cut_file(self, key, end)
+            raise truncated_file(self, key, end)
         return data
 
     async def list(self, prefix: str) -> AsyncIterator[str]:
@@ -331,7 +331,7 @@ class S3Store:
         if failure.is_missing and verb in {"read", "delete"}:
             return missing_file(self, key)
         if failure.code == "InvalidRange" and end is not None:
-            return cut_file(self, key, end)
+            return truncated_file(self, key, end)
         if failure.code == "InvalidObjectState":
             return ArchivedFileError(f"{key} in {self.url} can't be read, because the bucket has archived it")
         kind = DeniedError if failure.code == "AccessDenied" else StoreError

@@ -22,7 +22,7 @@ class DamagedFileError(StoreError):
     """A file is cut short, fails its CRC check, or has other content than its name promises."""
 
 
-class CutFileError(DamagedFileError):
+class TruncatedFileError(DamagedFileError):
     """A file ends too early. Unlike other damage, this shows in a listing of the files with their sizes."""
 
 
@@ -95,5 +95,5 @@ def missing_file(store: Store, key: str) -> MissingFileError:
     return MissingFileError(f"{key} is missing in {store.url}")
 
 
-def cut_file(store: Store, key: str, end: int) -> CutFileError:
-    return CutFileError(f"{key} in {store.url} is damaged: it ends before byte {end}")
+def truncated_file(store: Store, key: str, end: int) -> TruncatedFileError:
+    return TruncatedFileError(f"{key} in {store.url} is damaged: it ends before byte {end}")

@@ -6,9 +6,9 @@ from broker.access.authorizer import Authorizer
 from broker.calls.broker_calls import BrokerCalls
 from broker.controller.producer_ids import ProducerIds
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
-from broker.groups.cut_watch import CutWatch
 from broker.groups.host import GroupHost
 from broker.groups.leaves import Leaves
+from broker.groups.log_loss_watch import LogLossWatch
 from broker.groups.retention_watch import OvertakenGroups, StartAnnouncer
 from broker.node_context import NodeContext
 from broker.schedules.host import ScheduleHost
@@ -33,7 +33,7 @@ class Coordinators:
         self.calls = BrokerCalls(node)
         self.calls.incoming.serve(ListAllOffsets, partial(list_coordinated_offsets, self.groups))
         self.leaves = Leaves(node, self.groups, self.calls)
-        self.cut_watch = CutWatch(node, self.groups, self.calls)
+        self.log_loss_watch = LogLossWatch(node, self.groups, self.calls)
         self.start_announcer = StartAnnouncer(node, self.calls)
         self.overtaken_groups = OvertakenGroups(node, self.groups, self.calls)
         self.shares = Shares(node, self.groups, self.calls)
@@ -63,7 +63,7 @@ class Coordinators:
         """
         for host in (self.groups, self.transactions, self.schema_host):
             for shard in host.loaded_shards():
-                if shard.replica.is_cut_off:
+                if shard.replica.is_isolated:
                     shard.send_waiting_on()
         if self.shares.running_leader is not None:
             self.shares.running_leader.send_waiting_on()

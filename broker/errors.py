@@ -50,7 +50,7 @@ class ExpectedOffsetError(RefusedError):
         self.log_end_offset = log_end_offset
 
 
-class CutOffError(RefusedError):
+class IsolatedLeaderError(RefusedError):
     """The leader may have been replaced, so it can't say that there is nothing new. Clients look for its successor."""
 
     def __init__(self, broker_id: int, log_name: str) -> None:

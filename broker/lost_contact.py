@@ -52,7 +52,7 @@ class LostContact:
                 replica.wake_follower_readers()
             known: set[object] = set()
             while self._overdue_ms() >= 0:
-                cut_off = [replica for replica in self._node.replicas() if replica.is_cut_off]
+                cut_off = [replica for replica in self._node.replicas() if replica.is_isolated]
                 if news := [replica for replica in cut_off if replica not in known]:
                     for replica in news:
                         replica.end_waits()
@@ -79,7 +79,7 @@ class LostContact:
     def presumed_leader(self, image: Image, topic: Topic, partition: int) -> Broker | None:
         """Return the leader in the image, or its likely successor if that leader is this broker and is cut off."""
         leader = image.leader_of(topic, partition)
-        if leader is None or not self._is_cut_off(leader, topic, partition):
+        if leader is None or not self._is_isolated(leader, topic, partition):
             return leader
         return next_leader(topic.partitions[partition], image.brokers)
 
@@ -92,12 +92,12 @@ class LostContact:
         leader = image.leader_of(topic, partition)
         if (overdue_ms := self._overdue_ms()) < 0:
             return leader
-        is_cut_off = leader is not None and self._is_cut_off(leader, topic, partition)
-        if leader is not None and not is_cut_off and not self.is_beyond_reach(leader.broker_id):
+        is_isolated = leader is not None and self._is_isolated(leader, topic, partition)
+        if leader is not None and not is_isolated and not self.is_beyond_reach(leader.broker_id):
             return leader
         # The first turn is longer, so that the clients that were waiting at the cut all get the best guess.
         turn = int(max(0.0, overdue_ms - OUT_OF_TOUCH_MS) // TURN_MS)
-        if is_cut_off and serves_readers:
+        if is_isolated and serves_readers:
             turn, is_own_turn = divmod(turn, 2)
             if is_own_turn:
                 return leader
@@ -107,10 +107,10 @@ class LostContact:
         guesses = [presumed, *(other for other in others if other is not presumed)]
         return guesses[turn % len(guesses)]
 
-    def _is_cut_off(self, leader: Broker, topic: Topic, partition: int) -> bool:
+    def _is_isolated(self, leader: Broker, topic: Topic, partition: int) -> bool:
         if leader.broker_id != self._node.broker_id or self._overdue_ms() < 0:
             return False
         try:
-            return self._node.replica(topic.topic_id, partition).is_cut_off
+            return self._node.replica(topic.topic_id, partition).is_isolated
         except RefusedError:
             return False

@@ -401,7 +401,7 @@ class Reconciler:
         leader = self._image.leader_of(topic, replica.partition)
         self.comparisons.cancel(replica.key)
         replica.is_electable = self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas)
-        replica.cut_epoch = max(topic.cuts_of(replica.partition), default=-1)
+        replica.cut_epoch = max(topic.loss_epochs_of(replica.partition), default=-1)
         replica.doubtful_epoch = (topic.doubtful_epochs or {}).get(replica.partition, -1)
         if self._directories.is_offline(*replica.key):
             leader = None
@@ -418,7 +418,7 @@ class Reconciler:
         if replica.log.damaged_from is not None and not (state.in_sync_replicas or state.eligible_leader_replicas):
             self._irreplaceable.add(replica.key)
         if leader is not None and leader.broker_id != self._broker_id and self._may_follow(replica, topic, state):
-            if topic.cuts_of(replica.partition):
+            if topic.loss_epochs_of(replica.partition):
                 # After its first fetch the replica may be about to join the in-sync replicas, so a comparison for an
                 # earlier cut must not begin any more. It might empty the log (S3).
                 self._compared_epochs[replica.key] = state.leader_epoch
@@ -487,7 +487,7 @@ class Reconciler:
         """
         log = replica.log
         is_empty = log.log_start_offset == log.log_end_offset
-        cut_epochs = topic.cuts_of(replica.partition) if is_empty or log.may_have_holes else ()
+        cut_epochs = topic.loss_epochs_of(replica.partition) if is_empty or log.may_have_holes else ()
         if (doubted_epoch := max((topic.unclean_epoch(replica.partition), *cut_epochs))) < 0 or not log.log_end_offset:
             return False
         compared_epoch = self._compared_epochs.get(replica.key, -1)

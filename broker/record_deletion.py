@@ -50,7 +50,7 @@ async def _delete_records(
     deadline_s = asyncio.get_running_loop().time() + timeout_s
     log = replica.log
     await wait_for_leader_syncs([replica], purgatory, timeout_s=min(timeout_s, LEADER_SYNC_S_MAX))
-    if replica.is_leader and not replica.is_cut_off:  # else it is refused below
+    if replica.is_leader and not replica.is_isolated:  # else it is refused below
         await replica.confirm()  # S23: a successor may have committed more records
     await replica.wait_for_trim_turn()
     start_offset = _start_offset(replica, before_offset)
@@ -109,7 +109,7 @@ def _start_offset(replica: Replica, before_offset: int) -> int:
     check_not_internal(log.topic_name, "delete records of", log.topic_id)
     if not replica.is_leader:
         raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker does not lead {log.name}: ask its leader")
-    if replica.is_cut_off:
+    if replica.is_isolated:
         raise RefusedError(
             ErrorCode.NOT_LEADER_OR_FOLLOWER,
             f"this broker does not reach the controller and may not lead {log.name} any more: nothing was deleted, ask "

@@ -106,7 +106,7 @@ class Reporter:
             relieved_ms_ago=None if relieved_ms is None else max(0, int(self._clock.monotonic_ms() - relieved_ms)),
             hanging_transactions=self._coordinators.hanging_watch.summary,
             queues=self._coordinators.shares.troubles or UNSET,
-            moved_groups=self._coordinators.cut_watch.moved_groups() or UNSET,
+            moved_groups=self._coordinators.log_loss_watch.moved_groups() or UNSET,
             refused_webhooks=(self._refused_webhooks() or UNSET) if reports_webhooks else UNSET,
             overdue_schedules=self._coordinators.schedules.overdue() or UNSET,
             full_disks=full_disks if full_disks and reports_disks else UNSET,

@@ -302,13 +302,13 @@ def _logs_of_topic(
     wanted = {
         FolderState.LIVE: not (set_aside or cut_tails),
         FolderState.SET_ASIDE: set_aside,
-        FolderState.CUT_TAIL: cut_tails,
+        FolderState.TRUNCATED_TAIL: cut_tails,
     }
     hints = [
         f"{words}: {option} reads them"
         for state, words, option in (
             (FolderState.SET_ASIDE, f"topic {topic} has records that are set aside", "--set-aside"),
-            (FolderState.CUT_TAIL, f"topic {topic} has cut tails", "--cut-tails"),
+            (FolderState.TRUNCATED_TAIL, f"topic {topic} has cut tails", "--cut-tails"),
         )
         if not wanted[state] and any(found.state is state for found in logs)
     ]

@@ -30,7 +30,7 @@ from logstore.segments.gaps import load_gaps, next_intact
 from logstore.segments.offset_index import OffsetIndex
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.segments.time_index import TimeIndex
-from logstore.set_aside import CUT_TAILS, SET_ASIDE, UNPLACED, places
+from logstore.set_aside import SET_ASIDE, TRUNCATED_TAILS, UNPLACED, places
 from wire.errors import RefusedError
 from wire.markers import read_marker
 
@@ -52,12 +52,12 @@ class FolderState(StrEnum):
 
     LIVE = "live"
     SET_ASIDE = "set-aside"
-    CUT_TAIL = "cut-tail"
+    TRUNCATED_TAIL = "cut-tail"
 
 
 _STATES_BY_FOLDER: Final = {
     SET_ASIDE: FolderState.SET_ASIDE,
-    CUT_TAILS: FolderState.CUT_TAIL,
+    TRUNCATED_TAILS: FolderState.TRUNCATED_TAIL,
     UNPLACED: FolderState.SET_ASIDE,
 }
 

@@ -19,7 +19,7 @@ from logstore.storage import Storage
 from wire.record_batch import HEADER_BYTES, RecordBatch
 
 SET_ASIDE: Final = "set-aside"
-CUT_TAILS: Final = "cut-tails"
+TRUNCATED_TAILS: Final = "cut-tails"
 UNPLACED: Final = "unplaced"
 TAILS_KEPT_MS: Final = 7 * 24 * 3600 * 1000
 COUNTED_AT_ONCE: Final = 1_000
@@ -48,7 +48,7 @@ def permanent_place(reason: Reason, now_ms: int) -> str:
 
 def tail_place(now_ms: int) -> str:
     """Return the folder for the end of a log that is truncated at `now_ms`, relative to the log directory."""
-    return f"{CUT_TAILS}/{time_label(now_ms)}"
+    return f"{TRUNCATED_TAILS}/{time_label(now_ms)}"
 
 
 def time_label(now_ms: int) -> str:
@@ -59,7 +59,9 @@ def time_label(now_ms: int) -> str:
 def places(storage: Storage, directory: str) -> list[str]:
     """Return the folders under `set-aside/`, `cut-tails/` and `unplaced/`, each in the order of their names."""
     return [
-        path for parent in (SET_ASIDE, CUT_TAILS, UNPLACED) for path in folders_in(storage, f"{directory}/{parent}")
+        path
+        for parent in (SET_ASIDE, TRUNCATED_TAILS, UNPLACED)
+        for path in folders_in(storage, f"{directory}/{parent}")
     ]
 
 
@@ -68,8 +70,8 @@ def expired_tails(storage: Storage, directory: str, now_ms: int) -> list[str]:
 
     Each dated folder comes after the partition folders that it contains.
     """
-    oldest = f"{directory}/{CUT_TAILS}/{time_label(max(0, now_ms - TAILS_KEPT_MS))}"
-    expired = [path for path in folders_in(storage, f"{directory}/{CUT_TAILS}") if path < oldest]
+    oldest = f"{directory}/{TRUNCATED_TAILS}/{time_label(max(0, now_ms - TAILS_KEPT_MS))}"
+    expired = [path for path in folders_in(storage, f"{directory}/{TRUNCATED_TAILS}") if path < oldest]
     return [folder for path in expired for folder in (*folders_in(storage, path), path)]
 
 

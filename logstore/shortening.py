@@ -41,7 +41,7 @@ COPIED_PER_FREED_MAX: Final = 16
 """The most bytes that retention copies for each byte freed. Otherwise each expiring batch would cause a copy."""
 
 
-class Cut(NamedTuple):
+class ShorteningPoint(NamedTuple):
     """Where a segment can be shortened. Its first `freed_bytes` may go. The other `kept_bytes` begin at `offset`."""
 
     segment: Segment
@@ -64,29 +64,31 @@ def _left_bytes(segment: Segment) -> int:
     return min(METADATA_BYTES // 2, segment.disk.reserved_bytes // 4)
 
 
-def find_cut(log: PartitionLog, now_ms: int) -> Cut | None:
+def find_shortening_point(log: PartitionLog, now_ms: int) -> ShorteningPoint | None:
     """Return where the log's first segment can be shortened, by retention or because the log start lies within it.
 
     Return None if all of the segment must stay, or if all of it can go. `now_ms` is the wall clock. Damage on the way
     is recorded. Raises OSError or KAFKA_STORAGE_ERROR.
     """
-    expired = find_expired_cut(log, log.config.own_retention, now_ms, upper_offset=log.high_watermark)
+    expired = find_expired_point(log, log.config.own_retention, now_ms, upper_offset=log.high_watermark)
     if expired is not None and expired.offset >= log.log_start_offset:
         return expired
     return _cut_first_segment(log, lambda _: log.log_start_offset)
 
 
-def find_expired_cut(log: PartitionLog, retention: Retention, now_ms: int, *, upper_offset: int) -> Cut | None:
+def find_expired_point(
+    log: PartitionLog, retention: Retention, now_ms: int, *, upper_offset: int
+) -> ShorteningPoint | None:
     """Return where `retention` lets the log's first segment be shortened, at most at `upper_offset`.
 
     Return None if there is no such place, or if the copy would be too large for the bytes that it frees. Raises as
-    `find_cut`.
+    `find_shortening_point`.
     """
     cut = _cut_first_segment(log, lambda first: min(_retained_offset(log, first, retention, now_ms), upper_offset))
     return None if cut is None or cut.kept_bytes > COPIED_PER_FREED_MAX * cut.freed_bytes else cut
 
 
-def _cut_first_segment(log: PartitionLog, offset_in: Callable[[Segment], int]) -> Cut | None:
+def _cut_first_segment(log: PartitionLog, offset_in: Callable[[Segment], int]) -> ShorteningPoint | None:
     if not _is_usable(log) or not len(log.segments) or not log.segments[0].size_bytes:
         return None
     segment = log.segments[0]
@@ -101,7 +103,7 @@ def _is_usable(log: PartitionLog) -> bool:
     return not log.is_closed and log.damaged_from is None and log.disk.failure is None and not log.is_deleting
 
 
-def _cut_at(segment: Segment, offset: int) -> Cut | None:
+def _cut_at(segment: Segment, offset: int) -> ShorteningPoint | None:
     """Return the cut before the batch that holds `offset`, or before the next batch if `offset` is in a hole.
 
     Return None if no batch of the segment would go, or if no batch would stay.
@@ -109,7 +111,7 @@ def _cut_at(segment: Segment, offset: int) -> Cut | None:
     head = segment.locate(offset) if segment.base_offset < offset < segment.next_offset else None
     if head is None or not head.position:
         return None
-    return Cut(segment, min(head.base_offset, offset), head.position, segment.size_bytes - head.position)
+    return ShorteningPoint(segment, min(head.base_offset, offset), head.position, segment.size_bytes - head.position)
 
 
 def _retained_offset(log: PartitionLog, segment: Segment, retention: Retention, now_ms: int) -> int:
@@ -148,7 +150,7 @@ def _offset_by_age(segment: Segment, oldest_ms: int) -> int:
 
 
 class Shortening:
-    """Shortens one segment at a `Cut`, in steps between which the log may change.
+    """Shortens one segment at a `ShorteningPoint`, in steps between which the log may change.
 
     Call `prepare` until it returns False, then `copy` until it returns False, and then `replace`. Always call `discard`
     at the end. `copy` and `discard` may run in any thread, and the other methods run on the node's loop.
@@ -157,7 +159,7 @@ class Shortening:
     after such an error.
     """
 
-    def __init__(self, log: PartitionLog, cut: Cut) -> None:
+    def __init__(self, log: PartitionLog, cut: ShorteningPoint) -> None:
         segment = cut.segment
         if segment is log.segments.active:
             log.roll()

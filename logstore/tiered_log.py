@@ -16,7 +16,7 @@ from logstore.log.retention import segments_beyond
 from logstore.producers.producer_state import ANYTHING_FORGOTTEN, ProducerState, SnapshotError
 from logstore.producers.replay import BrokenHeadersError
 from logstore.segments.batch_walk import BrokenBatchError
-from logstore.shortening import find_expired_cut
+from logstore.shortening import find_expired_point
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -40,7 +40,7 @@ def retained_offset(log: PartitionLog, retention: Retention, now_ms: int, *, upp
     offset = log.log_start_offset
     if count := segments_beyond(log, retention, now_ms, upper_offset=upper_offset):
         return max(offset, log.segments[count - 1].next_offset)
-    cut = find_expired_cut(log, retention, now_ms, upper_offset=upper_offset) if is_full else None
+    cut = find_expired_point(log, retention, now_ms, upper_offset=upper_offset) if is_full else None
     return offset if cut is None else max(offset, cut.offset)
 
 

@@ -212,7 +212,7 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     cut_epochs: Mapping[bounds.CountField, tuple[bounds.EpochField, ...]] | UnsetType = UNSET
     """By partition, the leader epochs before which its log may have lost committed records, oldest first.
 
-    From metadata version 5 on; `metadata/applying/cut_entries.py` says which events count (G4).
+    From metadata version 5 on; `metadata/applying/log_loss_entries.py` says which events count (G4).
     """
 
     forks: Mapping[bounds.CountField, tuple[tuple[bounds.EpochField, bounds.LogIndexField], ...]] | UnsetType = UNSET
@@ -250,7 +250,7 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def offline_end(self, partition: int) -> SyncedEnd | None:
         return (self.offline_ends or {}).get(partition)
 
-    def cuts_of(self, partition: int) -> tuple[int, ...]:
+    def loss_epochs_of(self, partition: int) -> tuple[int, ...]:
         """Return the leader epochs before which the partition's log may have lost committed records, oldest first."""
         return () if isinstance(self.cut_epochs, UnsetType) else self.cut_epochs.get(partition, ())
 

@@ -24,11 +24,11 @@ from wire.records import (
     Header,
     Record,
     RecordFields,
-    cut_records,
     encode_records,
     invalid,
     parse_records,
     record_runs,
+    slice_records,
 )
 
 __all__ = [
@@ -232,7 +232,7 @@ class RecordBatch:
         count, skipped = self.record_count, start_offset - self.base_offset
         if skipped > 0 or count_max < count:
             offsets = self.last_offset_delta + 1
-            if part := cut_records(data, count=count, offsets=offsets, skipped=skipped, count_max=count_max):
+            if part := slice_records(data, count=count, offsets=offsets, skipped=skipped, count_max=count_max):
                 return iter([part])
         return (
             iter([(data, count)]) if len(data) <= WHOLE_BYTES_MAX else record_runs(data, count=count, skipped=skipped)
@@ -257,7 +257,7 @@ class RecordBatch:
         """
         count, offsets = self.record_count, self.last_offset_delta + 1
         try:
-            part = cut_records(data, count=count, offsets=offsets, skipped=skipped, count_max=count_max)
+            part = slice_records(data, count=count, offsets=offsets, skipped=skipped, count_max=count_max)
             return None if part is None else self._parse(*part)
         except (IndexError, RefusedError):
             return None

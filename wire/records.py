@@ -255,7 +255,7 @@ def _offset_delta_and_headers_count(data: bytes, position: int) -> tuple[int, in
     return offset_delta, read_varint(data, position)[0]
 
 
-def cut_records(data: bytes, *, count: int, offsets: int, skipped: int, count_max: int) -> tuple[bytes, int] | None:
+def slice_records(data: bytes, *, count: int, offsets: int, skipped: int, count_max: int) -> tuple[bytes, int] | None:
     """Return the bytes and the number of up to `count_max` records, from the offset delta `skipped` on.
 
     `data` has `count` encoded records. `offsets` is the number of offsets that the batch spans, including offsets

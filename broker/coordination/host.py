@@ -162,7 +162,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
     def shard_at(self, partition: int) -> ShardType:
         """Return the shard of a partition. Raises RefusedError: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS."""
         shard = self._shards.get(partition)
-        if self._is_closing or (shard is not None and shard.replica.is_cut_off):
+        if self._is_closing or (shard is not None and shard.replica.is_isolated):
             raise not_coordinator()
         if shard is not None and shard.leads:
             if shard.is_loaded:

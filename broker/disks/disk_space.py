@@ -13,7 +13,7 @@ from broker.event_log import logger
 from broker.machine import Machine
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
-from logstore.shortening import Cut, Shortening, find_cut
+from logstore.shortening import Shortening, ShorteningPoint, find_shortening_point
 from logstore.storage import TRANSIENT_ERRORS
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import FullDisk, UnfreedLog
@@ -113,7 +113,7 @@ class DiskSpace:
         kept_bytes: dict[PartitionLog, int] = {}
         for log in list(directory.logs.values()):
             try:
-                if (cut := find_cut(log, self._deletion_ms())) is not None:
+                if (cut := find_shortening_point(log, self._deletion_ms())) is not None:
                     kept_bytes[log] = cut.kept_bytes
             except (RefusedError, OSError) as error:
                 self._on_failure(log, error)
@@ -124,7 +124,7 @@ class DiskSpace:
         """Shorten the log if it still has a deletable part. If the copy does not fit on the disk, return its sizes."""
         await asyncio.sleep(0)
         try:
-            cut = find_cut(log, self._deletion_ms())
+            cut = find_shortening_point(log, self._deletion_ms())
             if cut is not None and cut.needed_bytes > directory.free_bytes:
                 return UnfreedLog(log.topic_name, log.partition, cut.freed_bytes, cut.needed_bytes)
             if cut is not None:
@@ -133,7 +133,7 @@ class DiskSpace:
             self._on_failure(log, error)
         return None
 
-    async def _shorten(self, log: PartitionLog, cut: Cut) -> None:
+    async def _shorten(self, log: PartitionLog, cut: ShorteningPoint) -> None:
         shortening, loop = Shortening(log, cut), asyncio.get_running_loop()
         try:
             while shortening.prepare():  # noqa: ASYNC110 - each turn does a step of the work

@@ -14,7 +14,7 @@ wait can outlive the ACLs that allowed it. Invariants:
 - A consumer learns that its offset is beyond the log only after the leader has confirmed that it still leads (S23). The
   confirmation may outlast the deadline.
 - A leader that is cut off refuses a consumer that has read all its records (L6). That refusal ends a wait only after
-  `CUT_OFF_WAIT_S`, because Java's consumer asks again at once.
+  `ISOLATED_WAIT_S`, because Java's consumer asks again at once.
 - If a partition has more records than its answer can hold, the fetch does not wait for `min_bytes`.
 - If any partition has records, the answer has at least one batch, whatever `max_bytes` says, so that clients make
   progress.
@@ -37,7 +37,7 @@ from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from broker.access.read_rights import ReadRights
-from broker.errors import CutOffError
+from broker.errors import IsolatedLeaderError
 from broker.fetches.fetch_set import FetchedPartition, FetchSet, FetchWait
 from broker.fetches.fetch_values import AnswerMemory, FetchBounds, FetchResult
 from broker.fetches.rack_reader import SENT_ON_PAUSE_S
@@ -53,7 +53,7 @@ T = TypeVar("T")
 READ_ALL_S: Final = 5.0
 IDLE_WAIT_S_MIN: Final = 0.1
 """The shortest wait of an idle follower. It prevents a busy loop if `replica.lag.time.max.ms` is tiny."""
-CUT_OFF_WAIT_S: Final = 0.5
+ISOLATED_WAIT_S: Final = 0.5
 READ_AT_ONCE: Final = 250
 READ_AGAIN_S: Final = 0.005
 """The delay between two reads of a fetch that waits for `min_bytes` above 1, and for longer than this delay.
@@ -195,7 +195,7 @@ class PartitionFetches:
                 )
                 is_empty = not found.slice.data and found.diverging is None
                 if is_empty and replica.refuses_reader_at(offset, committed_only=fetched.committed_only):
-                    return FetchResult(None, replica.cut_off_error())
+                    return FetchResult(None, replica.isolated_error())
             else:
                 found = replica.fetch_as_follower(
                     broker_id=follower.broker_id,
@@ -379,8 +379,8 @@ class _Reading:
         found = answered.fetched
         if found is None or found.diverging is not None or found.preferred_id >= 0:
             rack_reader = fetched.rack_reader
-            if isinstance(answered.refused, CutOffError):
-                self.short_wait_s = self.short_wait_s or CUT_OFF_WAIT_S
+            if isinstance(answered.refused, IsolatedLeaderError):
+                self.short_wait_s = self.short_wait_s or ISOLATED_WAIT_S
             elif found is not None and found.preferred_id >= 0 and rack_reader is not None and rack_reader.must_pause():
                 self.short_wait_s = SENT_ON_PAUSE_S
             else:

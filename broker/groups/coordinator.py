@@ -19,10 +19,10 @@ from broker.groups.consumer import classic_members
 from broker.groups.consumer.group import ConsumerGroup
 from broker.groups.consumer.requests import ConsumerRequests
 from broker.groups.context import GroupContext
-from broker.groups.cuts import Cut
 from broker.groups.group import Group, GroupState
 from broker.groups.kind import KindRecord, kind_record
 from broker.groups.kinds import KINDS, read_kind_record
+from broker.groups.log_losses import LogLoss
 from broker.groups.offset_store import OffsetStore
 from broker.groups.records import GroupRecord, OffsetRecord, read_departure, read_record
 from broker.groups.share.coordinator import ShareCoordinator
@@ -120,7 +120,7 @@ class GroupCoordinator:
 
     # ---- cuts of logs
 
-    def move_to_cuts(self, group_id: str, cut_offsets: Mapping[Cut, int], now: Now) -> None:
+    def move_to_losses(self, group_id: str, cut_offsets: Mapping[LogLoss, int], now: Now) -> None:
         """Move the group's outdated commits back to their cuts, and remove all members of the group (G4).
 
         `cut_offsets` has the offset of each cut that was found. Nothing changes unless a commit is older than one of
@@ -136,7 +136,7 @@ class GroupCoordinator:
         # the members still there, and would see no reason to remove the members.
         self.leave(group_id, [(member.member_id, member.instance_id) for member in group.members], now)
         self.offsets.cuts.restarts[group_id] += 1
-        self.offsets.move_to_cuts(self.groups[group_id], cuts)
+        self.offsets.move_to_losses(self.groups[group_id], cuts)
 
     # ---- time
 

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from broker.groups.classic.member import Joining
     from broker.groups.consumer.heartbeats import Heartbeat
     from broker.groups.coordinator import GroupCoordinator
-    from broker.groups.cuts import Move
+    from broker.groups.log_losses import Move
     from broker.groups.offsets import ChangeResult, OffsetsToCommit, StableOffsets, TopicPartition
     from broker.groups.prepared_offsets import PreparedOffsets
     from broker.groups.shard import GroupShard
@@ -77,7 +77,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         self._rebalance_log = RebalanceLog(node.loop)
         self.audit = OffsetAudit(node.loop)
         self.on_share_groups_loaded: Callable[[], object] = lambda: None
-        self.on_cut_due: Callable[[], object] = lambda: None
+        self.on_loss_due: Callable[[], object] = lambda: None
         self.on_move: Callable[[Move], object] = lambda _: None
 
     # ---- reading: these methods raise the same errors as `shard` and `shards`
@@ -96,7 +96,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
 
     def serving_shards(self) -> list[GroupShard]:
         """Return the shards that can answer now. Unlike `shards`, this does not raise while a shard is loading."""
-        return [one for one in self._shards.values() if one.leads and one.is_loaded and not one.replica.is_cut_off]
+        return [one for one in self._shards.values() if one.leads and one.is_loaded and not one.replica.is_isolated]
 
     def stable_offsets(self, group_id: str, partitions: Iterable[TopicPartition]) -> StableOffsets:
         """Return the group's offsets for these partitions, leaving out each partition whose offset may still change."""
@@ -291,14 +291,14 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         from broker.groups.shard import GroupShard  # noqa: PLC0415 - see the module's docstring
 
         shard = GroupShard(replica, self._node, self.settings)
-        shard.offsets.cuts.on_due, shard.offsets.cuts.on_move = self.on_cut_due, self.on_move
+        shard.offsets.cuts.on_due, shard.offsets.cuts.on_move = self.on_loss_due, self.on_move
         shard.core.context.on_note = self._rebalance_log.write
         return shard
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:
         self._topics_deleted.set()  # topics may have been deleted before this broker became the leader
         if shard.offsets.cuts.due_topics:
-            self.on_cut_due()
+            self.on_loss_due()
         if shard.core.shares.groups:
             self.on_share_groups_loaded()
         if shard.groups:

@@ -17,8 +17,8 @@ from typing import Final
 
 from broker.coordination.effects import Call, LogRecord, Now, Write
 from broker.groups.context import GroupContext
-from broker.groups.cuts import Cut, Cuts
 from broker.groups.group import CONSUMER, Group, GroupState, GroupType
+from broker.groups.log_losses import LogLoss, LogLosses
 from broker.groups.mirrored_offsets import is_mirror
 from broker.groups.offsets import (
     ChangeResult,
@@ -114,7 +114,7 @@ class OffsetStore:
         self._topic_offsets = TopicOffsets()
         self.owed_tombstones: dict[str, list[TopicPartition]] = {}
         """By group: the offsets of deleted topics that are gone from memory, but that the log still has (S17)."""
-        self.cuts = Cuts(context.image)
+        self.cuts = LogLosses(context.image)
 
     # ---- commits
 
@@ -305,7 +305,7 @@ class OffsetStore:
         """The groups that may have offsets of this topic."""
         return self._topic_offsets.groups_of(topic)
 
-    def outdated(self, group_id: str, topics: Iterable[str]) -> dict[TopicPartition, Cut]:
+    def outdated(self, group_id: str, topics: Iterable[str]) -> dict[TopicPartition, LogLoss]:
         """Return the partitions of these topics in which the group's commit is older than a cut, each with that cut."""
         offsets = self.committed(group_id)
         cuts = (
@@ -314,7 +314,7 @@ class OffsetStore:
         )
         return {partition: cut for partition, cut in cuts if cut is not None}
 
-    def move_to_cuts(self, group: Group, cuts: Mapping[TopicPartition, tuple[Cut, int]]) -> None:
+    def move_to_losses(self, group: Group, cuts: Mapping[TopicPartition, tuple[LogLoss, int]]) -> None:
         """Move each commit back to its cut if it lies beyond, and mark it as checked against that cut (G4).
 
         `cuts` has the cut and the cut's offset for each partition.

@@ -32,7 +32,7 @@ class CommittedOffset(NamedTuple):
     expire_timestamp_ms: int | None = None
     """When the offset expires, if its commit had a retention of its own (OffsetCommit versions 2 to 4)."""
     cut_epoch: int = -1
-    """The leader epoch of the last cut that the offset takes into account (see `cuts.py`), or -1 for no cut."""
+    """The leader epoch of the last cut that the offset takes into account (see `log_losses.py`), or -1 for no cut."""
     is_own: bool = False
     """Whether the offset was set here in a mirrored topic, so that the mirror leaves it alone
     (`mirrored_offsets.py`)."""

@@ -20,7 +20,7 @@ from uuid import UUID
 from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
-from broker.groups.cut_watch import GROUP_ID_SHOWN_MAX, NOTICE_MS
+from broker.groups.log_loss_watch import GROUP_ID_SHOWN_MAX, NOTICE_MS
 from broker.health.conditions import Condition, Finding
 from broker.steps import Pace, gather, runs
 from metadata.image import METADATA_V7

@@ -29,7 +29,7 @@ from metadata.topic_names import INTERNAL_TOPICS
 PAUSE_S: Final = 1.0
 LATE_MS: Final = 750
 """If the answer to a heartbeat comes this much later than the interval suggests, the node may be overloaded."""
-LASTING_MS: Final = {Impairment.UNREACHED: 1_000, Impairment.CUT_LINKS: 4_000}
+LASTING_MS: Final = {Impairment.UNREACHED: 1_000, Impairment.BLOCKED_LINKS: 4_000}
 """For how long the reports must show an impairment of links before the broker acts on it.
 
 Which broker is to blame for cut links is known only when all brokers have probed them, which takes a few seconds.
@@ -42,7 +42,7 @@ Otherwise a fault that comes and goes would move the leaderships each time.
 EVENTS: Final = {
     Impairment.FULL_DISK: "disk full: leaderships handed over",
     Impairment.UNREACHED: "not reached by followers: leaderships handed over",
-    Impairment.CUT_LINKS: "links to other brokers fail: leaderships handed over",
+    Impairment.BLOCKED_LINKS: "links to other brokers fail: leaderships handed over",
     Impairment.SLOW_DISK: "disk slow: leaderships handed over",
     Impairment.WRONG_CLOCK: "clock wrong: leaderships handed over",
 }
@@ -69,9 +69,9 @@ class UnfitHandover:
         return self._answered_ms < self._rests_until_ms
 
     @property
-    def has_cut_links(self) -> bool:
+    def has_blocked_links(self) -> bool:
         """Whether this broker must give up all its leaderships, because its links to other brokers fail."""
-        return self._has_lasted(Impairment.CUT_LINKS)
+        return self._has_lasted(Impairment.BLOCKED_LINKS)
 
     def on_troubles(self, troubles: ClusterTroubles) -> None:
         """Learn the brokers' impairments from a heartbeat's answer, and wake `run` if there may be something to do."""
@@ -81,7 +81,7 @@ class UnfitHandover:
         self._troubles, self._answered_ms, self._shown_since_ms = troubles, now_ms, {}
         if troubles.unreached_ports:
             fitness = self._fitness(troubles)
-            shown = {Impairment.UNREACHED: fitness.unreached_ids, Impairment.CUT_LINKS: fitness.cut_ids}
+            shown = {Impairment.UNREACHED: fitness.unreached_ids, Impairment.BLOCKED_LINKS: fitness.blocked_ids}
             self._shown_since_ms = {one: before.get(one, now_ms) for one in shown if node.broker_id in shown[one]}
         is_troubled = bool(self._shown_since_ms) or node.clock_check.is_surely_wrong
         if is_troubled and now_ms < self._rests_until_ms:

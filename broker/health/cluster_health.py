@@ -363,7 +363,7 @@ def early_end_reasons(survey: PartitionSurvey) -> Iterator[Finding]:
     cut = [
         (name, index)
         for name, index in survey.under_min_in_sync
-        if (name, index) not in leaderless and image.topics[image.topic_ids[name]].cuts_of(index)
+        if (name, index) not in leaderless and image.topics[image.topic_ids[name]].loss_epochs_of(index)
     ]
     if cut:
         yield Finding(

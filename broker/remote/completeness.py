@@ -71,7 +71,7 @@ async def await_stable_offsets(
         unstable = []
         for replica in waiting:
             await pace.pause_if_due()
-            if not replica.is_leader or replica.is_cut_off or replica.log.is_closed:
+            if not replica.is_leader or replica.is_isolated or replica.log.is_closed:
                 continue
             try:
                 noted = ends.get(replica.key)

@@ -17,7 +17,7 @@ from typing import Final
 
 from archive.manifests import Entry
 from archive.objects import ObjectHead
-from archive.store import CutFileError, MissingFileError, StoreError
+from archive.store import MissingFileError, StoreError, TruncatedFileError
 from broker.errors import StoreUnavailableError
 from broker.event_log import logger
 from broker.remote import chunks
@@ -203,7 +203,7 @@ class StoredReads:
     def on_failure(self, log: PartitionLog, error: StoreError) -> None:
         self.failures += 1
         # The check that follows compares names and sizes, so it would not find damage inside a file.
-        if isinstance(error, MissingFileError | CutFileError):
+        if isinstance(error, MissingFileError | TruncatedFileError):
             self._index.doubted.add(log.key)
         if self.trouble is None:
             logger().error("read from the store failed", log=log.name, reason=str(error))

@@ -17,7 +17,7 @@ from archive.lost_index import LOST_FILE
 from archive.manifests import Entry
 from archive.names import FileKind
 from archive.partition_files import PartitionFiles
-from archive.store import StoreError, cut_file, missing_file
+from archive.store import StoreError, missing_file, truncated_file
 from broker.event_log import logger
 from broker.remote.context import RemoteContext
 from broker.remote.index_files import IndexFiles
@@ -219,4 +219,4 @@ def _file_bytes(entry: Entry) -> int:
 
 def _error_of(files: PartitionFiles, lost: Entry, sizes: dict[str, int]) -> StoreError:
     key = files.prefix + lost.name
-    return cut_file(files.store, key, _file_bytes(lost)) if key in sizes else missing_file(files.store, key)
+    return truncated_file(files.store, key, _file_bytes(lost)) if key in sizes else missing_file(files.store, key)

@@ -9,7 +9,7 @@ removals.
 from logstore.partition_log import PartitionLog
 
 
-def lacks_records_after_cut(log: PartitionLog, offset: int, *, leader_start_offset: int) -> bool:
+def lacks_records_after_truncation(log: PartitionLog, offset: int, *, leader_start_offset: int) -> bool:
     """Whether a follower that must truncate its log to `offset` has to copy the leader's whole log instead.
 
     `leader_start_offset` is the start of the leader's log, or -1 if it is not known.

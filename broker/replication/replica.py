@@ -27,8 +27,8 @@ from typing import Final, TypeVar
 from msgspec import structs
 
 from broker.errors import (
-    CutOffError,
     ExpectedOffsetError,
+    IsolatedLeaderError,
     MirrorStateError,
     OutcomeUnknownError,
     StoreUnavailableError,
@@ -317,7 +317,7 @@ class Replica(ReplicaRole):
         end of the partition. The same holds for records that a thread must load from the disk first.
 
         Raise RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds), NOT_LEADER_OR_FOLLOWER
-        (also as `CutOffError`), KAFKA_STORAGE_ERROR, or `StoreUnavailableError`.
+        (also as `IsolatedLeaderError`), KAFKA_STORAGE_ERROR, or `StoreUnavailableError`.
         """
         if offset > self.log.log_end_offset and self.is_leader:
             await self.confirm()
@@ -339,7 +339,7 @@ class Replica(ReplicaRole):
                 break
             if self.refuses_reader_at(fetched.slice.next_offset, committed_only=committed_only):
                 if fetched.slice.next_offset <= offset:
-                    raise self.cut_off_error()
+                    raise self.isolated_error()
                 break
             left_ms = deadline_ms - self._context.clock.monotonic_ms()
             threshold = max(self.high_watermark, offset) + 1
@@ -352,10 +352,10 @@ class Replica(ReplicaRole):
 
     def refuses_reader_at(self, offset: int, *, committed_only: bool) -> bool:
         """Whether a reader at this offset has all records of this leader, which is cut off (L6)."""
-        return self.is_cut_off and offset >= self.log.readable_end_offset(committed_only=committed_only)
+        return self.is_isolated and offset >= self.log.readable_end_offset(committed_only=committed_only)
 
-    def cut_off_error(self) -> CutOffError:
-        return CutOffError(self._context.broker_id, self.name)
+    def isolated_error(self) -> IsolatedLeaderError:
+        return IsolatedLeaderError(self._context.broker_id, self.name)
 
     def end_waits(self) -> None:
         """End the waits of writers and readers, because this leader is cut off and its log will not grow (L6)."""

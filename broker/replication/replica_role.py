@@ -15,11 +15,11 @@ from uuid import UUID
 
 from broker.event_log import logger
 from broker.replication.divergence import last_record_epoch
-from broker.replication.incomplete_logs import lacks_records_after_cut
+from broker.replication.incomplete_logs import lacks_records_after_truncation
 from broker.replication.leader import FollowerState, PartitionLeader
 from broker.replication.replica_context import Leadership, ReplicaContext
 from broker.replication.stored_records import StoredRecords, earliest_offset
-from broker.replication.write_admission import is_cut_off
+from broker.replication.write_admission import is_isolated
 from logstore.partition_log import PartitionLog
 from logstore.set_aside import permanent_place, tail_place
 from metadata.image import Partition
@@ -219,15 +219,15 @@ class ReplicaRole:
         return self._leader is not None and self._leader.has_enough_in_sync
 
     @property
-    def is_cut_off(self) -> bool:
+    def is_isolated(self) -> bool:
         """Whether this leader may have been replaced, and so serves only committed records (`write_admission.py`)."""
-        return self._leader is not None and is_cut_off(self._leader, self._context)
+        return self._leader is not None and is_isolated(self._leader, self._context)
 
     @property
     def may_be_replaced(self) -> bool:
         """Whether another broker may lead by now, because this one has not been in contact with the controller.
 
-        Unlike `is_cut_off`, this does not trust fetches of followers: they may have been sent before this process was
+        Unlike `is_isolated`, this does not trust fetches of followers: they may have been sent before this process was
         paused.
         """
         return self._leader is not None and bool(self._leader.electable_replicas) and not self._context.is_up_to_date()
@@ -395,7 +395,7 @@ class ReplicaRole:
 
         If the rest of the log would lack records that the leader has, call `copy_again` instead (S25).
         """
-        if lacks_records_after_cut(self.log, offset, leader_start_offset=leader_start_offset):
+        if lacks_records_after_truncation(self.log, offset, leader_start_offset=leader_start_offset):
             self.copy_again()
             return
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
@@ -446,8 +446,8 @@ class ReplicaRole:
         records at their offsets, and the leader no longer has the epochs that would show that. The log is then set
         aside (S21), unless it `has_agreed` with this leader's log at an earlier fetch.
         """
-        is_before_cut = NO_EPOCH < last_record_epoch(self.log) < max(self.cut_epoch, self.doubtful_epoch)
-        if self.log.config.is_tiered and is_before_cut and not has_agreed:
+        is_before_loss = NO_EPOCH < last_record_epoch(self.log) < max(self.cut_epoch, self.doubtful_epoch)
+        if self.log.config.is_tiered and is_before_loss and not has_agreed:
             self.start_at_stored_end(offset, start_offset=self.store.stored(self.log).start_offset)
         else:
             self.truncate_fully_and_start_at(offset)

@@ -1,7 +1,7 @@
 """Decides whether a leader refuses a write before it looks at the records, so that the client tries again.
 
 The controller fences a broker whose heartbeats fail and elects a successor, so writes at the old leader would never be
-committed (S7, `is_cut_off`). But heartbeats also fail when the quorum has no leader. Then there is no successor, and
+committed (S7, `is_isolated`). But heartbeats also fail when the quorum has no leader. Then there is no successor, and
 Kafka's users expect writes to continue. The leader distinguishes the two cases by its followers, because followers stop
 fetching from a leader that was replaced.
 """
@@ -12,7 +12,7 @@ from logstore.partition_log import PartitionLog
 from wire.errors import ErrorCode, RefusedError
 
 
-def is_cut_off(leader: PartitionLeader, context: ReplicaContext) -> bool:
+def is_isolated(leader: PartitionLeader, context: ReplicaContext) -> bool:
     """Whether this leader may have been replaced without knowing it: its session is over and a follower is missing.
 
     The result is False if no other replica is in sync or eligible, because no other broker can be elected then.
@@ -37,7 +37,7 @@ def check_write(
             ErrorCode.NOT_LEADER_OR_FOLLOWER,
             f"broker {context.broker_id} hands {log.name} over: nothing was written, ask its next leader",
         )
-    if is_cut_off(leader, context):
+    if is_isolated(leader, context):
         raise RefusedError(
             ErrorCode.NOT_LEADER_OR_FOLLOWER,
             f"broker {context.broker_id} does not reach the controller and may not lead {log.name} any more: nothing "

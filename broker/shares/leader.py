@@ -149,8 +149,8 @@ class ShareLeader:
             )
             group.queues[partition] = queue
         queue.used_ms = context.node.clock.monotonic_ms()
-        if queue.replica.is_cut_off:
-            raise queue.replica.cut_off_error()
+        if queue.replica.is_isolated:
+            raise queue.replica.isolated_error()
         return queue
 
     def _queues_of(self, group_id: str, partitions: Iterable[SharedPartition]) -> list[Queue]:
@@ -398,7 +398,7 @@ class ShareLeader:
         """End the waits at the queues of cut-off leaders (L6). The queues stay open, in case the contact comes back."""
         for group in self._groups.values():
             for queue in group.queues.values():
-                for waiter in list(queue.waiters) if queue.replica.is_cut_off else ():
+                for waiter in list(queue.waiters) if queue.replica.is_isolated else ():
                     waiter.on_work()
 
     def skip_time(self, skipped_ms: int) -> None:

@@ -207,7 +207,7 @@ class Queue:
         end_offset = replica.log.log_end_offset if end_offset < 0 else end_offset
         if state.log_epoch < 0 or (topic := self._context.node.image.topics.get(topic_id)) is None:
             return end_offset
-        if any(state.log_epoch < cut_epoch <= self.leader_epoch for cut_epoch in topic.cuts_of(index)):
+        if any(state.log_epoch < cut_epoch <= self.leader_epoch for cut_epoch in topic.loss_epochs_of(index)):
             end_offset = await find_epoch_end(replica, state.log_epoch)
         return topic.before_forks(index, state.log_epoch, end_offset)
 

@@ -19,7 +19,7 @@ from wire.errors import RefusedError
 
 FIRST_PAUSE_S: Final = 0.01
 PAUSE_S_MAX: Final = 0.25
-CUT_WAIT_S: Final = 3.0
+BLOCKED_LINKS_WAIT_S: Final = 3.0
 """Replaces `SAVE_WAIT_S` while this broker's links are cut, so that the worker can ask another node in time (L6).
 
 It must outlast an HTTP request's own retries (`leader_wait_s`). A retry would find the change applied already, and
@@ -71,7 +71,7 @@ class StateWriter:
     def call_when_saved(self, callback: Callable[[], None]) -> None:
         """Call `callback` when all changes so far are stored or fenced, or when writes have failed for too long.
 
-        That is `SAVE_WAIT_S` or `CUT_WAIT_S`. The callback gets no outcome, so it must ask `Queue.is_saved`.
+        That is `SAVE_WAIT_S` or `BLOCKED_LINKS_WAIT_S`. The callback gets no outcome, so it must ask `Queue.is_saved`.
         """
         self._waiting.append((self._loop.time(), callback))
         self._start()
@@ -98,7 +98,7 @@ class StateWriter:
             has_failed = bool(changed) and not await self._write(changed)
             if has_failed:
                 waiting = [*served, *self._waiting]
-                due_s = self._loop.time() - (CUT_WAIT_S if self._node.has_cut_links else SAVE_WAIT_S)
+                due_s = self._loop.time() - (BLOCKED_LINKS_WAIT_S if self._node.has_blocked_links else SAVE_WAIT_S)
                 self._waiting = [one for one in waiting if one[0] > due_s]
                 served = [one for one in waiting if one[0] <= due_s]
                 # Write the failed states again, but give up a closed queue's state once no request waits.

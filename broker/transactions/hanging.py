@@ -80,7 +80,7 @@ class _Suspect(NamedTuple):
 
 def open_transactions_of(replica: Replica) -> list[OpenTransaction]:
     """Return the open transactions of a partition that this broker leads, oldest first; empty if they can't be read."""
-    if not replica.is_leader or replica.is_cut_off:
+    if not replica.is_leader or replica.is_isolated:
         return []
     try:
         return replica.log.open_transactions()

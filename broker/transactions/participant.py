@@ -150,8 +150,8 @@ class Participant:
             # A mirrored topic keeps the offsets of its source, and the transaction's marker would take one of them.
             if replica.log.config.mirror_source:
                 one.refusal = read_only_error(replica.topic)
-            elif replica.is_cut_off:
-                one.refusal = replica.cut_off_error()
+            elif replica.is_isolated:
+                one.refusal = replica.isolated_error()
             else:
                 named[TransactionPartition(replica.topic, replica.partition, replica.key[0])] = one
         if not named:

@@ -53,8 +53,8 @@ def check_verified(replica: Replica, producer: Producer, verifications: dict[Rep
     """
     if (verification := verifications.get(replica)) is not None:
         # A cut-off leader reaches no coordinator either. But after that error a producer would stay with it (L6).
-        if replica.is_cut_off:
-            raise replica.cut_off_error()
+        if replica.is_isolated:
+            raise replica.isolated_error()
         verification.check(replica)
     elif replica.is_leader and not replica.log.has_open_transaction(*producer):
         raise _outdated_error(replica)

@@ -28,7 +28,7 @@ from archive.histories import continues
 from archive.manifests import Entry, entries_from
 from archive.names import TOPICS_PREFIX, FileKind, parse_key, partition_prefix
 from archive.partition_files import PartitionFiles
-from archive.store import DamagedFileError, MissingFileError, Store, StoreError, cut_file, missing_file
+from archive.store import DamagedFileError, MissingFileError, Store, StoreError, missing_file, truncated_file
 from broker.steps import runs
 from cli.copying.backup_run import WRITER
 from cli.copying.checkpoint_history import read_checkpoints
@@ -162,7 +162,7 @@ class Pruning:
                 if file_key not in self._sizes:
                     raise missing_file(self._store, file_key)
                 if self._sizes[file_key] < size_bytes:
-                    raise cut_file(self._store, file_key, size_bytes)
+                    raise truncated_file(self._store, file_key, size_bytes)
                 needed.add(file_key)
 
         try:

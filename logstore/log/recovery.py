@@ -311,7 +311,7 @@ class Recovery:
         segment = self.segments[index]
         discard_segments(self._disk, reversed(later))
         del self.segments[index + 1 :]
-        segment.cut_to(position, offset)
+        segment.truncate_at(position, offset)
 
     def _cut_early_end(self, index: int, offset: int, next_base: int) -> bool:
         """Handle a segment that ends at `offset`, although the next segment begins only at `next_base`.

@@ -61,7 +61,7 @@ def truncate_to(log: LogState, offset: int, place: str | None) -> None:
     log.disk.attempt(lambda: segment.aborts.truncate_to(end_offset))
     _set_end(log, end_offset)
     _delete_segments_from(log, segment.base_offset + 1, kept_in)
-    log.disk.attempt(lambda: segment.cut_to(position, end_offset))
+    log.disk.attempt(lambda: segment.truncate_at(position, end_offset))
     log.leader_epochs.truncate_from_end(end_offset)
     forget_gaps(log)
 

@@ -318,7 +318,7 @@ class Segment:
             self._forget_state()
             raise
 
-    def cut_to(self, position: int, next_offset: int) -> None:
+    def truncate_at(self, position: int, next_offset: int) -> None:
         """Truncate the segment at `position`, durably.
 
         The indexes are truncated first, because a crash in between then leaves short indexes, which a lookup repairs.

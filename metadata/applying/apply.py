@@ -19,10 +19,10 @@ from metadata.answers import Answer, Done, ProducerIdsAllocated, Refused
 from metadata.applying import (
     access_entries,
     broker_entries,
-    cut_entries,
     group_entries,
     history_entries,
     keeping_entries,
+    log_loss_entries,
     partition_entries,
     topic_entries,
 )
@@ -224,6 +224,6 @@ _HANDLERS: Final[dict[type, Callable[[Image, int, Any], ApplyResult]]] = {
     BeginTimeline: history_entries.begin_timeline,
     MarkBroker: keeping_entries.mark_broker,
     EndGrowth: keeping_entries.end_growth,
-    ForgetLosses: cut_entries.forget_losses,
+    ForgetLosses: log_loss_entries.forget_losses,
     Recover: history_entries.recover,
 }

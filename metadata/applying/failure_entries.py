@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from msgspec import UNSET, structs
 
-from metadata.applying.cut_entries import with_cuts
+from metadata.applying.log_loss_entries import with_log_losses
 from metadata.commands import ChangePartitions
 from metadata.image import Image, Partition, Topic
 
@@ -33,7 +33,7 @@ def with_failures(before: Image, topic: Topic, indexes: Iterable[int], command: 
     if doubts:
         # The cut protects readers in case records are missing. It is no `Loss`, because nearly always none is.
         topic = structs.replace(topic, doubtful_epochs={**(topic.doubtful_epochs or {}), **doubts})
-        topic = with_cuts(before, topic, doubts)
+        topic = with_log_losses(before, topic, doubts)
     return structs.replace(topic, offline_ends=ends or UNSET)
 
 

@@ -11,7 +11,7 @@ from msgspec import UNSET, structs
 
 from metadata.answers import AnswerWindow, Done
 from metadata.applying.apply_result import ApplyResult
-from metadata.applying.cut_entries import with_cuts, with_loss
+from metadata.applying.log_loss_entries import with_log_losses, with_loss
 from metadata.bounds import PRODUCER_IDS_A_BLOCK
 from metadata.commands import BeginTimeline, Recover, RecoveredTopic, RegisterBroker
 from metadata.delta import NOTHING, Delta
@@ -103,4 +103,4 @@ def _recovered_topic(image: Image, recovered: RecoveredTopic, epoch_step: int) -
     topic = structs.replace(
         topic, partitions=partitions + topic.partitions[len(partitions) :], automatic_moves=UNSET, offline_ends=UNSET
     )
-    return with_cuts(image, topic, range(len(partitions)))
+    return with_log_losses(image, topic, range(len(partitions)))

@@ -16,9 +16,9 @@ from msgspec import structs
 from metadata import bounds
 from metadata.answers import PartitionRefusal, PartitionsChanged
 from metadata.applying.apply_result import ApplyResult
-from metadata.applying.cut_entries import with_cuts, with_loss
 from metadata.applying.failure_entries import with_failures, with_returned_replica, without_past_crashes
 from metadata.applying.keeping_entries import with_moves
+from metadata.applying.log_loss_entries import with_log_losses, with_loss
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.delta import NOTHING, Delta
 from metadata.image import EPOCH_STEP, METADATA_V4, Broker, Image, Partition, Topic
@@ -60,7 +60,7 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     throttle = command.replication_throttle_bytes_per_s or image.replication_throttle_bytes_per_s
     topics = {t: structs.replace(image.topics[t], partitions=tuple(states)) for t, states in partitions.items()}
     topics |= {topic_id: _with_unclean_epochs(topics[topic_id], epochs) for topic_id, epochs in unclean_epochs.items()}
-    topics |= {topic_id: with_cuts(image, topics[topic_id], indexes) for topic_id, indexes in cuts.items()}
+    topics |= {topic_id: with_log_losses(image, topics[topic_id], indexes) for topic_id, indexes in cuts.items()}
     topics = {topic_id: with_failures(image, topic, changed[topic_id], command) for topic_id, topic in topics.items()}
     after = structs.replace(image, topics={**image.topics, **topics}, replication_throttle_bytes_per_s=throttle)
     after = with_loss(without_past_crashes(after), index, "shorter log" if command.is_cut else "unclean election", cuts)

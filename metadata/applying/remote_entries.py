@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from metadata.answers import Done
 from metadata.applying.apply_result import ApplyResult
-from metadata.applying.cut_entries import with_cuts, with_forks, with_loss
+from metadata.applying.log_loss_entries import with_forks, with_log_losses, with_loss
 from metadata.commands import ChangeRemote
 from metadata.delta import NOTHING, Delta
 from metadata.image import Image, Topic
@@ -163,7 +163,7 @@ def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
         for partition, state in enumerate(topic.partitions)
     )
     changed = frozenset(partition for partition in newer if partition < len(partitions))
-    topic = with_cuts(image, replace(topic, partitions=partitions), sorted(changed))
+    topic = with_log_losses(image, replace(topic, partitions=partitions), sorted(changed))
     topic = with_forks(topic, {at: offset for at, offset in (change.fork_offsets or {}).items() if at in changed})
     after = replace(after, topics={**image.topics, topic.topic_id: topic})
     delta = Delta(remote_changed=True, changed_partitions={topic.topic_id: changed} if changed else {})

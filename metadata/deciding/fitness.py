@@ -29,7 +29,7 @@ class Impairment(IntEnum):
     """The broker works by the majority's time, but can't apply retention, and loses that time when it restarts."""
     SLOW_DISK = 2
     """Writes wait for the broker's disk."""
-    CUT_LINKS = 3
+    BLOCKED_LINKS = 3
     """The broker and some other leaders can't call each other, so transactions and queues that span them stop."""
     UNREACHED = 4
     """Too few followers can fetch from the broker, so its records are not replicated."""
@@ -65,13 +65,13 @@ class Fitness:
         }
         self.unreached_ids = frozenset(owner_id for _, owner_id in self._links)
         """The brokers whose replication port some other broker does not reach."""
-        self.cut_ids = _blame(self._links, len(in_service))
-        """The brokers with the impairment `CUT_LINKS`. All other brokers reach each other, unless the set is empty."""
+        self.blocked_ids = _blame(self._links, len(in_service))
+        """The brokers with the impairment `BLOCKED_LINKS`. All other brokers reach each other, unless the set is empty."""
 
     @property
     def passed_over(self) -> set[int]:
         """The brokers that are elected only if no other broker can lead."""
-        badly_linked = self.cut_ids or self.unreached_ids
+        badly_linked = self.blocked_ids or self.unreached_ids
         return {*self.full_ids, *badly_linked, *self._speeds.passed_over(), *self._wrong_clock_ids}
 
     @property
@@ -149,7 +149,7 @@ class Fitness:
         if reason is Impairment.FULL_DISK:
             return successor in self._ids_with_space
         # If writes go on without followers, a second copy is not worth a leader that can't call the coordinators.
-        return impairment is not Impairment.CUT_LINKS or needed_count > 1
+        return impairment is not Impairment.BLOCKED_LINKS or needed_count > 1
 
     def _impairment(self, broker_id: int, partition: Partition, needed_count: int, *, beside: int) -> Impairment:
         """Return the broker's greatest impairment. A disk is slow only compared with that of the broker `beside`."""
@@ -165,7 +165,7 @@ class Fitness:
         applies = {
             Impairment.NONE: True,
             Impairment.WRONG_CLOCK: broker_id in self._wrong_clock_ids,
-            Impairment.CUT_LINKS: broker_id in self.cut_ids,
+            Impairment.BLOCKED_LINKS: broker_id in self.blocked_ids,
             Impairment.UNREACHED: self.is_unreached(broker_id, partition, needed_count),
         }
         return {impairment for impairment, is_so in applies.items() if is_so}

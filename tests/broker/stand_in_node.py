@@ -29,7 +29,7 @@ def stand_in_node(**attributes: object) -> SimpleNamespace:
         "work_queue": WorkQueue(),
         "leader_changes": Alarm(),
         "is_out_of_touch": False,
-        "has_cut_links": False,
+        "has_blocked_links": False,
         "counts": BrokerCounts(),
         "unserved": UnservedClients(),
     }

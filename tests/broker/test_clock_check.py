@@ -12,7 +12,7 @@ from broker.health.trouble_reasons import NodeView, clock_reasons
 from broker.machine import THIS_MACHINE, Machine
 from broker.node import Node
 from logstore.log_config import LogConfig
-from logstore.set_aside import CUT_TAILS, tail_place
+from logstore.set_aside import TRUNCATED_TAILS, tail_place
 from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import ClusterTroubles, WrongClock
 from metadata.deciding.clock_comparison import READING_LASTS_MS, ClockComparison
@@ -189,7 +189,7 @@ async def test_a_node_that_is_behind_dates_cut_tails_by_the_majority(tmp_path, m
         replica = node.replica(topic.topic_id, 0)
         replica.resign()
         folder = replica.truncate_fully_and_start_at(5, keeps_as_tail=True)
-        assert earliest < folder[folder.index(CUT_TAILS) :]
+        assert earliest < folder[folder.index(TRUNCATED_TAILS) :]
 
 
 async def test_a_leader_that_is_behind_takes_the_time_of_an_append_from_the_majority(tmp_path, monkeypatch):

@@ -12,7 +12,7 @@ SESSION_MS = 3_000
 BROKERS = {broker_id: SimpleNamespace(broker_id=broker_id, in_service=True) for broker_id in (1, 2, 3)}
 
 
-def named_by_broker_1(leader_id, *, serves_readers=False, is_cut_off=True, linked_ids=()):
+def named_by_broker_1(leader_id, *, serves_readers=False, is_isolated=True, linked_ids=()):
     """Return whom broker 1 names while its session lasts, just after its end, and then in each turn."""
     times_ms = [0, SESSION_MS, *(SESSION_MS + OUT_OF_TOUCH_MS + turn * TURN_MS for turn in range(6))]
     state = SimpleNamespace(leader=leader_id, replicas=(1, 3, 2), in_sync_replicas=(1, 2, 3))
@@ -21,7 +21,7 @@ def named_by_broker_1(leader_id, *, serves_readers=False, is_cut_off=True, linke
     session, clock = ControllerSession(SESSION_MS), SimpleNamespace()
     session.on_answer(sent_ms=0, is_certain=True, is_applied=True)
     node = stand_in_node(
-        quorum=SimpleNamespace(connected_ids=linked_ids), replica=lambda *_: SimpleNamespace(is_cut_off=is_cut_off)
+        quorum=SimpleNamespace(connected_ids=linked_ids), replica=lambda *_: SimpleNamespace(is_isolated=is_isolated)
     )
     node.clock = clock
     lost_contact, named = LostContact(node, session, lambda: None), []
@@ -45,4 +45,4 @@ async def test_a_leader_beyond_reach_may_have_been_replaced_too():
 
 @pytest.mark.parametrize("leader_id", [1, 2])
 async def test_a_quorum_without_a_leader_does_not_unsettle_the_partitions_that_work(leader_id):
-    assert {leader_id} == {*named_by_broker_1(leader_id, serves_readers=True, is_cut_off=False, linked_ids={2})}
+    assert {leader_id} == {*named_by_broker_1(leader_id, serves_readers=True, is_isolated=False, linked_ids={2})}

@@ -4,7 +4,7 @@ import random
 import time
 from typing import Final
 
-from tests.faults import partial_cuts
+from tests.faults import partial_partitions
 from tests.faults.battlefield import Battlefield
 from tests.faults.harness import Deadline, Node
 from tests.faults.history import Operation, Outcome
@@ -55,7 +55,7 @@ def flap(field: Battlefield, victim: Node, topic: str, chance: random.Random, hi
     for _ in range(FLAPS):
         led = [row for row in _partitions(other, topic) if row["leader_id"] != victim.node_id]
         try:
-            partial_cuts.cut_off(field, victim, chance, rejects=False)
+            partial_partitions.cut_off(field, victim, chance, rejects=False)
             ends_s = time.monotonic() + FLAP_S
             for partition in (row["partition_id"] for row in led):
                 with other.client() as client:

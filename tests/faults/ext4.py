@@ -1,7 +1,7 @@
 """A real ext4 on a loop device of the test's own, whose power can be cut.
 
 A cut shuts the file system down without flushing anything, as `xfs_io -c shutdown` does. So the real kernel decides
-what was durable, and the cut depends on none of the assumptions of `power_cut.py`.
+what was durable, and the cut depends on none of the assumptions of `power_failure.py`.
 """
 
 import contextlib
@@ -39,7 +39,7 @@ class Ext4:
     def sync(self) -> None:
         _run("sync", "--file-system", self.place)
 
-    def cut_power(self) -> None:
+    def fail_power(self) -> None:
         """Lose all that is not durable, and mount what is left. No process may use the file system any more."""
         assert self.place.is_mount(), "the shutdown must hit no other file system"
         handle = os.open(self.place, os.O_RDONLY | os.O_DIRECTORY)

@@ -7,7 +7,7 @@
  *   KRAFT_FAULTS_CONTROL  a mapped file of int64 (struct control), which the harness writes while the process runs
  *   KRAFT_FAULTS_JOURNAL  a folder: records every change below the root BEFORE it is made, with the bytes that it
  *                         overwrites, and the start and success of every sync. After kill -9 the harness can undo
- *                         what a power cut could lose (tests/faults/power_cut.py)
+ *                         what a power cut could lose (tests/faults/power_failure.py)
  *
  * A write through a descriptor with O_DSYNC, as the redo log makes it, is a "durable write": a write and a sync of its own
  * bytes in one call. The faults of writes and the faults of syncs both hit it.

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.faults import bad_links, late_clocks, leaked_connections, partial_cuts, power_cut, slow_disks
+from tests.faults import bad_links, late_clocks, leaked_connections, partial_partitions, power_failure, slow_disks
 from tests.faults.battlefield import Battlefield
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.corruption import corrupt
@@ -193,7 +193,7 @@ def reject(strike: Strike) -> Iterator[None]:
 def blocked_port(strike: Strike) -> Iterator[None]:
     """Block one port of the victim for the other nodes, or that port of the others for the victim."""
     rejects = strike.chance.random() < 0.5
-    strike.counts[partial_cuts.block_port(strike.field, strike.victim, strike.chance, rejects=rejects)] += 1
+    strike.counts[partial_partitions.block_port(strike.field, strike.victim, strike.chance, rejects=rejects)] += 1
     try:
         yield
     finally:
@@ -203,7 +203,7 @@ def blocked_port(strike: Strike) -> Iterator[None]:
 @contextlib.contextmanager
 def side_link(strike: Strike) -> Iterator[None]:
     """Cut the link between two nodes that are not the controller."""
-    partial_cuts.cut_side_link(strike.field, strike.victim, strike.chance, rejects=strike.chance.random() < 0.5)
+    partial_partitions.block_side_link(strike.field, strike.victim, strike.chance, rejects=strike.chance.random() < 0.5)
     try:
         yield
     finally:
@@ -217,7 +217,9 @@ def lasting_cut(strike: Strike) -> Iterator[None]:
     topics = Topics(name, f"{name}-transactions", len(field.nodes))
     for topic in topics.plain, topics.transactional:
         field.cluster.kraft("topic", "create", topic, "-r", "3", "-p", str(topics.partitions_count))
-    begin = chance.choice((partial_cuts.cut_off, partial_cuts.cut_side_link, partial_cuts.block_port))
+    begin = chance.choice(
+        (partial_partitions.cut_off, partial_partitions.block_side_link, partial_partitions.block_port)
+    )
     rejects = chance.random() < 0.5 or not field.network.drops_packets
     clients = ProgressClients(field.nodes, strike.victim, topics, chance)
     with clients.working():
@@ -357,7 +359,7 @@ def _cut_power(strike: Strike, nodes: list[Node]) -> None:
         node.signal(signal.SIGKILL)
     for node in nodes:
         node.kill()
-        taken = power_cut.cut(strike.field.calls[node.node_id].journal, node.directory, strike.chance)
+        taken = power_failure.cut(strike.field.calls[node.node_id].journal, node.directory, strike.chance)
         strike.counts.update(taken.counts)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests.faults.harness import Node
-from tests.faults.power_cut import PAGE_BYTES, REDO_LOG
+from tests.faults.power_failure import PAGE_BYTES, REDO_LOG
 
 SMALLEST_BYTES = 64 << 10
 """This ring has 14 blocks for its writes, so it wraps and fills up all the time."""

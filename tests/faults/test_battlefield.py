@@ -17,7 +17,7 @@ from tests.faults.checker import check
 from tests.faults.fault_kinds import KINDS, Strike, needs_compiler
 from tests.faults.harness import HEALED_S, Deadline
 from tests.faults.history import Operation, Outcome
-from tests.faults.partial_cuts import cut_off
+from tests.faults.partial_partitions import cut_off
 from tests.faults.replica_logs import settled_replicas
 from tests.waiting import wait_until
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from broker.disks.kernel_syncs import CALL_NUMBERS
-from tests.faults import power_cut
+from tests.faults import power_failure
 from tests.faults.battlefield import calls_can_fail
-from tests.faults.power_cut import PAGE_BYTES, REDO_LOG, SECTOR_BYTES
+from tests.faults.power_failure import PAGE_BYTES, REDO_LOG, SECTOR_BYTES
 from tests.faults.preload import DATA, FailingCalls
 
 pytestmark = pytest.mark.skipif(not calls_can_fail(), reason="needs Linux and a C compiler")
@@ -85,7 +85,7 @@ def after_cuts(calls: FailingCalls, node: Path, name: str) -> set[bytes]:
     before = {path: path.read_bytes() for path in (*node.glob("data/*/*"), node / "data" / REDO_LOG)}
     journal = shutil.copy(calls.journal / "journal", node.parent)
     for seed in range(40):
-        power_cut.cut(calls.journal, node, random.Random(seed))
+        power_failure.cut(calls.journal, node, random.Random(seed))
         found.add(file.read_bytes())
         for path, content in before.items():
             path.write_bytes(content)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults import power_cut, redo_logs
+from tests.faults import power_failure, redo_logs
 from tests.faults.battlefield import Battlefield, battlefield, calls_can_fail
 from tests.faults.harness import HEALED_S, Deadline
 from tests.faults.operator.advice import Operator, reasons_of
@@ -49,7 +49,7 @@ def cut_power_of_all(field: Battlefield) -> set[tuple[int, str]]:
             node.signal(signal.SIGKILL)
         for node in nodes:
             node.kill()
-            power_cut.cut(field.calls[node.node_id].journal, node.directory, KeepsNothing())
+            power_failure.cut(field.calls[node.node_id].journal, node.directory, KeepsNothing())
         if all(acknowledged - set(read_replica(node.directory, 0, TOPIC, 0).records) for node in nodes):
             return acknowledged
         field.start_dead()

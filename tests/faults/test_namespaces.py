@@ -91,10 +91,10 @@ def test_a_campaign_runs_in_namespaces_and_a_broker_joins_there(own: None, tmp_p
 @pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_cluster_with_one_cut_link_is_written_on(own: None, tmp_path: Path):
-    """What test_cut_link.py says, which needs packets: a proxy would answer for the peer that is gone."""
+    """What test_blocked_link.py says, which needs packets: a proxy would answer for the peer that is gone."""
     options = ["-v", "-p", "no:cacheprovider", "--basetemp", str(tmp_path / "there")]
     ran = run(
-        sys.executable, "-m", "pytest", *options, str(Path(__file__).with_name("test_cut_link.py")), timeout_s=290
+        sys.executable, "-m", "pytest", *options, str(Path(__file__).with_name("test_blocked_link.py")), timeout_s=290
     )
     assert 0 == ran.returncode, ran.stdout + ran.stderr
     assert re.search(r"= \d+ passed in ", ran.stdout), ran.stdout  # and none was skipped

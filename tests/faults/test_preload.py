@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults import power_cut
+from tests.faults import power_failure
 from tests.faults.battlefield import calls_can_fail
 from tests.faults.preload import DATA, METADATA, FailingCalls
 
@@ -108,7 +108,7 @@ def test_what_was_synced_survives_a_power_cut_and_the_rest_may_go(node: Path):
     """With a disk that keeps no unsynced data."""
     calls = FailingCalls(node)
     run(calls, node, CHANGES, with_journal=True)
-    taken = power_cut.cut(calls.journal, node, AllLost())
+    taken = power_failure.cut(calls.journal, node, AllLost())
     assert (4, 3, 0) == (taken.writes, taken.names, taken.torn)
     assert ["log"] == sorted(path.name for path in (node / "data").iterdir())
     assert b"synced--" == (node / "data" / "log").read_bytes()
@@ -139,12 +139,12 @@ for number in range(20):
 def test_a_cut_leaves_a_beginning_of_what_was_not_synced(node: Path, seed: int):
     calls = FailingCalls(node)
     run(calls, node, APPENDS, with_journal=True)
-    power_cut.cut(calls.journal, node, random.Random(seed))
+    power_failure.cut(calls.journal, node, random.Random(seed))
     left = (node / "data" / "log").read_bytes()
     whole = b"".join(b"%04d" % number for number in range(20))
     assert whole[:40] == left[:40]
     assert whole.startswith(left.rstrip(b"\0"))
-    assert [] == list(power_cut.read(calls.journal / "journal")), "a second cut takes nothing back again"
+    assert [] == list(power_failure.read(calls.journal / "journal")), "a second cut takes nothing back again"
 
 
 def test_a_name_that_was_not_synced_takes_back_what_it_replaced(node: Path):
@@ -161,7 +161,7 @@ os.unlink("data/gone")
     (node / "data" / "gone").write_text("still here")
     run(calls, node, body, with_journal=True)
     assert "new" == (node / "data" / "checkpoint").read_text()
-    power_cut.cut(calls.journal, node, AllLost())
+    power_failure.cut(calls.journal, node, AllLost())
     assert "old" == (node / "data" / "checkpoint").read_text()
     assert "still here" == (node / "data" / "gone").read_text()
 
@@ -209,7 +209,7 @@ def test_s19_the_syncs_that_the_kernel_runs_are_seen_and_can_fail_too(node: Path
     (node / "data/log").touch()
     if (error_number := run(calls, node, body, with_journal=True)) == "refused":
         pytest.skip("this system runs no syncs itself")
-    power_cut.cut(calls.journal, node, AllLost())
+    power_failure.cut(calls.journal, node, AllLost())
     assert ("0", b"synced") == (error_number, (node / "data/log").read_bytes())
     calls.fail_syncs(DATA, errno.EIO)
     assert str(errno.EIO) == run(calls, node, body)

@@ -153,7 +153,7 @@ class Misfortune:
             core = self.cluster.nodes[leader].core
             if core is not None and core.is_leader:
                 node = self.cluster.nodes[forgetful]
-                node.power_stays, node.disk.cut_power_at = True, node.disk.operations + 2
+                node.power_stays, node.disk.fail_power_at = True, node.disk.operations + 2
                 self._propose(leader)
 
         def lose() -> None:
@@ -204,7 +204,7 @@ class Misfortune:
     def _stop_in_a_write(self) -> None:
         node = self.cluster.nodes[self._some_node()]
         node.power_stays = self.chance.random() < 0.5
-        node.disk.cut_power_at = node.disk.operations + self.chance.randint(1, 30)
+        node.disk.fail_power_at = node.disk.operations + self.chance.randint(1, 30)
         self._restart_later(node.node_id)
 
     def _restart_later(self, node_id: int) -> None:
@@ -218,7 +218,7 @@ class Misfortune:
         node = self.cluster.nodes[node_id]
         if node.core is not None:
             return
-        if node.disk.cut_power_at is not None or self.chance.random() < 0.7:
+        if node.disk.fail_power_at is not None or self.chance.random() < 0.7:
             node.disk.heal()
         try:
             self.cluster.start(node_id)

@@ -24,7 +24,7 @@ from kraft.quorum_config import QuorumConfig
 from kraft.raft_messages import RaftMessage, lacks_keys
 from kraft.voter_set import Peer
 from kraft.voters import Voter
-from tests.kraft.simulated_disk import DiskError, PowerCut, SimulatedDisk
+from tests.kraft.simulated_disk import DiskError, PowerFailure, SimulatedDisk
 
 TICK_S = 0.03
 _encode = msgspec.msgpack.Encoder().encode
@@ -318,7 +318,7 @@ class SimulatedCluster:
             return
         try:
             wants_more = node.core.tick()
-        except PowerCut:
+        except PowerFailure:
             self._down(node)
             return
         self._check(node)
@@ -373,7 +373,7 @@ class SimulatedCluster:
             return
         try:
             node.transport._onMessageReceived(Voter(sender), message)
-        except PowerCut:
+        except PowerFailure:
             self._down(node)
             return
         self._check(node)

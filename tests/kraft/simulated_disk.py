@@ -11,7 +11,7 @@ from collections.abc import Callable
 PAGE_BYTES = 512
 
 
-class PowerCut(BaseException):
+class PowerFailure(BaseException):
     """The process is gone: nothing may catch this and go on."""
 
 
@@ -46,7 +46,7 @@ class SimulatedDisk:
         self._synced_names: dict[str, _Content] = {}
         self._unsynced_operations: list[Callable[[dict[str, _Content]], None]] = []
         self.operations = 0
-        self.cut_power_at: int | None = None
+        self.fail_power_at: int | None = None
         self.free_bytes: int | None = None
         self.sync_fails = False
         self.syncs = 0
@@ -55,8 +55,8 @@ class SimulatedDisk:
     def step(self) -> None:
         """Every operation is a place where power may fail."""
         self.operations += 1
-        if self.operations == self.cut_power_at:
-            raise PowerCut
+        if self.operations == self.fail_power_at:
+            raise PowerFailure
 
     def crash(self) -> None:
         """Become what the next start finds."""
@@ -71,7 +71,7 @@ class SimulatedDisk:
             self._names[name] = kept
         self._synced_names = dict(self._names)
         self._unsynced_operations = []
-        self.cut_power_at = None
+        self.fail_power_at = None
         self.is_locked = False
 
     # kraft.files.disk.Disk
@@ -124,7 +124,7 @@ class SimulatedDisk:
 
     def heal(self) -> None:
         """No call fails any more; what failed calls have left stays."""
-        self.cut_power_at = self.free_bytes = None
+        self.fail_power_at = self.free_bytes = None
         self.sync_fails = False
 
     # What a test does to a file behind its owner's back
@@ -146,7 +146,7 @@ class SimulatedFile:
     def append(self, data: bytes) -> None:
         try:
             self._disk.step()
-        except PowerCut:
+        except PowerFailure:
             self._content.data += data[: self._disk.chance.randint(0, len(data))]
             raise
         if self._disk.free_bytes is not None:

@@ -11,7 +11,7 @@ from kraft.errors import DamagedError
 from kraft.files.disk import PosixDisk, write_atomically
 from kraft.files.journal import DurableJournal
 from kraft.files.term_and_vote import TermAndVote
-from tests.kraft.simulated_disk import PowerCut, SimulatedDisk
+from tests.kraft.simulated_disk import PowerFailure, SimulatedDisk
 
 BASE = (b"\x01", 1, 0)
 
@@ -70,10 +70,10 @@ def test_what_a_killed_process_had_written_is_durable_once_the_next_one_counts_o
     """S16: the entry is in the page cache only; a power cut would lose it after it was acknowledged."""
     disk, journal = new_journal(SimulatedDisk(random.Random(seed)))
     fill(journal, range(2, 4), sync_each=False)
-    disk.cut_power_at = disk.operations + 2
-    with suppress(PowerCut):  # kill -9 between the write and its sync: the machine goes on
+    disk.fail_power_at = disk.operations + 2
+    with suppress(PowerFailure):  # kill -9 between the write and its sync: the machine goes on
         journal.sync()
-    disk.cut_power_at = None
+    disk.fail_power_at = None
     counted_on = reopen(disk).durable_index
     disk.crash()
     assert counted_on <= reopen(disk).durable_index
@@ -84,10 +84,10 @@ def test_a_vote_whose_name_was_not_synced_is_durable_once_the_next_process_knows
     """S16: else it would be given again, perhaps to another, after a power cut."""
     disk, _ = new_journal(SimulatedDisk(random.Random(seed)))
     TermAndVote(disk, 0, None).store(2, 1)
-    disk.cut_power_at = disk.operations + 5
-    with pytest.raises(PowerCut):  # kill -9 between the rename and the directory's sync
+    disk.fail_power_at = disk.operations + 5
+    with pytest.raises(PowerFailure):  # kill -9 between the rename and the directory's sync
         TermAndVote(disk, 2, 1).store(3, 2)
-    disk.cut_power_at = None
+    disk.fail_power_at = None
     known = TermAndVote.load(disk)
     assert 3 == known.term
     DurableJournal(disk, known)
@@ -224,8 +224,8 @@ def test_power_failing_at_any_step_of_a_rewrite_leaves_the_old_file_or_the_new()
     for step in range(1, 6):
         disk, journal = new_journal()
         fill(journal, range(2, 100))
-        disk.cut_power_at = disk.operations + step
-        with suppress(PowerCut):
+        disk.fail_power_at = disk.operations + step
+        with suppress(PowerFailure):
             journal.compact_to(90)
         disk.crash()
         again = reopen(disk)

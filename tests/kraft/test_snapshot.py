@@ -10,7 +10,7 @@ import pytest
 
 from kraft.errors import DamagedError
 from kraft.snapshot import IncomingSnapshot, Snapshot, decode_snapshot, load_snapshot, store_snapshot
-from tests.kraft.simulated_disk import PowerCut, SimulatedDisk
+from tests.kraft.simulated_disk import PowerFailure, SimulatedDisk
 
 SNAPSHOT = Snapshot(index=42, term=3, directories={1: UUID(int=1), 2: UUID(int=2)}, state=b"\x00state\xff" * 100)
 
@@ -45,8 +45,8 @@ def test_power_failing_at_any_step_leaves_the_old_snapshot_or_the_new():
     for step in range(1, 6):
         disk = SimulatedDisk()
         store_snapshot(disk, SNAPSHOT.encode())
-        disk.cut_power_at = disk.operations + step
-        with suppress(PowerCut):
+        disk.fail_power_at = disk.operations + step
+        with suppress(PowerFailure):
             store_snapshot(disk, newer.encode())
         disk.crash()
         assert load_snapshot(disk) in (SNAPSHOT, newer)

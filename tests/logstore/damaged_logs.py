@@ -34,7 +34,7 @@ def reopen(storage, config=CONFIG):
     return owner, owner.directory.logs[TOPIC_ID, 0]
 
 
-def cut_file(storage, path, size_bytes):
+def truncate_file(storage, path, size_bytes):
     file = storage.file(path)
     del file.live[size_bytes:]
     file.sync()

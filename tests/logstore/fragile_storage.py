@@ -3,7 +3,7 @@
 from tests.logstore.simulated_storage import SimulatedStorage
 
 
-class PowerCutError(Exception):
+class PowerFailureError(Exception):
     pass
 
 
@@ -15,6 +15,6 @@ class FragileStorage(SimulatedStorage):
     def _enter(self, operation, path):
         if operation in {"pwrite", "rename", "unlink", "fdatasync", "fsync_directory", "truncate", "open"}:
             if self.changes_left == 0:
-                raise PowerCutError
+                raise PowerFailureError
             self.changes_left -= 1
         super()._enter(operation, path)

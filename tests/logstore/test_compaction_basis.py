@@ -26,7 +26,7 @@ def a_log():
     return storage, owner, log
 
 
-def after_a_power_cut(storage, seed=0):
+def after_a_power_failure(storage, seed=0):
     storage.crash(Random(seed))
     return Owner(storage).open(COMPACT).directory.logs[TOPIC_ID, 0]
 
@@ -39,7 +39,7 @@ def test_s25_the_basis_is_durable_before_the_first_record_is_removed(seed):
     while not isinstance(done := cleaning.step(), CleanedSegment):
         pass
     assert replace_segments(log, cleaning.plan, done)
-    assert 8 == after_a_power_cut(storage, seed).basis.end_offset
+    assert 8 == after_a_power_failure(storage, seed).basis.end_offset
 
 
 def test_s25_a_marker_beyond_the_cleaned_segments_belongs_to_the_basis():
@@ -65,7 +65,7 @@ def test_s25_a_follower_that_copies_compacted_batches_depends_on_records_that_it
     data = leader.read(0, max_bytes=600, upper_offset=9).data
     follower.append_replicated(data, now_ms=0, leader_high_watermark=9, leader_epoch=3)
     owner.settle()
-    follower = after_a_power_cut(storage)
+    follower = after_a_power_failure(storage)
     assert 0 < follower.log_end_offset < 9
     assert ((9, 3) if is_compacted else (0, -1)) == follower.basis
     follower.limit_basis()
@@ -95,5 +95,5 @@ def test_s25_a_log_keeps_its_basis_until_its_last_segment_is_gone(operation):
         with contextlib.suppress(OSError):
             log.truncate_fully_and_start_at(0, place="set-aside/now-cut")
             assert 0 == log.basis.end_offset
-        log = after_a_power_cut(storage, after)
+        log = after_a_power_failure(storage, after)
         assert log.basis.end_offset == 8 or not log.size_bytes

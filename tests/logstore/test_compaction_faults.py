@@ -20,7 +20,7 @@ from tests.logstore.cleaning_harness import (
     read_batches,
     read_keyed,
 )
-from tests.logstore.fragile_storage import FragileStorage, PowerCutError
+from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.verification import verify_directory
@@ -51,7 +51,7 @@ def test_power_may_fail_at_every_step_of_a_cleaning(seed):
         storage.changes_left = left
         try:
             clean(log, now_ms=10_000)
-        except PowerCutError:
+        except PowerFailureError:
             is_over = False
         else:
             is_over = True

@@ -12,9 +12,9 @@ from logstore.compaction.cleaner import find_cleanable
 from logstore.files import deletion
 from logstore.log.retention import delete_records_together
 from logstore.log_config import LogConfig, Retention
-from logstore.shortening import find_cut
+from logstore.shortening import find_shortening_point
 from tests.logstore.cleaning_harness import commit
-from tests.logstore.fragile_storage import FragileStorage, PowerCutError
+from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
 from tests.logstore.owner import TOPIC_ID, Owner, append, read_all
 from tests.logstore.transaction_harness import end, read_committed, send
 
@@ -150,7 +150,7 @@ def crashes(prepare, change):
                 has_returned = True
                 owner.settle()
                 is_over = True
-            except PowerCutError:
+            except PowerFailureError:
                 pass
             storage.changes_left = -1
             storage.crash(Random(left)) if is_power_cut else storage.kill()
@@ -266,9 +266,9 @@ def test_s28_a_log_is_neither_compacted_nor_shortened_during_its_deletion():
     append(log, [b"active"])
     commit(owner, log)
     log.delete_records_before(SEGMENTS)
-    assert (None, None) == (find_cleanable(log, 0, drops_tombstones=True), find_cut(log, 0))
+    assert (None, None) == (find_cleanable(log, 0, drops_tombstones=True), find_shortening_point(log, 0))
     owner.settle()
-    assert None not in (find_cleanable(log, 0, drops_tombstones=True), find_cut(log, 0))
+    assert None not in (find_cleanable(log, 0, drops_tombstones=True), find_shortening_point(log, 0))
 
 
 def test_s19_a_failed_step_takes_the_directory_offline_and_the_next_start_finishes():

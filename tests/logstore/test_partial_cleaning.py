@@ -18,7 +18,7 @@ from tests.logstore.cleaning_harness import (
     read_batches,
     read_keyed,
 )
-from tests.logstore.fragile_storage import FragileStorage, PowerCutError
+from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
 from tests.logstore.owner import Owner
 from tests.logstore.transaction_harness import end, read_committed, send
 from wire.compression import Compression
@@ -236,7 +236,7 @@ def test_a_crash_at_any_step_brings_no_deleted_key_and_no_aborted_record_back(is
         try:
             is_over = clean(table.log, now_ms=1000).plan.is_partial
             assert is_over
-        except PowerCutError:
+        except PowerFailureError:
             pass
         table.storage.changes_left = -1
         table.storage.crash(Random(left)) if is_power_cut else table.storage.kill()

@@ -7,7 +7,7 @@ import pytest
 from logstore.log.retention import expire_segments
 from logstore.log_answers import DamagedRangeError
 from logstore.log_config import LogConfig
-from tests.logstore.damaged_logs import BATCH_BYTES, CONFIG, a_log, cut_file, flip, records_around_damage, reopen
+from tests.logstore.damaged_logs import BATCH_BYTES, CONFIG, a_log, flip, records_around_damage, reopen, truncate_file
 from tests.logstore.owner import TOPIC_ID, Owner, append, batch, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import ErrorCode, RefusedError
@@ -41,7 +41,7 @@ def test_a_log_cut_at_any_byte_keeps_every_whole_batch_and_takes_appends():
     whole = bytes(storage.file(path).live)
     for size_bytes in range(len(whole) + 1):
         storage, path = a_log(4)
-        cut_file(storage, path, size_bytes)
+        truncate_file(storage, path, size_bytes)
         _, log = reopen(storage)
         kept = size_bytes // BATCH_BYTES
         assert expected(*range(kept)) == read_all(log), size_bytes
@@ -57,7 +57,7 @@ def test_a_log_cut_below_its_recovery_point_is_damaged_whatever_the_byte():
     whole = 4 * BATCH_BYTES
     for size_bytes in range(whole):
         storage, path = a_log(4, checkpointed=4)
-        cut_file(storage, path, size_bytes)
+        truncate_file(storage, path, size_bytes)
         _, log = reopen(storage)
         kept = size_bytes // BATCH_BYTES
         assert expected(*range(kept)) == readable(log), size_bytes
@@ -325,7 +325,7 @@ def test_s18_a_sealed_segment_that_lost_what_was_synced_is_damage_to_its_readers
     if how == "the file":
         storage.unlink(middle)
     else:
-        cut_file(storage, middle, 3 * BATCH_BYTES if how == "one batch" else 0)
+        truncate_file(storage, middle, 3 * BATCH_BYTES if how == "one batch" else 0)
     owner, log = reopen(storage, config)
     kept = [*range(lost), *range(8, 12)]
     assert kept == records_around_damage(log)

@@ -9,9 +9,9 @@ import pytest
 from logstore.inspection import Severity
 from logstore.log.retention import expire_segments
 from logstore.log_config import LogConfig
-from logstore.shortening import Shortening, find_cut
+from logstore.shortening import Shortening, find_shortening_point
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
-from tests.logstore.fragile_storage import FragileStorage, PowerCutError
+from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
 from tests.logstore.owner import Owner, append, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import end, read_committed, send
@@ -44,7 +44,7 @@ def records(offsets):
 
 def shorten(log, *, now_ms=0, meanwhile=lambda: None):
     """Whether the first segment was replaced; `meanwhile` runs after the first step of the copy."""
-    cut = find_cut(log, now_ms)
+    cut = find_shortening_point(log, now_ms)
     if cut is None:
         return False
     shortening = Shortening(log, cut)
@@ -106,8 +106,8 @@ def test_records_that_are_not_committed_stay():
 
 def test_nothing_is_cut_by_retention_that_does_not_apply_or_would_free_little():
     for config in (replace(COMPACT, segment_bytes=1 << 20, retention_bytes=1, retention_ms=1), KEEPS):
-        assert find_cut(forty_records(config)[1], 10**9) is None
-    assert find_cut(forty_records(replace(KEEPS, retention_bytes=38 * BATCH_BYTES))[1], 0) is None
+        assert find_shortening_point(forty_records(config)[1], 10**9) is None
+    assert find_shortening_point(forty_records(replace(KEEPS, retention_bytes=38 * BATCH_BYTES))[1], 0) is None
 
 
 def test_a_trim_into_a_batch_keeps_that_batch_and_its_log_start():
@@ -175,7 +175,7 @@ def test_damage_in_the_part_that_stays_is_not_copied():
 def test_a_copy_stops_before_it_takes_the_space_of_the_metadata():
     storage = SimulatedStorage()
     _, log = forty_records(replace(KEEPS, retention_bytes=20 * BATCH_BYTES), storage)
-    assert (8 << 20) + 20 * BATCH_BYTES == find_cut(log, 0).needed_bytes
+    assert (8 << 20) + 20 * BATCH_BYTES == find_shortening_point(log, 0).needed_bytes
     with pytest.raises(RefusedError, match="must leave 8388608"):
         shorten(log, meanwhile=lambda: setattr(storage, "capacity_bytes", 8 << 20))
     assert (records(range(40)), []) == (read_all(log), storage.paths(".cleaned"))
@@ -227,7 +227,7 @@ def test_the_process_may_die_at_every_step(seed):
             assert shorten(log)
             assert [b"3-4", b"3-5", b"3-6", b"3-7"] == [value for _, _, value in read_committed(log)]
             commit(owner, log)
-        except PowerCutError:
+        except PowerFailureError:
             is_over = False
         else:
             is_over = True

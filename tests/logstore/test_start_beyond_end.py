@@ -8,7 +8,7 @@ import pytest
 
 from logstore.inspection import list_logs
 from logstore.log_config import LogConfig
-from tests.logstore.fragile_storage import FragileStorage, PowerCutError
+from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
 from tests.logstore.owner import Owner, append, read_all
 from wire.errors import RefusedError
 
@@ -37,7 +37,7 @@ def test_a_lost_tail_undoes_no_deletion_even_if_the_start_is_cut_off_too():
         storage.crash(Random(0))
         assert [15] == [found.log_start_offset for found in list_logs(storage, "data")]
         storage.changes_left = changes
-        with contextlib.suppress(PowerCutError):
+        with contextlib.suppress(PowerFailureError):
             Owner(storage).open()
         storage.changes_left = -1
         storage.crash(Random(changes))

@@ -14,7 +14,7 @@ from logstore.log_config import LogConfig
 from logstore.producers import producer_table
 from logstore.producers.producer_state import ProducerState
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_batches, read_keyed
-from tests.logstore.damaged_logs import cut_file, flip
+from tests.logstore.damaged_logs import flip, truncate_file
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import committed_values, copy, end, send
@@ -212,7 +212,7 @@ def test_t1_no_flipped_bit_or_cut_of_the_index_shows_an_aborted_record(restarts)
     path = partition.log.segments[0].aborts.path
     intact = bytes(partition.storage.file(path).live)
     for position in range(len(intact)):
-        for spoil in (flip, cut_file):
+        for spoil in (flip, truncate_file):
             spoil(partition.storage, path, position)
             assert [b"committed", b"-", b"-"] == committed_values(partition.restart() if restarts else partition.log)
         assert intact == partition.storage.file(path).live

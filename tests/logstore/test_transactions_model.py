@@ -18,7 +18,7 @@ from logstore.log.retention import expire_segments
 from logstore.producers.producer_table import ProducerTable
 from logstore.producers.transactions import Transactions
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, as_map, begin
-from tests.logstore.damaged_logs import cut_file, flip
+from tests.logstore.damaged_logs import flip, truncate_file
 from tests.logstore.owner import Owner
 from tests.logstore.redo.rings import give_rings
 from tests.logstore.simulated_storage import SimulatedStorage
@@ -45,7 +45,7 @@ class Entry(NamedTuple):
     commits: bool | None = None
 
 
-class PowerCutError(BaseException):
+class PowerFailureError(BaseException):
     pass
 
 
@@ -57,7 +57,7 @@ class InterruptedStorage(SimulatedStorage):
     def _enter(self, operation, path):
         self.calls_left -= 1
         if self.calls_left < 0:
-            raise PowerCutError
+            raise PowerFailureError
 
 
 class LogAgainstList:
@@ -87,7 +87,7 @@ class LogAgainstList:
             try:
                 getattr(self, name)()
                 self.storage.calls_left = float("inf")
-            except PowerCutError:
+            except PowerFailureError:
                 self.storage.calls_left = float("inf")
                 self.storage.crash(self.random)
                 self.open()
@@ -210,7 +210,7 @@ class LogAgainstList:
             if draw == 0:
                 self.storage.unlink(path)
             elif draw == 1:
-                cut_file(self.storage, path, self.random.randint(0, size_bytes))
+                truncate_file(self.storage, path, self.random.randint(0, size_bytes))
             elif draw == 2 and size_bytes:
                 flip(self.storage, path, self.random.randrange(size_bytes), self.random.randrange(8))
 

@@ -60,7 +60,7 @@ STORIES = {
     "one is dead, one is blocked": ({"in_service": (1, 3), "links": [(3, 1)]}, {}, 2, (3, Impairment.UNREACHED)),
     "one is full, one is blocked": ({"full": [2], "links": [(3, 1)]}, {}, 2, (3, Impairment.UNREACHED)),
     "every port is blocked": ({"links": [(a, b) for a in ALL for b in ALL if a != b]}, {}, 2, None),
-    "the leader reaches no port": ({"links": [(1, 2), (1, 3)]}, {}, 2, (2, Impairment.CUT_LINKS)),
+    "the leader reaches no port": ({"links": [(1, 2), (1, 3)]}, {}, 2, (2, Impairment.BLOCKED_LINKS)),
     "a follower reaches no port": ({"links": [(3, 1), (3, 2)]}, {}, 2, None),
     "writes need that follower": ({"links": [(3, 1), (3, 2)]}, {"replicas": (1, 3)}, 2, (3, Impairment.UNREACHED)),
     "writes don't need that follower": ({"links": [(3, 1), (3, 2)]}, {"replicas": (1, 3)}, 1, None),

@@ -52,7 +52,7 @@ class ClockCourse(ReplicationCourse):
 class OnlyClocks(Nemesis):
     """Sets the clock of one machine of a fixed minority wrong, forwards or back, or sets all clocks back together."""
 
-    rejecting_share = partial_cuts_share = 0.0
+    rejecting_share = partial_partitions_share = 0.0
 
     def __init__(self, cluster: "SimulatedCluster", *, without: frozenset[str] = frozenset()) -> None:
         super().__init__(cluster, without=without)

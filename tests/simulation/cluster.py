@@ -125,7 +125,7 @@ class SimulatedCluster:
             self.machines[node_id].lose_process()
             self.watch.left(node_id, keeps_unsynced=True)
 
-    def cut_power(self, node_id: int) -> None:
+    def fail_power(self, node_id: int) -> None:
         """Lose unsynced data; peers are not notified that their connections have ended."""
         process = self.processes.pop(node_id, None)
         self.metadata.killed.discard(node_id)
@@ -137,7 +137,7 @@ class SimulatedCluster:
 
     def replace_disk(self, node_id: int) -> None:
         """Cut the power and install an empty disk."""
-        self.cut_power(node_id)
+        self.fail_power(node_id)
         self.machines[node_id].replace_disk()
         self.metadata.lose_disk(node_id)
         self.watch.wiped(node_id)

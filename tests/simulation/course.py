@@ -141,7 +141,7 @@ class ReplicationCourse(Course):
     async def _cut_one_link(self) -> None:
         """Cut a leader from the controller: a client that knows only this node must find the next leader."""
         cluster = self._cluster
-        partition = self._nemesis.cut_one_link()
+        partition = self._nemesis.block_one_link()
         if partition is None:
             return
         leader = cluster.states()[partition].leader

@@ -20,7 +20,7 @@ from tests.simulation.operator.cluster import OperatedCluster
 from tests.simulation.operator.course import OperatorCourse
 from tests.simulation.operator.mistakes import Mistakes
 from tests.simulation.outages import OutageCourse
-from tests.simulation.progress.course import LastingCut, ProgressCourse
+from tests.simulation.progress.course import LastingPartition, ProgressCourse
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
 from tests.simulation.queues.ordering import KeyedCluster, OrderedCourse, OrderedEverythingCourse, OrderedNemesis
 from tests.simulation.queues.throttling import ThrottledCourse
@@ -103,7 +103,7 @@ KINDS: Final = {
     TIERING: Kind(TieredCourse, TieredNemesis, ((3, 3), (4, 3), (4, 3), (5, 3)), TieredCluster),
     TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),
     EVERYTHING: Kind(EverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), WholeCluster),
-    PROGRESS: Kind(ProgressCourse, LastingCut, ((3, 3),), WholeCluster),
+    PROGRESS: Kind(ProgressCourse, LastingPartition, ((3, 3),), WholeCluster),
     RACKS: Kind(RacksCourse, Nemesis, cluster=RackedCluster),
     RACK_TRANSACTIONS: Kind(RackTransactionsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3)), RackedCluster),
     RACK_TIERING: Kind(RackTieringCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), RackedTieredCluster),

@@ -43,7 +43,7 @@ class LateJoinCourse(ReplicationCourse):
     async def _restart(self, node_id: int) -> None:
         cluster = self._cluster
         former_epoch = cluster.watch.image.brokers[node_id].epoch
-        cluster.cut_power(node_id)
+        cluster.fail_power(node_id)
         cluster.start(node_id)
 
         def is_back() -> bool:

@@ -451,8 +451,8 @@ def encrypted_answers_are_not_counted() -> Iterator[None]:
 @mutant("a leader without contact to the controller accepts writes", "L1")
 def a_leader_that_is_cut_off_goes_on() -> Iterator[None]:
     with (
-        patch("broker.replication.replica_role.is_cut_off", lambda *_: False),
-        patch("broker.replication.write_admission.is_cut_off", lambda *_: False),
+        patch("broker.replication.replica_role.is_isolated", lambda *_: False),
+        patch("broker.replication.write_admission.is_isolated", lambda *_: False),
     ):
         yield
 

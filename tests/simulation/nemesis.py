@@ -16,7 +16,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from metadata.requests import DeleteTopicRequest, PartitionReassignment, ReassignPartitionsRequest
-from tests.simulation import partial_cuts, refusals
+from tests.simulation import partial_partitions, refusals
 from tests.simulation.machine import Countdown
 from tests.simulation.watch import TOPIC, Key
 from wire.identifiers import uuid_to_text
@@ -63,7 +63,7 @@ PARTIAL_CUT_S = (0.4, 2.0, 3.5, 6.0)
 
 class Nemesis:
     rejecting_share = REJECTING_SHARE
-    partial_cuts_share = PARTIAL_CUTS_SHARE
+    partial_partitions_share = PARTIAL_CUTS_SHARE
     blockable_ports: tuple[str, ...] = ("kafka",)
 
     def __init__(self, cluster: "SimulatedCluster", *, without: frozenset[str] = frozenset()) -> None:
@@ -121,7 +121,7 @@ class Nemesis:
         self._later(self._times.uniform(0.2, 1.0), self._strike)
         if self._rejections.random() < self.rejecting_share:
             self._later(self._rejections.uniform(0.2, 2.5), self._strike_with_rejection)
-        if self._cuts.random() < self.partial_cuts_share:
+        if self._cuts.random() < self.partial_partitions_share:
             self._later(self._cuts.uniform(0.2, 2.5), self._strike_with_partial_cut)
 
     def stop(self) -> None:
@@ -202,7 +202,7 @@ class Nemesis:
     def _cut_power_of(self, node_id: int, down_s: float) -> str | None:
         if node_id not in self.cluster.processes:
             return None
-        self.cluster.cut_power(node_id)
+        self.cluster.fail_power(node_id)
         self._start_later(node_id, down_s)
         return f"node {node_id} for {down_s} s"
 
@@ -210,7 +210,7 @@ class Nemesis:
         if self.rng.random() < 0.7:
             return None
         for node_id in self.cluster.node_ids:
-            self.cluster.cut_power(node_id)
+            self.cluster.fail_power(node_id)
             self._start_later(node_id, self.rng.uniform(0.05, 0.8))
         return ""
 
@@ -232,7 +232,7 @@ class Nemesis:
         return f"node {node_id} in write {countdown.writes} to {countdown.path}, for {down_s} s"
 
     def _countdown(self, node_id: int, down_s: float) -> Countdown:
-        ends = self.rng.choice([self.cluster.kill, self.cluster.cut_power])
+        ends = self.rng.choice([self.cluster.kill, self.cluster.fail_power])
         writes = self.rng.randint(1, self.rng.choice([6, 40]))
 
         def die() -> None:
@@ -287,7 +287,7 @@ class Nemesis:
         led = [index for index, state in enumerate(self.cluster.states()) if state.leader not in others]
         return self.rng.choice(led) if led else None
 
-    def cut_one_link(self) -> int | None:
+    def block_one_link(self) -> int | None:
         """Cut a leader from the controller until the cluster is healed; returns its partition.
 
         None if the controller leads all partitions.
@@ -330,13 +330,13 @@ class Nemesis:
         cluster, rng, name = self.cluster, self._cuts, f"cuts-{self._cuts_count}"
         for_s = rng.choice(PARTIAL_CUT_S)
         if rng.random() < 0.6:
-            port = partial_cuts.draw_blocked_port(cluster, rng, self.blockable_ports)
+            port = partial_partitions.draw_blocked_port(cluster, rng, self.blockable_ports)
             self._commit(name, "blocked port", lambda: self._cut_partly(port, for_s))
-        elif (link := partial_cuts.draw_link_beside(cluster.controller_id, cluster, rng)) is not None:
+        elif (link := partial_partitions.draw_link_beside(cluster.controller_id, cluster, rng)) is not None:
             self._commit(name, "link beside the controller", lambda: self._cut_partly(link, for_s))
         self._later(for_s + rng.uniform(0.5, 4.0), self._strike_with_partial_cut)
 
-    def _cut_partly(self, cut: partial_cuts.PartialCut, for_s: float) -> str:
+    def _cut_partly(self, cut: partial_partitions.PartialPartition, for_s: float) -> str:
         cut.begin(self.cluster)
         self._later(for_s, lambda: cut.end(self.cluster))
         return f"{cut} for {for_s} s"
@@ -515,7 +515,7 @@ class Nemesis:
         if not pairs:
             return None
         first, second = self.rng.sample(self.rng.choice(pairs), 2)
-        self.cluster.cut_power(first)
+        self.cluster.fail_power(first)
         self._start_later(first, 0.02)
         for other in self.cluster.node_ids:
             if other != second:

@@ -18,13 +18,13 @@ from tests.simulation.course import ReplicationCourse
 WITHIN_S: Final = 20.0
 
 
-def cut_power_and_damage(cluster: SimulatedCluster, victim: int, rng: Random) -> None:
+def fail_power_and_damage(cluster: SimulatedCluster, victim: int, rng: Random) -> None:
     """Cut the power of all nodes. The victim loses all that is not synced, and a bit of its newest frame."""
     disk = cluster.machines[victim].disk
     for path in disk.paths(".log"):
         disk.file(path).pending.clear()
     for node_id in cluster.node_ids:
-        cluster.cut_power(node_id)
+        cluster.fail_power(node_id)
     frame = needed_frames(disk)[-1]
     flip_bit(disk, frame.position + rng.randrange(FRAME_HEAD_BYTES + frame.body_bytes))
     for checkers in cluster.watch.partitions.values():
@@ -62,13 +62,13 @@ class OutageCourse(ReplicationCourse):
         self._nemesis.note("storage", "disk error of all", "")
         await cluster.until(lambda: has_no_complete_replica(cluster), "all replicas offline", WITHIN_S)
         for node_id in cluster.node_ids:
-            rng.choice([cluster.kill, cluster.cut_power])(node_id)
+            rng.choice([cluster.kill, cluster.fail_power])(node_id)
         await self._start_all(rng, "S30")
 
     async def _lose_power(self, rng: Random) -> None:
         cluster = self._cluster
         victim = rng.choice(cluster.states()).replicas[0]  # it wins among equal logs
-        cut_power_and_damage(cluster, victim, rng)
+        fail_power_and_damage(cluster, victim, rng)
         self._nemesis.note("power", "power cut of all with damage", f"node {victim}")
         await self._start_all(rng, "S29")
         if cluster.topic.doubtful_epochs:

@@ -81,4 +81,4 @@ async def test_full_replicas_free_what_was_trimmed_and_health_names_what_does_no
     one.fill(one.third)
     await one.cluster.until(lambda: "can't free" not in one.reasons(one.first), "freed", 3)
     assert 20 == one.replica(one.third).log.segments[0].base_offset
-    one.cluster.cut_power(one.third)
+    one.cluster.fail_power(one.third)

@@ -11,7 +11,7 @@ from metadata.requests import ElectLeadersRequest
 from tests.simulation.campaign import checked
 from tests.simulation.kinds import OUTAGES
 from tests.simulation.one_partition import Partition, scenario
-from tests.simulation.outages import cut_power_and_damage, fail_all_disks, has_no_complete_replica, uses_redo_logs
+from tests.simulation.outages import fail_all_disks, fail_power_and_damage, has_no_complete_replica, uses_redo_logs
 from tests.simulation.series import few, many
 
 WRITTEN = 33
@@ -22,7 +22,7 @@ async def damage_first(partition: Partition) -> None:
     cluster = partition.cluster
     await cluster.until(lambda: uses_redo_logs(cluster), "redo logs", 5)
     await partition.write(3)
-    cut_power_and_damage(cluster, partition.first, Random(1))
+    fail_power_and_damage(cluster, partition.first, Random(1))
 
 
 def notices(partition: Partition) -> str:
@@ -67,7 +67,7 @@ async def test_what_a_doubtful_leader_lacks_is_reported_if_it_had_to_be_elected_
         cluster.start(node_id)
     await cluster.until(lambda: partition.state.leader == -1, "no leader", 5)
     await partition.led_by(partition.first, 5)
-    assert ("", True) == (notices(partition), bool(cluster.topic.cuts_of(0)))
+    assert ("", True) == (notices(partition), bool(cluster.topic.loss_epochs_of(0)))
     cluster.start(partition.second)
     await cluster.until(lambda: f"node {partition.second} has set aside 1 record" in notices(partition), "a notice", 5)
 

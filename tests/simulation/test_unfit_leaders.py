@@ -12,7 +12,7 @@ from broker.replication.replica import ACKS_ALL
 from metadata.requests import AlterConfigsRequest, ConfigChange
 from tests.broker.replication.brokers import batch
 from tests.simulation.cluster import SimulatedCluster, simulated_cluster
-from tests.simulation.partial_cuts import BlockedPort, CutLinks
+from tests.simulation.partial_partitions import BlockedLinks, BlockedPort
 from tests.simulation.process import port_of
 from wire.errors import RefusedError
 
@@ -176,7 +176,7 @@ def test_of_two_nodes_with_a_cut_link_one_gives_up_its_leaderships():
     async def story(one: Story) -> None:
         cluster = one.cluster
         lower, higher = sorted({*cluster.node_ids} - {cluster.controller_id})
-        CutLinks(lower, (higher,), rejects=False).begin(cluster)
+        BlockedLinks(lower, (higher,), rejects=False).begin(cluster)
         await cluster.run_for(15)
         assert higher not in {state.leader for state in cluster.states()}
         assert await one.keeps_leaders(2 * BALANCED_S)
@@ -295,7 +295,7 @@ def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_i
     async def story(one: Story) -> None:
         cluster, stalls = one.cluster, []
         flapping, steady = sorted((one.second, one.third), key=lambda node_id: node_id == cluster.controller_id)
-        cut = CutLinks(flapping, (one.first, steady), rejects=False)
+        cut = BlockedLinks(flapping, (one.first, steady), rejects=False)
         fault = cut if is_fenced else BlockedPort(flapping, "kafka", is_inbound=False, rejects=True)
         for _ in range(6 if is_fenced else 3):
             fault.begin(cluster)

@@ -150,7 +150,7 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     await wait_for_leader_syncs([replica], context.node.purgatory)
     # A replaced leader must not answer (S23). Its successor may have later records, so the backup would wrongly
     # conclude that it is complete, or that the log has another history.
-    if replica.is_cut_off or not await replica.is_confirmed():
+    if replica.is_isolated or not await replica.is_confirmed():
         raise StaleRouteError(503, RETRIABLE, f"another broker may lead {replica.name} by now: retry")
     last = None if query.last_crc is None else LastBatch(query.last_leader_epoch, query.last_crc)
     max_bytes = min(OBJECT_BYTES, context.in_flight.fetch_bytes_max)

@@ -30,7 +30,7 @@ from api.http.protocol.errors import (
 )
 from api.http.routing.paths import leader_headers
 from broker.appends.awaited_handover import HANDOVER_WAIT_S, has_successor
-from broker.errors import CutOffError, OutcomeUnknownError
+from broker.errors import IsolatedLeaderError, OutcomeUnknownError
 from broker.retry_budget import RetryBudget
 from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
@@ -217,7 +217,7 @@ async def _try(
         if leader.broker_id == node.broker_id:
             try:
                 return await locally(node.replica(topic.topic_id, partition), leader)
-            except CutOffError:
+            except IsolatedLeaderError:
                 # Only the link to the controller may be cut. A reader that knows no other node is then still served.
                 successor = node.presumed_leader(image, topic, partition)
                 if not may_forward or successor is None or successor.broker_id not in node.quorum.connected_ids:

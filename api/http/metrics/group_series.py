@@ -85,7 +85,7 @@ class GroupSeries:
         found, sums = self._found, dict[str, int]()
         for start in range(0, len(found), AT_ONCE):
             for shard, labels, offset, lag in found[start : start + AT_ONCE]:
-                if not shard.leads or shard.replica.is_cut_off:
+                if not shard.leads or shard.replica.is_isolated:
                     continue
                 if offset is not None:
                     offsets.add(offset, labels)

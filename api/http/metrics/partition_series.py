@@ -67,7 +67,7 @@ async def partition_families(node: Node, pace: Pace) -> list[Family]:
     walk, replicas = _Walk(node), node.replicas()
     for start in range(0, len(replicas), AT_ONCE):
         for replica in replicas[start : start + AT_ONCE]:
-            if replica.is_leader and not replica.is_cut_off:  # else the next leader has the series
+            if replica.is_leader and not replica.is_isolated:  # else the next leader has the series
                 walk.add(replica)
         walk.write()
         await pace.pause_if_due()

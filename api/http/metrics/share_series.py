@@ -37,7 +37,7 @@ async def share_families(node: Node, pace: Pace) -> list[Family]:
     pairs = (
         (group.group_id, topic, list(views))
         for shard, group, watched in (() if coordinator is None else coordinator.watched)
-        if shard.leads and not shard.replica.is_cut_off
+        if shard.leads and not shard.replica.is_isolated
         for topic, views in groupby(watched, key=lambda view: view.state.topic_name)
     )
     omitted, omitted_count = Family("kraft_share_group_topics_omitted"), 0

@@ -38,7 +38,7 @@ async def _of_topics(node: Node, pace: Pace) -> list[Family]:
     """Return each topic's bytes in the store and bytes waiting for upload, over the partitions that this node leads."""
     stored, waiting, named = Counter[str](), Counter[str](), named_topics(node.image)
     for led in list(node.remote.service.leaders.partitions.values()):
-        if (name := led.log.topic_name) in named and led.is_current and not led.replica.is_cut_off:
+        if (name := led.log.topic_name) in named and led.is_current and not led.replica.is_isolated:
             stored[name] += led.stored.size_bytes
             waiting[name] += led.waiting_bytes
         await pace.pause_if_due()

@@ -48,7 +48,7 @@ async def _of_partitions(node: Node, pace: Pace) -> list[Family]:
     named = named_topics(node.image)
     for replica in node.replicas() if node.transactions.has_topic else ():
         log = replica.log
-        if log.producers.has_transactions and replica.is_leader and not replica.is_cut_off:
+        if log.producers.has_transactions and replica.is_leader and not replica.is_isolated:
             late_count += any(one.open_ms > late_ms for one in open_transactions_of(replica))
             if replica.topic in named:
                 labels = labels_of(topic=replica.topic, partition=str(replica.partition))

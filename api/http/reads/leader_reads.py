@@ -30,7 +30,7 @@ from api.http.reads.isolation import READ_COMMITTED, Isolation, forwarded_isolat
 from api.http.routing.paths import ABOUT_LEADER, leader_headers
 from broker.access.identity import Identity  # noqa: TC001 - msgspec reads the annotations
 from broker.calls.messages import BrokerCall
-from broker.errors import CutOffError, OutcomeUnknownError, StoreUnavailableError
+from broker.errors import IsolatedLeaderError, OutcomeUnknownError, StoreUnavailableError
 from broker.replication.fetched import Fetched
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
 from broker.replication.replica import STORE_WAIT_MS
@@ -349,7 +349,7 @@ async def _read_visible(context: Context, replica: Replica, offset: int, wanted:
     while True:
         try:
             fetched = await _read(context, replica, offset, step, max_offsets)
-        except CutOffError:
+        except IsolatedLeaderError:
             if skipped is None:
                 raise
             return skipped  # the reader must still get past the markers at the end

@@ -25,8 +25,8 @@ from api.kafka.shares.acknowledgements import (
     unsaved_queue,
 )
 from broker.access.quota_usage import quota_client
-from broker.errors import CutOffError
-from broker.fetches.partition_fetches import CUT_OFF_WAIT_S
+from broker.errors import IsolatedLeaderError
+from broker.fetches.partition_fetches import ISOLATED_WAIT_S
 from broker.groups.share.state import SharedPartition
 from broker.now_or_later import NowOrLater
 from broker.shares.budget import Budget
@@ -140,9 +140,13 @@ class _ShareFetch:
             if wait_ms <= 0 and may_acquire and not self._acquired:
                 held_back[0].permits.request(held_back, request.max_records)  # for the client's next fetch
         has_moved = any(error.code in NOT_LEADING for error in self._errors.values())
-        if has_moved and not self._acquired and any(isinstance(one, CutOffError) for one in self._errors.values()):
+        if (
+            has_moved
+            and not self._acquired
+            and any(isinstance(one, IsolatedLeaderError) for one in self._errors.values())
+        ):
             # The client may have no other node to go to, and would then ask again at once.
-            wait_s = min(wait_ms / 1000, CUT_OFF_WAIT_S)
+            wait_s = min(wait_ms / 1000, ISOLATED_WAIT_S)
             self._timer = self._future.get_loop().call_later(wait_s, self.stop_waiting)
         elif self._acquired or has_moved or wait_ms <= 0 or not self._queues:
             self.stop_waiting()
@@ -156,7 +160,7 @@ class _ShareFetch:
         caller, session = self._caller, self._session
         is_checked = not caller.listener.context.node.authorizer.is_off
         for partition, known in session.partitions.items():
-            if known is not None and known.is_open and known.leads and not (is_checked or known.replica.is_cut_off):
+            if known is not None and known.is_open and known.leads and not (is_checked or known.replica.is_isolated):
                 self._queues.append(known)
                 continue
             try:
@@ -225,8 +229,8 @@ class _ShareFetch:
         if not self._acquire():
             self._leave_queues()
         for queue in self._queues:
-            if queue.replica.is_cut_off and queue.partition not in self._acquired:
-                self._errors[queue.partition] = queue.replica.cut_off_error()
+            if queue.replica.is_isolated and queue.partition not in self._acquired:
+                self._errors[queue.partition] = queue.replica.isolated_error()
         has_moved = any(one.error and one.error.code is not ErrorCode.GROUP_ID_NOT_FOUND for one in self._queues)
         if self._acquired or has_moved or len(self._errors) > errors_count:
             self.stop_waiting()

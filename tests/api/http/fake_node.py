@@ -341,7 +341,7 @@ class FakeNode:
     clock_check = SimpleNamespace(is_new=False)
     port_probes = SimpleNamespace(unreached_ports=tuple)
     is_out_of_touch = False
-    has_cut_links = False
+    has_blocked_links = False
     lost_contact = SimpleNamespace(is_beyond_reach=lambda _broker_id: False)
 
     def presumed_leader(self, image: Image, topic, partition: int):

@@ -109,7 +109,7 @@ async def test_a_leader_that_may_have_been_replaced_has_no_series_of_its_partiti
     """Otherwise there are two, for as long as it has no link to the controller."""
     await api.ready("orders", 3, replicas=3)
     assert 3 == len((await Scraped.all(api)).series("kafka_topic_partition_current_offset"))
-    monkeypatch.setattr(replica_role, "is_cut_off", lambda _leader, context: context.broker_id == 2)
+    monkeypatch.setattr(replica_role, "is_isolated", lambda _leader, context: context.broker_id == 2)
     found = (await Scraped.all(api)).series("kafka_topic_partition_current_offset")
     assert {1, 3} == {node for by_node in found.values() for node in by_node}
 

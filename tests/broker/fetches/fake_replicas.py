@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from uuid import UUID
 
 from broker.async_purgatory import AsyncPurgatory
-from broker.errors import CutOffError
+from broker.errors import IsolatedLeaderError
 from broker.fetches.fetch_set import FetchSet
 from broker.fetches.fetch_values import AnswerMemory, FetchBounds, Follower, ReadPosition
 from broker.fetches.partition_fetches import PartitionFetches
@@ -31,7 +31,7 @@ class FakeReplica:
     earliest_offset: int = 0
     is_leader: bool = True
     is_in_sync: bool = False
-    is_cut_off: bool = False
+    is_isolated: bool = False
     refusal: RefusedError | None = None
     diverging: EpochEnd | None = None
     reads: int = 0
@@ -52,10 +52,10 @@ class FakeReplica:
         """No other broker could lead."""
 
     def refuses_reader_at(self, offset, *, committed_only):
-        return self.is_cut_off and offset >= self.high_watermark
+        return self.is_isolated and offset >= self.high_watermark
 
-    def cut_off_error(self):
-        return CutOffError(1, "t-0")
+    def isolated_error(self):
+        return IsolatedLeaderError(1, "t-0")
 
     def is_up_to_end(self, broker_id, leader_epoch, fetch_offset):
         return self.is_leader and self.is_in_sync and self.acknowledged[-1:] == [fetch_offset] == [self.log_end_offset]

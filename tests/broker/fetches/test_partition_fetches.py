@@ -5,7 +5,7 @@ from uuid import UUID
 
 import pytest
 
-from broker.errors import CutOffError
+from broker.errors import IsolatedLeaderError
 from broker.fetches.fetch_set import FetchSet
 from broker.fetches.fetch_values import FetchBounds, FetchResult, ReadPosition
 from broker.fetches.refills import WAIT_S_MAX
@@ -343,7 +343,7 @@ async def test_l6_a_cut_off_leader_serves_what_it_has_and_refuses_only_the_parti
     world = World(2)
     world.replicas[0].append(3)
     for replica in world.replicas:
-        replica.is_cut_off = True
+        replica.is_isolated = True
     answers = world.fetch(world.set(), max_wait_ms=60_000)
     assert {0: 3} == counts(answers)
     assert [None, ErrorCode.NOT_LEADER_OR_FOLLOWER] == [one.refused and one.refused.code for one in answers.values()]
@@ -352,16 +352,16 @@ async def test_l6_a_cut_off_leader_serves_what_it_has_and_refuses_only_the_parti
 @pytest.mark.parametrize("was_waiting", [False, True])
 async def test_l6_the_refusal_of_a_cut_off_leader_ends_a_long_wait_but_not_at_once(monkeypatch, was_waiting):
     """Java's consumer fetches again without a pause, so a refusal that came at once would make it spin."""
-    monkeypatch.setattr("broker.fetches.partition_fetches.CUT_OFF_WAIT_S", 0.05)
+    monkeypatch.setattr("broker.fetches.partition_fetches.ISOLATED_WAIT_S", 0.05)
     world, now_s = World(1), asyncio.get_running_loop().time
     (replica,), began_s = world.replicas, now_s()
-    replica.is_cut_off = not was_waiting
+    replica.is_isolated = not was_waiting
     waiting = world.fetch(world.set(), max_wait_ms=600_000)
     if was_waiting:
-        replica.is_cut_off = True
+        replica.is_isolated = True
         world.purgatory.fail(replica.high_watermark_key, RuntimeError())
     (answer,) = (await asyncio.wait_for(waiting, 30)).values()
-    assert isinstance(answer.refused, CutOffError)
+    assert isinstance(answer.refused, IsolatedLeaderError)
     assert now_s() - began_s >= 0.049
 
 

@@ -71,7 +71,7 @@ class ListLog:
             self.synced_end_offset = max(self.synced_end_offset, offset)
             self.leader_epochs.truncate_from_start(offset)
 
-    def power_cut(self, rng: random.Random) -> int:
+    def power_failure(self, rng: random.Random) -> int:
         """Lose a random part of the unsynced records, and return how many of them counted as durable."""
         counted = self.durable_end_offset
         kept = rng.randint(self.synced_end_offset, self.log_end_offset)

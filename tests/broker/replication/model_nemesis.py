@@ -92,7 +92,7 @@ class Nemesis:
             self.cluster.checkers.lost(broker.broker_id, epoch, counted=True)
         else:
             if kind < 0.7:
-                log.power_cut(rng)
+                log.power_failure(rng)
             self.cluster.checkers.lost(broker.broker_id, epoch, counted=self.cluster.relaxed)
         self.cluster.at(down_ms, lambda: None if broker.is_running else broker.start())
 

@@ -11,7 +11,7 @@ import pytest
 
 from broker.async_purgatory import AsyncPurgatory
 from broker.clock import SystemClock
-from broker.errors import CutOffError, ExpectedOffsetError, OutcomeUnknownError
+from broker.errors import ExpectedOffsetError, IsolatedLeaderError, OutcomeUnknownError
 from broker.record_deletion import delete_records
 from broker.replication.leader import FOLLOWER_GONE_MS
 from broker.replication.leader_sync_wait import wait_for_leader_syncs
@@ -303,9 +303,9 @@ async def test_s7_a_leader_that_may_be_deposed_refuses_writes_and_fails_waiting_
     reading = asyncio.create_task(replica.fetch(0, max_bytes=1000, timeout_ms=600_000))
     await asyncio.sleep(0)
     partition.has_live_session = False
-    assert not replica.is_cut_off, "its follower fetched recently"
+    assert not replica.is_isolated, "its follower fetched recently"
     partition.clock.passed_ms += 7_000
-    assert replica.is_cut_off
+    assert replica.is_isolated
     for acks in (ACKS_ALL, ACKS_LEADER):
         with pytest.raises(RefusedError, match="does not reach the controller") as refused:
             replica.append_now(batch(b"b"), acks=acks)
@@ -319,7 +319,7 @@ async def test_s7_a_leader_that_may_be_deposed_refuses_writes_and_fails_waiting_
         await waiting
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER == unknown.value.code
     for read in (reading, replica.fetch(0, max_bytes=1000)):
-        with pytest.raises(CutOffError):  # L6: the next leader may have more
+        with pytest.raises(IsolatedLeaderError):  # L6: the next leader may have more
             await read
     partition.has_live_session = True
     assert 1 == replica.append_now(batch(b"b"), acks=ACKS_LEADER).base_offset

@@ -10,24 +10,24 @@ from tests.faults import redo_logs
 from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything.world import AHEAD, World
 from tests.faults.harness import Node
-from tests.faults.power_cut import cut
+from tests.faults.power_failure import cut
 from tests.faults.preload import FailingCalls
 
 START_S = 2.0
 """A cut within this time after a start often hits the replay or the recovery of the logs."""
 
 
-def power_cut(world: World) -> None:
+def power_failure(world: World) -> None:
     """One machine or all lose their power, and sometimes again while they start."""
     if not _can_cut(world):
         return
     victims = world.chance.choice((world.nodes, world.nodes, [world.chance.choice(world.nodes)]))
-    with _recorded(world, victims) as cut_power:
-        cut_power()
+    with _recorded(world, victims) as fail_power:
+        fail_power()
         if world.chance.random() < 0.5:
             world.start(*victims)
             time.sleep(world.chance.uniform(0, START_S))  # sleeps: the moment of the cut is what the seed draws
-            cut_power()
+            fail_power()
     world.start(*victims)
 
 
@@ -35,8 +35,8 @@ def lost_redo_log(world: World) -> None:
     """All machines lose their power, and the redo log of one is then missing or damaged."""
     if not _can_cut(world):
         return
-    with _recorded(world, world.nodes) as cut_power:
-        cut_power()
+    with _recorded(world, world.nodes) as fail_power:
+        fail_power()
     file, how = redo_logs.file_of(world.chance.choice(world.nodes)), world.chance.choice([*redo_logs.LOSSES])
     if file.exists():  # by default, a node creates it only after many appends
         redo_logs.LOSSES[how](file)
@@ -56,7 +56,7 @@ def _recorded(world: World, nodes: Sequence[Node]) -> Iterator[Callable[[], None
     calls = {node: FailingCalls(node.directory) for node in nodes}
     usual = {node: node.environment for node in nodes}
 
-    def cut_power() -> None:
+    def fail_power() -> None:
         world.advisor.down.update(nodes)
         for node in nodes:
             node.signal(signal.SIGKILL)
@@ -76,7 +76,7 @@ def _recorded(world: World, nodes: Sequence[Node]) -> Iterator[Callable[[], None
         time.sleep(world.chance.uniform(2, 8))  # sleeps: the redo logs come into use, and some of their syncs fall due
         world.pause(AHEAD)
         world.go_on()
-        yield cut_power
+        yield fail_power
     finally:
         for node in nodes:
             node.environment = usual[node]

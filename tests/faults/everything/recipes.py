@@ -22,7 +22,7 @@ from tests.faults.everything.evidence import EVENTS, STATE, TOPICS
 from tests.faults.everything.followers import frozen_follower
 from tests.faults.everything.lasting_producers import LastingProducers
 from tests.faults.everything.overload import flood
-from tests.faults.everything.power import lost_redo_log, power_cut
+from tests.faults.everything.power import lost_redo_log, power_failure
 from tests.faults.everything.proxies import faulty_proxy
 from tests.faults.everything.replicas import compacted_election, compacted_recovery
 from tests.faults.everything.world import AHEAD, AWAKE, GROUPS, PROTOCOLS, World
@@ -475,7 +475,7 @@ RECIPES: dict[str, Callable[[World], None]] = {
     recipe.__name__.replace("_", "-"): recipe
     for recipe in (
         *(killed, rejecting_link, new_disk, slow_disk, lost_majority, lost_directories, second_quorum),
-        *(frozen_follower, faulty_proxy, power_cut, lost_redo_log, flood),
+        *(frozen_follower, faulty_proxy, power_failure, lost_redo_log, flood),
         *(restore_everything, restore_data, restore_metadata, restore_two, moved, drill),
         *(restore_topic, restore_beside_clients, keep_backups, twin, open_transaction),
         *(compacted_recovery, compacted_election),

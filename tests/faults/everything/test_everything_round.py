@@ -81,7 +81,7 @@ def test_a_copy_from_before_the_first_stored_topic_gets_the_store_back(tmp_path)
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(not calls_can_fail(), reason="needs Linux and a C compiler")
 def test_power_cuts_and_a_lost_redo_log_lose_nothing(tmp_path):
-    campaign = EverythingCampaign(3, tmp_path, print, ("power-cut", "lost-redo-log"), ROOMY_BYTES)
+    campaign = EverythingCampaign(3, tmp_path, print, ("power-failure", "lost-redo-log"), ROOMY_BYTES)
     campaign.run(0)
     assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
     assert (1, 0) == (campaign.counts["redo logs lost"], campaign.counts["destructive steps"])

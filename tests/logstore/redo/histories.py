@@ -21,7 +21,7 @@ from logstore.set_aside import permanent_place
 from logstore.storage import write_fully
 from logstore.unplaced import delete_run, list_runs
 from tests.logstore.cleaning_harness import append_keyed, clean
-from tests.logstore.fragile_storage import FragileStorage, PowerCutError
+from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
 from tests.logstore.owner import TOPIC_ID, Owner
 from tests.logstore.redo.rings import RING, flip_bit, needed_frames, owner_with_ring
 from wire.errors import RefusedError
@@ -133,7 +133,7 @@ class History:
                 self._storage.changes_left = self._random.randrange(12)
             try:
                 step()
-            except PowerCutError:
+            except PowerFailureError:
                 self._crash()
             except (OSError, RefusedError):
                 assert self._has_failed or self._was_full
@@ -284,7 +284,7 @@ class History:
             self._harm_ring()
         for _ in range(self._random.choice([0, 0, 1, 3])):
             self._storage.changes_left = self._random.randrange(45)
-            with contextlib.suppress(PowerCutError):
+            with contextlib.suppress(PowerFailureError):
                 self._start()
             self._end_process()
         self._open()

@@ -8,7 +8,7 @@ import errno
 from dataclasses import replace
 from functools import partial
 
-from logstore.shortening import Shortening, find_cut
+from logstore.shortening import Shortening, find_shortening_point
 from tests.logstore.redo.histories import CONFIGS, Expected, History
 from wire.errors import RefusedError
 
@@ -101,7 +101,7 @@ class RoughHistory(History):
         offset = max(log.log_start_offset, log.high_watermark - 2)
         expected.start = max(expected.start, offset)
         log.delete_records_before(offset)
-        if (cut := find_cut(log, 0)) is not None:
+        if (cut := find_shortening_point(log, 0)) is not None:
             shortening = Shortening(log, cut)
             while shortening.prepare() or shortening.copy():
                 pass

@@ -12,11 +12,11 @@ from logstore.redo.frames import BLOCK_BYTES, FRAME_HEAD_BYTES, RING_START
 from logstore.redo.ring_reader import read_ring
 from logstore.redone_storage import RedoneStorage
 from logstore.storage import PosixStorage
-from tests.logstore.fragile_storage import FragileStorage, PowerCutError
+from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
 from tests.logstore.owner import append
-from tests.logstore.redo.power_cuts import (
+from tests.logstore.redo.power_failures import (
     HARMS,
-    after_a_power_cut,
+    after_a_power_failure,
     damaged,
     lose_all_unsynced,
     using_the_ring,
@@ -43,7 +43,7 @@ def take_folder(storage):
 
 @pytest.mark.parametrize("harm", [take_folder, HARMS["both headers"], HARMS["cut short"]])
 def test_intact_entries_that_are_not_replayed_are_kept(harm):
-    storage = after_a_power_cut(1)
+    storage = after_a_power_failure(1)
     harm(storage)
     owner = owner_with_ring(storage).open()
     assert harm is take_folder or [b"first"] == values(owner)
@@ -64,7 +64,7 @@ def test_entries_below_the_start_are_not_kept():
 
 
 def test_without_space_for_the_entries_the_ring_stays_and_the_message_says_so():
-    storage = after_a_power_cut()
+    storage = after_a_power_failure()
     take_folder(storage)
     storage.fail("pwrite", errno.ENOSPC, path="unplaced")
     with pytest.raises(OSError, match=r"free 3 MiB there.*data/redo-log must stay"):
@@ -85,7 +85,7 @@ def test_a_full_disk_does_not_prevent_the_replay_even_if_that_is_cut_off():
         lose_all_unsynced(storage)
         storage.capacity_bytes -= storage.free_bytes("")
         storage.changes_left = changes
-        with contextlib.suppress(PowerCutError):
+        with contextlib.suppress(PowerFailureError):
             owner_with_ring(storage).open()
         storage.changes_left = -1
         storage.crash(Random(changes))
@@ -138,7 +138,7 @@ def test_a_stop_is_clean_although_the_ring_was_just_deleted_and_an_idle_node_rep
 
 def test_an_unreadable_block_stops_the_start_only_where_a_needed_frame_may_be():
     for position in range(0, RING_START + 6 * BLOCK_BYTES, BLOCK_BYTES):
-        storage = after_a_power_cut(1)
+        storage = after_a_power_failure(1)
         frames = needed_frames(storage)
         is_needed = frames[0].position <= position <= frames[-1].position + BLOCK_BYTES
         storage.file(RING).unreadable_position = position
@@ -166,7 +166,7 @@ def test_a_flipped_bit_anywhere_in_the_newest_frame_makes_it_doubtful_on_any_lap
 
 
 def test_a_doubt_is_no_damage_and_outlives_starts_until_it_is_forgotten():
-    storage = after_a_power_cut()
+    storage = after_a_power_failure()
     flip_bit(storage, needed_frames(storage)[-1].position + FRAME_HEAD_BYTES)
     for _ in range(2):
         storage.crash(Random(0))

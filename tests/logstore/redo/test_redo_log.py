@@ -19,11 +19,11 @@ from logstore.redo.ring_reader import read_ring
 from logstore.redo_keeper import AUTOMATIC, AUTOMATIC_AFTER_APPENDS, RETRY_AFTER_TICKS, is_marked
 from logstore.redone_storage import RedoneStorage
 from logstore.storage import PosixStorage, read_whole_file
-from tests.logstore.fragile_storage import FragileStorage, PowerCutError
+from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
 from tests.logstore.owner import TOPIC_ID, append
-from tests.logstore.redo.power_cuts import (
+from tests.logstore.redo.power_failures import (
     HARMS,
-    after_a_power_cut,
+    after_a_power_failure,
     damaged,
     lose_all_unsynced,
     using_the_ring,
@@ -148,7 +148,7 @@ def test_a_start_syncs_the_deletion_of_a_killed_node_before_it_empties_the_ring(
         owner.directory.delete_log(*log.key)
         storage.kill()
         storage.changes_left = changes
-        with contextlib.suppress(PowerCutError):
+        with contextlib.suppress(PowerFailureError):
             owner_with_ring(storage).directory.open()
         storage.changes_left = -1
         storage.root.live["data"].pending.clear()
@@ -251,11 +251,11 @@ def test_attempts_to_use_the_ring_that_stop_half_way_damage_no_log():
 
 
 def test_a_ring_that_is_turned_off_is_replayed():
-    assert [b"first", b"second", b"third"] == values(owner_with_ring(after_a_power_cut(), size_bytes=0).open())
+    assert [b"first", b"second", b"third"] == values(owner_with_ring(after_a_power_failure(), size_bytes=0).open())
 
 
 def test_a_ring_that_is_turned_off_gives_its_space_back_on_a_full_disk():
-    storage = after_a_power_cut()
+    storage = after_a_power_failure()
     owner_with_ring(storage).open().close()
     storage.capacity_bytes -= storage.free_bytes("") - 100
     owner = owner_with_ring(storage, size_bytes=0).open()
@@ -290,7 +290,7 @@ def test_a_real_disk_takes_the_direct_writes(tmp_path):
 
 @pytest.mark.parametrize("harm", HARMS)
 def test_a_lost_ring_damages_the_logs_until_the_operator_accepts_the_loss(harm):
-    storage = after_a_power_cut()
+    storage = after_a_power_failure()
     HARMS[harm](storage)
     redone = RedoneStorage(storage)
     for found in list_logs(redone, "data"):
@@ -310,7 +310,7 @@ def test_a_lost_ring_damages_the_logs_until_the_operator_accepts_the_loss(harm):
 
 @pytest.mark.parametrize("position", [9, BLOCK_BYTES + 9])
 def test_one_damaged_copy_of_the_header_costs_nothing(position):
-    storage = after_a_power_cut()
+    storage = after_a_power_failure()
     flip_bit(storage, position)
     owner = owner_with_ring(storage).open()
     assert ([], 3) == (damaged(owner), len(values(owner)))
@@ -318,7 +318,7 @@ def test_one_damaged_copy_of_the_header_costs_nothing(position):
 
 @pytest.mark.parametrize("harm", ["shorter", "missing"])
 def test_an_entry_without_a_place_damages_only_its_log_and_creates_no_file(harm):
-    storage = after_a_power_cut()
+    storage = after_a_power_failure()
     path = storage.paths(".log")[0]
     if harm == "shorter":
         storage.truncate(storage.open(path), 0)
@@ -365,7 +365,7 @@ def test_a_record_that_holds_frames_of_the_ring_is_only_a_record():
     st.lists(st.tuples(st.integers(0, RING_START + 6 * BLOCK_BYTES), st.binary(min_size=1, max_size=70)), max_size=4)
 )
 def test_whatever_overwrites_the_ring_a_replay_writes_only_what_was_appended(changes):
-    storage = after_a_power_cut()
+    storage = after_a_power_failure()
     for position, content in changes:
         start = position // BLOCK_BYTES * BLOCK_BYTES + position % 150
         storage.file(RING).live[start : start + len(content)] = content
@@ -379,7 +379,7 @@ def test_whatever_overwrites_the_ring_a_replay_writes_only_what_was_appended(cha
 
 
 def test_the_offline_commands_see_the_records_that_only_the_ring_has_and_write_nothing():
-    storage = after_a_power_cut()
+    storage = after_a_power_failure()
     assert [1, 1, 1] == [found.log_end_offset for found in list_logs(storage, "data")]
     storage.calls.clear()
     redone = RedoneStorage(storage)

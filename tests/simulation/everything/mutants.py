@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from unittest.mock import patch
 
 from broker.formation import second_quorum
-from broker.groups.cuts import Cuts
+from broker.groups.log_losses import LogLosses
 from broker.remote.remote_storage import RemoteStorage
 from broker.replication import stored_records
 from logstore.log.compaction_state import NO_BASIS
@@ -18,7 +18,7 @@ mutant = MUTANTS.add
 
 @mutant("a group's commit stays beyond the offset at which its log was cut", "G4", kind=EVERYTHING)
 def commits_stay_beyond_a_cut() -> Iterator[None]:
-    with patch.object(Cuts, "first_after", lambda *_: None):
+    with patch.object(LogLosses, "first_after", lambda *_: None):
         yield
 
 

@@ -127,7 +127,7 @@ class Recipes:
                     cluster.kill(node_id)
             await cluster.stop(list(node_ids))
         for node_id in node_ids:
-            self.rng.choice((cluster.kill, cluster.cut_power))(node_id)
+            self.rng.choice((cluster.kill, cluster.fail_power))(node_id)
         cluster.say(f"nodes {sorted(node_ids)} are down")
         await cluster.run_for(0.1)  # the last answers arrive
 

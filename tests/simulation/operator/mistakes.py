@@ -32,7 +32,7 @@ Step = Callable[[], Awaitable[str | None]]
 
 class Mistakes(Nemesis):
     cluster: OperatedCluster
-    rejecting_share = partial_cuts_share = 0.0
+    rejecting_share = partial_partitions_share = 0.0
 
     def __init__(self, cluster: OperatedCluster, *, without: frozenset[str] = frozenset()) -> None:
         super().__init__(cluster, without=without)
@@ -227,7 +227,7 @@ class Mistakes(Nemesis):
             elif how == "killed":
                 self.cluster.kill(node_id)
             else:
-                self.cluster.cut_power(node_id)
+                self.cluster.fail_power(node_id)
         return how
 
     def _start(self, node_ids: list[int]) -> None:

@@ -17,7 +17,7 @@ from tests.simulation.clients import Client
 from tests.simulation.course import Course
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.nemesis import Nemesis
-from tests.simulation.partial_cuts import PORTS, BlockedPort, CutLinks, OnlyQuorum, PartialCut
+from tests.simulation.partial_partitions import PORTS, BlockedLinks, BlockedPort, OnlyQuorum, PartialPartition
 from tests.simulation.process import http_port_of
 from tests.simulation.progress.kafka_clients import FETCH_WAIT_MS, KafkaClient
 
@@ -45,12 +45,12 @@ ONLY_QUORUM: Final = "all ports but the peer port"
 CUTS: Final = (CUT_OFF, BESIDE, TO_CONTROLLER, *BLOCKED_PORTS, ONLY_QUORUM)
 
 
-class LastingCut(Nemesis):
+class LastingPartition(Nemesis):
     """Two consecutive seeds have the same kind of cut: the first drops packets, and the second rejects connections."""
 
     cluster: WholeCluster
 
-    def draw(self) -> PartialCut:
+    def draw(self) -> PartialPartition:
         cluster, rng, self.log = self.cluster, self.rng, self.cluster.log
         self.kind, rejects = CUTS[cluster.seed // 2 % len(CUTS)], bool(cluster.seed % 2)
         node_id, controller_id = rng.choice(cluster.node_ids), cluster.controller_id
@@ -60,11 +60,11 @@ class LastingCut(Nemesis):
         if self.kind == ONLY_QUORUM:
             return OnlyQuorum(node_id, rejects)
         if self.kind == CUT_OFF:
-            return CutLinks(node_id, tuple(other for other in cluster.node_ids if other != node_id), rejects)
+            return BlockedLinks(node_id, tuple(other for other in cluster.node_ids if other != node_id), rejects)
         node_id, other_id = rng.sample([other for other in cluster.node_ids if other != controller_id], 2)
-        return CutLinks(node_id, (other_id if self.kind == BESIDE else controller_id,), rejects)
+        return BlockedLinks(node_id, (other_id if self.kind == BESIDE else controller_id,), rejects)
 
-    def strike(self, cut: PartialCut) -> None:
+    def strike(self, cut: PartialPartition) -> None:
         def begin() -> str:
             cut.begin(self.cluster)
             return f"{cut}, controller {self.cluster.controller_id}"
@@ -74,9 +74,9 @@ class LastingCut(Nemesis):
 
 class ProgressCourse(Course):
     _cluster: WholeCluster
-    _nemesis: LastingCut
+    _nemesis: LastingPartition
 
-    def __init__(self, cluster: WholeCluster, nemesis: LastingCut) -> None:
+    def __init__(self, cluster: WholeCluster, nemesis: LastingPartition) -> None:
         super().__init__(cluster, nemesis)
         cluster.settings = SETTINGS
         self._topics = Topics("events", "payments", len(cluster.node_ids))

@@ -26,7 +26,7 @@ def a_cut_off_leader_keeps_its_transactions() -> Iterator[None]:
     unverified = RefusedError(ErrorCode.NETWORK_EXCEPTION, "the coordinator is not reachable")
 
     def check(replica: Replica, producer: object, verifications: dict[Replica, object]) -> None:
-        if replica in verifications and replica.is_cut_off:
+        if replica in verifications and replica.is_isolated:
             raise unverified
         real(replica, producer, verifications)
 

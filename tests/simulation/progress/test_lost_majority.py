@@ -64,7 +64,7 @@ async def read_at_the_survivor(cluster, lose):
     for node_id in 2, 3:
         lose(cluster, node_id)
     node = cluster.nodes()[1]
-    await cluster.until(lambda: all(replica.is_cut_off for replica in node.replicas()), "cut off", 10)
+    await cluster.until(lambda: all(replica.is_isolated for replica in node.replicas()), "cut off", 10)
     await cluster.run_for(5)
     await client.run(read_over_http(), "HTTP readers")
 
@@ -86,7 +86,9 @@ async def read_at_the_survivor(cluster, lose):
 
 
 @pytest.mark.parametrize(
-    "lose", [WholeCluster.kill, pytest.param(WholeCluster.cut_power, marks=pytest.mark.long)], ids=["kill", "power cut"]
+    "lose",
+    [WholeCluster.kill, pytest.param(WholeCluster.fail_power, marks=pytest.mark.long)],
+    ids=["kill", "power cut"],
 )
 def test_l6_without_a_majority_readers_get_every_record_and_do_not_spin(lose):
     with simulated_cluster(0, WholeCluster, nodes_count=3, voters_count=3) as cluster, EventLog(cluster).installed():

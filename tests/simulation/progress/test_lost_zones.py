@@ -48,7 +48,7 @@ async def lose_each_zone(cluster):
     for zone in cluster.rng.sample("abc", 3):
         lost = [node_id for node_id in ZONES if ZONES[node_id] == zone]
         for node_id in lost:
-            cluster.rng.choice([cluster.kill, cluster.cut_power])(node_id)
+            cluster.rng.choice([cluster.kill, cluster.fail_power])(node_id)
         written += [zone] * PARTITIONS
         assert sorted(written) == await client.run(write_and_read(lost[0] + 1, zone), "writer")
         await cluster.until(lambda zone=zone: are_all_in({*"abc"} - {zone}), "the repair", 90)

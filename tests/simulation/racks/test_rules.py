@@ -87,7 +87,7 @@ async def test_a_follower_that_is_dead_or_fenced_is_not_named(zones, ends):
         await zones.run_for(0.002)
         assert NEAR in zones.state.in_sync_replicas
     else:
-        cluster.cut_power(NEAR) if ends == "without power" else cluster.processes[NEAR].terminate()
+        cluster.fail_power(NEAR) if ends == "without power" else cluster.processes[NEAR].terminate()
         await zones.until(lambda: not zones.node(LEADER).image.brokers[NEAR].in_service)
     assert WRITTEN == await zones.fetch(LEADER, 0)
 

@@ -68,7 +68,7 @@ class CommittedReader(Consumer):
                 # The offsets are numbers of attempts, which may lie beyond the log's end. A cut moves those back (G4),
                 # also the cut after a doubtful crash, which has lost nothing (S29).
                 topic = self.cluster.watch.image.topic(LASTING_TOPIC)
-                if topic is None or not topic.cuts_of(0):
+                if topic is None or not topic.loss_epochs_of(0):
                     self._history.on_offset(group_id, found.committed_offset, at_least=at_least)
                 return True
         return False

@@ -122,7 +122,7 @@ class LostDecision(Scenario):
         self._client.run(self._client.end(attempt, commits=True), "commit")
         await cluster.run_for(0.1)
         self._client.die()
-        cluster.cut_power(self._coordinator)
+        cluster.fail_power(self._coordinator)
         for end in fetching:
             end.connection.break_off()
         await cluster.until(lambda: coordinator_of(cluster, NAME) != self._coordinator, "a new coordinator", 10)

@@ -20,7 +20,7 @@ def block_port(field: Battlefield, victim: Node, chance: random.Random, *, rejec
     return f"port of {listener} blocked {'inbound' if is_inbound else 'outbound'}"
 
 
-def cut_side_link(field: Battlefield, victim: Node, chance: random.Random, *, rejects: bool) -> str:
+def block_side_link(field: Battlefield, victim: Node, chance: random.Random, *, rejects: bool) -> str:
     """Cut the link between two nodes that are not the controller; the victim is one of them unless it is."""
     controller = field.cluster.quorum_leader(among=[node.node_id for node in field.nodes if node is not victim])
     others = [node for node in field.nodes if node is not controller]

@@ -2,8 +2,8 @@
 
 import shutil
 
-from broker.groups.cut_watch import FindCuts
-from broker.groups.cuts import Cut
+from broker.groups.log_loss_watch import FindCuts
+from broker.groups.log_losses import Cut
 from tests.broker.remote.sites import TIERED
 from tests.cli.copying.queues import acknowledge, acquire
 from tests.waiting import until
@@ -30,10 +30,10 @@ async def test_q2_g4_a_cut_is_found_in_the_store(site):
     shutil.move(backup, folder)
     (data / "recovery-point-offset-checkpoint").unlink()  # as the manual says
     await site.start_again()
-    await until(lambda: site.node.image.topic("t").cuts_of(0))
+    await until(lambda: site.node.image.topic("t").loss_epochs_of(0))
     await site.fill(7)
     await site.free()
 
-    (cut_epoch,) = site.node.image.topic("t").cuts_of(0)
+    (cut_epoch,) = site.node.image.topic("t").loss_epochs_of(0)
     assert [5] == await site.node.calls.call(1, FindCuts([Cut(topic.topic_id, 0, cut_epoch)]))
     assert [5] == [offset for offset, _ in await acquire(site, timeout=60_000, max_records=1)]

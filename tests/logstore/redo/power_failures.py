@@ -32,7 +32,7 @@ def lose_all_unsynced(storage):
     storage.crash(Random(0))
 
 
-def after_a_power_cut(count=3):
+def after_a_power_failure(count=3):
     """A disk whose logs have three records each, of which the last two are only in the ring."""
     storage, owner, logs = using_the_ring(count)
     write_round(owner, logs, b"second")

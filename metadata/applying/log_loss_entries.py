@@ -2,9 +2,10 @@
 
 A cut is a recovery, an unclean election, the take-over of a store, or a broker's report that its log has become
 shorter. The image names a cut by the first leader epoch after it. The image does not have the cut's offset, which is
-where that epoch begins in the leader's log, so the coordinators of groups ask the leader (`broker/groups/cuts.py`).
-Only a take-over can also replace records before that offset. It therefore notes a *fork*, which is the offset of the
-first replaced record. A record that was aborted in the log but is committed in the store counts as replaced.
+where that epoch begins in the leader's log, so the coordinators of groups ask the leader
+(`broker/groups/log_losses.py`). Only a take-over can also replace records before that offset. It therefore notes a
+*fork*, which is the offset of the first replaced record. A record that was aborted in the log but is committed in the
+store counts as replaced.
 
 Each cut is also a `Loss` in the image for a day, so that health reports it even if no node has the lost records (H1).
 """
@@ -29,14 +30,16 @@ A coordinator deals with a cut within seconds, so earlier cuts matter only if th
 """
 
 
-def with_cuts(image: Image, topic: Topic, partitions: Collection[int]) -> Topic:
+def with_log_losses(image: Image, topic: Topic, partitions: Collection[int]) -> Topic:
     """Return the topic with a cut before the present leader epoch of each of these partitions.
 
     Before metadata version 5 the topic stays unchanged, because some nodes might not be able to read the cuts.
     """
     if not partitions or image.cluster_metadata_version < METADATA_V5:
         return topic
-    added = {index: (*topic.cuts_of(index), topic.partitions[index].leader_epoch)[-CUTS_KEPT:] for index in partitions}
+    added = {
+        index: (*topic.loss_epochs_of(index), topic.partitions[index].leader_epoch)[-CUTS_KEPT:] for index in partitions
+    }
     return structs.replace(topic, cut_epochs={**(topic.cut_epochs or {}), **added})
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from api.http.settings import HttpSettings
 from broker.shares.leader import ShareLeader
-from broker.shares.state_writer import CUT_WAIT_S
+from broker.shares.state_writer import BLOCKED_LINKS_WAIT_S
 from kraft_log import AsyncClient
 from metadata.requests import CreateTopicRequest
 from tests.progress.http_clients import CLUSTER, LONG_POLL_MS
@@ -18,7 +18,7 @@ from tests.progress.standstills import PROGRESS_WITHIN_S
 from tests.simulation.clients import Client
 from tests.simulation.cluster import simulated_cluster
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.partial_cuts import BlockedPort
+from tests.simulation.partial_partitions import BlockedPort
 from tests.simulation.process import http_port_of, port_of
 from tests.simulation.progress.course import SETTINGS
 from tests.simulation.run import EventLog
@@ -80,7 +80,7 @@ def simulate(scenario, *, replicas):
 async def cut_link_to_coordinator(cluster, *, rejects):
     cluster.network.block_port(VICTIM_ID, port_of(COORDINATOR_ID), rejects=rejects)
     cluster.network.block_port(COORDINATOR_ID, port_of(VICTIM_ID), rejects=rejects)
-    await cluster.until(lambda: cluster.nodes()[VICTIM_ID].has_cut_links, "the victim is found at fault", 15)
+    await cluster.until(lambda: cluster.nodes()[VICTIM_ID].has_blocked_links, "the victim is found at fault", 15)
 
 
 @pytest.mark.long
@@ -135,4 +135,4 @@ def test_a_node_with_a_cut_link_waits_for_a_slow_leader_that_it_reaches(monkeypa
 
 def test_the_wait_for_a_write_outlasts_the_retries_of_a_request():
     """A retry of a release that was applied already would get 40909."""
-    assert HttpSettings().leader_wait_s < CUT_WAIT_S
+    assert HttpSettings().leader_wait_s < BLOCKED_LINKS_WAIT_S

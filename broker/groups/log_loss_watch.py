@@ -1,4 +1,4 @@
-"""Moves the commits of this broker's groups back after a log was cut (G4). This is the driver of `cuts.py`.
+"""Moves the commits of this broker's groups back after a log was cut (G4). This is the driver of `log_losses.py`.
 
 The watch sleeps until a coordinator has an outdated commit. Then it asks the partition's leader for the offset of the
 cut, and has the coordinator move the commit. It repeats the question until a leader answers. Each move is logged, and
@@ -18,7 +18,7 @@ from msgspec import structs
 from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
-from broker.groups.cuts import Cut, Move
+from broker.groups.log_losses import LogLoss, Move
 from broker.replication.epoch_search import find_epoch_end
 from broker.steps import Pace, gather
 from metadata.broker_reports import MOVED_NAMED_MAX, MovedGroup
@@ -50,10 +50,10 @@ class FindCuts(BrokerCall[list[int | None]], frozen=True):
     The answer has None for a cut whose partition the broker does not lead.
     """
 
-    cuts: list[Cut]
+    cuts: list[LogLoss]
 
 
-class CutWatch:
+class LogLossWatch:
     """Checks the outdated commits of this broker's coordinators, and answers `FindCuts` for the logs that it leads."""
 
     def __init__(self, node: NodeContext, groups: GroupHost, calls: BrokerCalls) -> None:
@@ -63,7 +63,7 @@ class CutWatch:
         self._is_due = asyncio.Event()
         self._moved: dict[str, tuple[MovedGroup, float]] = {}
         """For each group whose commits were moved back: its report for health, and the time of the last move."""
-        groups.on_cut_due, groups.on_move = self._is_due.set, self._on_move
+        groups.on_loss_due, groups.on_move = self._is_due.set, self._on_move
         calls.incoming.serve(FindCuts, self._find_cuts)
 
     async def run(self) -> None:
@@ -87,7 +87,7 @@ class CutWatch:
         """
         pace, cuts = Pace(), shard.offsets.cuts
         topics, cuts.due_topics = cuts.due_topics, {}
-        outdated: dict[str, dict[Cut, None]] = {}
+        outdated: dict[str, dict[LogLoss, None]] = {}
         for topic in topics:
             for group_id in shard.offsets.groups_of(topic):
                 for cut in shard.offsets.outdated(group_id, [topic]).values():
@@ -105,9 +105,9 @@ class CutWatch:
                 shard.execute(partial(_move_to_cuts, group_id, cut_offsets))
             await pace.pause_if_due()
 
-    async def _ask_leaders(self, cuts: Iterable[Cut]) -> dict[Cut, int]:
+    async def _ask_leaders(self, cuts: Iterable[LogLoss]) -> dict[LogLoss, int]:
         """Ask the partitions' leaders for the offsets of these cuts. The result lacks the cuts that got no answer."""
-        image, by_leader, cut_offsets = self._node.image, dict[int, list[Cut]](), dict[Cut, int]()
+        image, by_leader, cut_offsets = self._node.image, dict[int, list[LogLoss]](), dict[LogLoss, int]()
         for cut in cuts:
             topic = image.topics.get(cut.topic_id)
             if topic is not None and (leader := image.leader_of(topic, cut.partition)) is not None:
@@ -133,7 +133,7 @@ class CutWatch:
                     await pace.pause_if_due()
         return offsets + [None] * (len(call.cuts) - len(offsets))
 
-    async def _offset_of(self, cut: Cut) -> int | None:
+    async def _offset_of(self, cut: LogLoss) -> int | None:
         """Return the offset of the cut in this broker's log, or None if this broker can't answer as the leader.
 
         From that offset on, the log has only records that no group had read before the cut.
@@ -171,5 +171,5 @@ class CutWatch:
         return tuple(report for report, _ in islice(self._moved.values(), MOVED_NAMED_MAX))
 
 
-def _move_to_cuts(group_id: str, cut_offsets: dict[Cut, int], core: GroupCoordinator, now: Now) -> None:
-    core.move_to_cuts(group_id, cut_offsets, now)
+def _move_to_cuts(group_id: str, cut_offsets: dict[LogLoss, int], core: GroupCoordinator, now: Now) -> None:
+    core.move_to_losses(group_id, cut_offsets, now)

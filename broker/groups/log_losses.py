@@ -1,13 +1,13 @@
 """Decides which commits are older than a cut of their partition's log, and how they move back (G4). Pure.
 
-A *cut* is an event in which a log may have lost committed records (`metadata/applying/cut_entries.py`). New records
-then get the offsets of the lost records, so a group whose commit lies beyond the cut would skip the new records. The
-log's end does not reveal such a commit, because the log may have grown again, and a client may commit beyond the end on
-purpose. So each commit stores the last cut that the coordinator knew when the commit was made.
+A *cut* is an event in which a log may have lost committed records (`metadata/applying/log_loss_entries.py`). New
+records then get the offsets of the lost records, so a group whose commit lies beyond the cut would skip the new
+records. The log's end does not reveal such a commit, because the log may have grown again, and a client may commit
+beyond the end on purpose. So each commit stores the last cut that the coordinator knew when the commit was made.
 
 A commit is *outdated* if the metadata has a later cut. The coordinator asks the partition's leader for the offset of
-that cut (`cut_watch.py`), and moves the commit back if it lies beyond that offset. The commit is then stored with the
-later cut, so that it moves only once.
+that cut (`log_loss_watch.py`), and moves the commit back if it lies beyond that offset. The commit is then stored with
+the later cut, so that it moves only once.
 """
 
 from collections import Counter
@@ -28,7 +28,7 @@ epoch for ever, whatever they have read.
 """
 
 
-class Cut(NamedTuple):
+class LogLoss(NamedTuple):
     """Names one event in which a partition's log may have lost committed records."""
 
     topic_id: UUID
@@ -46,12 +46,12 @@ class Move(NamedTuple):
     to_offset: int
 
 
-class Cuts:
+class LogLosses:
     """Finds the outdated commits of one coordinator. The driver sets the callbacks `on_due` and `on_move`."""
 
     def __init__(self, image: Callable[[], Image]) -> None:
         self._image = image
-        self._recent: dict[Cut, tuple[int, float]] = {}
+        self._recent: dict[LogLoss, tuple[int, float]] = {}
         """For each cut that was found lately: its offset, and the time at which `STALE_POSITIONS_MS` ends."""
         self.due_topics: dict[str, None] = {}
         """The topics in which some group may have an outdated commit, and which the driver must check."""
@@ -60,13 +60,13 @@ class Cuts:
         self.on_due: Callable[[], object] = lambda: None
         self.on_move: Callable[[Move], object] = lambda _: None
 
-    def first_after(self, partition: TopicPartition, leader_epoch: int) -> Cut | None:
+    def first_after(self, partition: TopicPartition, leader_epoch: int) -> LogLoss | None:
         """Return the partition's first cut after this leader epoch, if there is one."""
         topic = self._image().topic(partition.topic)
         if topic is not None:
-            for cut_epoch in topic.cuts_of(partition.partition):
+            for cut_epoch in topic.loss_epochs_of(partition.partition):
                 if cut_epoch > leader_epoch:
-                    return Cut(topic.topic_id, partition.partition, cut_epoch)
+                    return LogLoss(topic.topic_id, partition.partition, cut_epoch)
         return None
 
     def has_any(self, partitions: Iterable[TopicPartition]) -> bool:
@@ -74,7 +74,7 @@ class Cuts:
         topics = map(self._image().topic, {one.topic for one in partitions})
         return any(topic is not None and topic.cut_epochs for topic in topics)
 
-    def outdating(self, partition: TopicPartition, committed: CommittedOffset | None) -> Cut | None:
+    def outdating(self, partition: TopicPartition, committed: CommittedOffset | None) -> LogLoss | None:
         """Return the cut that makes this commit outdated, if there is one."""
         return None if committed is None else self.first_after(partition, committed.cut_epoch)
 
@@ -103,7 +103,7 @@ class Cuts:
         recent cut, the offset is also moved back to that cut.
         """
         topic = self._image().topic(partition.topic)
-        if topic is None or not (cut_epochs := topic.cuts_of(partition.partition)):
+        if topic is None or not (cut_epochs := topic.loss_epochs_of(partition.partition)):
             return new
         if old is not None and old.cut_epoch < cut_epochs[-1]:
             # The consumers have not given up their positions yet, so the new commit is as outdated as the old one.
@@ -122,7 +122,7 @@ class Cuts:
                 return self.at_most(cut_offset, group_id, partition, new)
         return new
 
-    def learn(self, cut_offsets: dict[Cut, int], now: Now) -> None:
+    def learn(self, cut_offsets: dict[LogLoss, int], now: Now) -> None:
         """Remember the offsets of these cuts for `STALE_POSITIONS_MS`, so that `dated` can move late commits back."""
         recent = {cut: known for cut, known in self._recent.items() if now.monotonic_ms < known[1]}
         until_ms = now.monotonic_ms + STALE_POSITIONS_MS

@@ -63,14 +63,14 @@ def cluster_on(disk: Ext4, nodes: int, *settings: str) -> Iterator[Cluster]:
             raise
 
 
-def cut_power(disk: Ext4, cluster: Cluster) -> None:
+def fail_power(disk: Ext4, cluster: Cluster) -> None:
     nodes = list(cluster.nodes.values())
     for node in nodes:
         node.signal(signal.SIGKILL)
     for node in nodes:
         node.kill()
     logs = {node: node.log_file.read_bytes() for node in nodes}
-    disk.cut_power()
+    disk.fail_power()
     for node, log in logs.items():
         node.log_file.write_bytes(log)  # the checker needs all of it
 
@@ -93,7 +93,7 @@ def test_cuts_after_removals_and_amid_transactions_lose_nothing(disk: Ext4, chan
                 lambda: all(redo_logs.has_copy(node, "idempotently") for node in cluster.nodes.values()), "rings"
             )
             check = scene(cluster, scene.__name__)
-            cut_power(disk, cluster)
+            fail_power(disk, cluster)
             cluster.restart_dead()
             started_s = time.monotonic()
             check()
@@ -118,7 +118,7 @@ def count_lost(disk: Ext4, cluster: Cluster, topic: str) -> int:
             return redo_logs.has_copy(node, sent.values[0])
 
         wait_until(is_in_redo_log, "the redo log is in use", timeout_s=120)
-    cut_power(disk, cluster)
+    fail_power(disk, cluster)
     cluster.restart_dead()
     cluster.wait_well(topic, 1)
     finals = []

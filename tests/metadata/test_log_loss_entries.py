@@ -6,7 +6,7 @@ from msgspec import UNSET
 from broker.health.cluster_health import PartitionSurvey, early_end_reasons, health_of
 from broker.health.trouble_reasons import NodeView, loss_notices
 from metadata.answers import Refused
-from metadata.applying.cut_entries import with_loss
+from metadata.applying.log_loss_entries import with_loss
 from metadata.codec import encode_snapshot
 from metadata.commands import ForgetLosses, Recover, RecoveredTopic, SetMetadataVersion
 from metadata.deciding.keeper import LOSS_NOTICE_MS, RedundancyKeeper
@@ -161,4 +161,4 @@ def test_g4_a_power_loss_with_relaxed_flush_is_a_cut_in_whatever_order_the_broke
         world.beat(broker_id)
     world.settle()
     assert -1 != world.leaders("pay")[0]
-    assert world.image.topic("pay").cuts_of(0)
+    assert world.image.topic("pay").loss_epochs_of(0)

@@ -3,7 +3,7 @@
 import pytest
 from msgspec import UNSET, structs
 
-from broker.groups.cuts import STALE_POSITIONS_MS, Cut, Move
+from broker.groups.log_losses import STALE_POSITIONS_MS, LogLoss, Move
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.records import offset_record, read_record
 from broker.producer import Producer
@@ -25,10 +25,10 @@ def answer(group: Conversation, cut_offsets: dict[int, int]) -> list[Move]:
     """Do what the driver does with the leader's offsets of cuts, which are given by their leader epoch."""
     moves, cuts = [], group.core.offsets.cuts
     cuts.on_move = moves.append
-    known = {Cut(group.image.topic_ids["t"], 0, epoch): offset for epoch, offset in cut_offsets.items()}
+    known = {LogLoss(group.image.topic_ids["t"], 0, epoch): offset for epoch, offset in cut_offsets.items()}
     cuts.learn(known, group.now)
     for _ in known:
-        group.core.move_to_cuts("g", known, group.now)
+        group.core.move_to_losses("g", known, group.now)
         group.carry_out()
     return moves
 

@@ -37,7 +37,7 @@ async def test_a_cancel_holds_its_schedule_until_it_is_committed_even_during_a_c
     with patch.object(ScheduleShard, "_advance"):  # no write takes effect
         cancelling = asyncio.create_task(site.cancel("c"))
         await until(lambda: shard._pending)
-        with patch.object(Replica, "is_cut_off", new=True):
+        with patch.object(Replica, "is_isolated", new=True):
             site.node.coordinators.send_waiting_on()
         await asyncio.sleep(0)
         assert timetable.held

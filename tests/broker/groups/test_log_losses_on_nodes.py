@@ -9,7 +9,7 @@ import confluent_kafka
 import pytest
 
 from api.http.settings import HttpSettings
-from broker.groups.cuts import Cuts
+from broker.groups.log_losses import LogLosses
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition, first_error
 from broker.node import Node
 from broker.now_or_later import result_of
@@ -41,7 +41,7 @@ async def starting_offset(node: Node, group_id: str) -> int:
 @pytest.mark.parametrize("event", ["restored folder", "restart", "planted bug"])
 async def test_g4_a_restored_folder_moves_commits_and_a_restart_does_not(tmp_path: Path, monkeypatch, event):
     if event == "planted bug":
-        monkeypatch.setattr(Cuts, "first_after", lambda *_: None)
+        monkeypatch.setattr(LogLosses, "first_after", lambda *_: None)
     cluster, backup = RealCluster(tmp_path, 1, GROUPS), tmp_path / "backup"
     async with cluster.running() as node:
         topic_id = await create(await ready(node), "t")

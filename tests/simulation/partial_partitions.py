@@ -43,7 +43,7 @@ class BlockedPort(NamedTuple):
         return [(self.node_id, port_of_node(other)) for other in others]
 
 
-class CutLinks(NamedTuple):
+class BlockedLinks(NamedTuple):
     """All ports are blocked between one node and some other nodes, in both directions."""
 
     node_id: int
@@ -87,17 +87,17 @@ class OnlyQuorum(NamedTuple):
         return [BlockedPort(self.node_id, port, is_inbound, self.rejects) for port, is_inbound in ways]
 
 
-PartialCut = BlockedPort | CutLinks | OnlyQuorum
+PartialPartition = BlockedPort | BlockedLinks | OnlyQuorum
 
 
 def draw_blocked_port(cluster: "SimulatedCluster", rng: Random, ports: tuple[str, ...] = ("kafka",)) -> BlockedPort:
     return BlockedPort(rng.choice(cluster.node_ids), rng.choice(ports), rng.random() < 0.5, rng.random() < 0.5)
 
 
-def draw_link_beside(controller_id: int | None, cluster: "SimulatedCluster", rng: Random) -> CutLinks | None:
+def draw_link_beside(controller_id: int | None, cluster: "SimulatedCluster", rng: Random) -> BlockedLinks | None:
     """Draw the link between two nodes of which neither is the controller; None if the cluster is too small."""
     others = [node_id for node_id in cluster.node_ids if node_id != controller_id]
     if len(others) < 2:
         return None
     node_id, other_id = rng.sample(others, 2)
-    return CutLinks(node_id, (other_id,), rng.random() < 0.5)
+    return BlockedLinks(node_id, (other_id,), rng.random() < 0.5)
