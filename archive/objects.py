@@ -86,7 +86,7 @@ class ObjectHead(Struct, frozen=True, kw_only=True):
         )
 
 
-class StoredObject(NamedTuple):
+class ArchiveObject(NamedTuple):
     """An object in memory. `data` is its whole file, whose first `head_bytes` bytes are the encoded `head`."""
 
     head: ObjectHead
@@ -106,7 +106,7 @@ def build_object(
     base_offset: int,
     end_offset: int,
     aborts: Iterable[tuple[int, int, int]],
-) -> StoredObject:
+) -> ArchiveObject:
     """Build the object for the offsets [base_offset, end_offset) from pieces of a log.
 
     Each of the `parts` has whole batches whose CRCs were checked. `aborts` are as `PartitionLog.aborted_ranges` returns
@@ -148,7 +148,7 @@ def build_object(
         aborts=tuple(Abort(*abort) for abort in aborts),
     )
     frame = encode_frame(_KIND, head)
-    return StoredObject(head, len(frame), b"".join((frame, *parts)))
+    return ArchiveObject(head, len(frame), b"".join((frame, *parts)))
 
 
 def decode_head(data: Buffer, *, place: str) -> ObjectHead:
@@ -156,9 +156,9 @@ def decode_head(data: Buffer, *, place: str) -> ObjectHead:
     return decode_frame(_KIND, ObjectHead, data, place=place)[0]
 
 
-def decode_object(data: Buffer, *, place: str) -> StoredObject:
+def decode_object(data: Buffer, *, place: str) -> ArchiveObject:
     """Decode an object's whole file and check all its CRCs. Raises DamagedFileError or NewerFormatError."""
-    stored = StoredObject(*decode_frame(_KIND, ObjectHead, data, place=place), data)
+    stored = ArchiveObject(*decode_frame(_KIND, ObjectHead, data, place=place), data)
     check_blocks(stored.head.blocks, stored.batches, place=place)
     return stored
 

@@ -14,7 +14,7 @@ from archive import manifests
 from archive.frames import damaged_file, decode_frame, encode_frame
 from archive.manifests import Entry, Manifest, Page, entries_from, is_gapless, page_entry
 from archive.names import FileKind, Writer, partition_prefix
-from archive.objects import Block, ObjectHead, StoredObject, check_blocks, decode_head, decode_object
+from archive.objects import ArchiveObject, Block, ObjectHead, check_blocks, decode_head, decode_object
 from archive.store import Store, missing_file, truncated_file
 
 _MANIFEST: Final = b"KRmf"
@@ -52,7 +52,7 @@ class PartitionFiles:
         for entry in entries_from(manifest.objects, offset):
             yield entry
 
-    async def read_object(self, entry: Entry) -> StoredObject:
+    async def read_object(self, entry: Entry) -> ArchiveObject:
         """Download a whole object with one request, and check its CRCs."""
         data = await self.store.read(self.prefix + entry.name)
         if len(data) < entry.head_bytes + entry.size_bytes:
@@ -124,7 +124,7 @@ class PartitionFiles:
             topic_id=self.topic_id, partition=self.partition, number=number, start_offset=offset, end_offset=offset
         )
 
-    async def append(self, draft: Manifest, stored: StoredObject, writer: Writer, *, now_ms: int = 0) -> Manifest:
+    async def append(self, draft: Manifest, stored: ArchiveObject, writer: Writer, *, now_ms: int = 0) -> Manifest:
         """Write an object that begins at the draft's end, and return the draft with that object.
 
         If the object fills a page, the page is written too.

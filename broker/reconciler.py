@@ -32,7 +32,7 @@ from broker.replication.divergence import last_record_epoch
 from broker.replication.fetchers import Fetchers
 from broker.replication.log_comparison import Key, LogComparisons, batch_at
 from broker.replication.replica import Replica
-from broker.replication.stored_records import is_overruled
+from broker.replication.tiered_records import is_overruled
 from kraft.quorum import MetadataQuorum
 from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
@@ -435,7 +435,7 @@ class Reconciler:
         stored = self._image.remote.partition(*replica.key)
         try:
             if is_overruled(replica.log, self._image.remote):
-                replica.start_at_stored_end(stored.next_offset, start_offset=stored.start_offset)
+                replica.start_at_uploaded_end(stored.next_offset, start_offset=stored.start_offset)
             replica.log.limit_basis()
         except (OSError, RefusedError) as error:
             replica.abandon()

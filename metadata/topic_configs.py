@@ -254,7 +254,7 @@ _CONFIGS: Final = (
     _topic_flag("remote.log.delete.on.disable",
                 "Allow `remote.storage.enable=false`, which deletes the topic's records in remote storage.",
                 metadata_version=1),
-    # Every release accepts `false`. `metadata/deciding/stored_topics.py` checks the version that `true` needs.
+    # Every release accepts `false`. `metadata/deciding/tiered_topics.py` checks the version that `true` needs.
     _topic_flag("remote.storage.enable",
                 "Make this a tiered topic, whose records are uploaded to remote storage. A new topic gets the value of "
                 "`log.remote.storage.enable`.",

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from archive.objects import StoredObject, build_object
+from archive.objects import ArchiveObject, build_object
 from broker.steps import STEP_BYTES
 from wire.record_batch import Buffer, RecordBatch, iterate_batches
 
@@ -26,7 +26,7 @@ class LastBatch(NamedTuple):
 
 
 class NextObject(NamedTuple):
-    stored: StoredObject
+    stored: ArchiveObject
     """The object that continues the copy. It covers no offsets if the copy is up to date."""
     log_start_offset: int
     last_stable_offset: int
@@ -90,7 +90,7 @@ async def read_next_object(
 
 async def _ends_with(replica: Replica, end_offset: int, last: LastBatch) -> bool:
     # `kraft backup` and `kraft restore` import this module for its types, and would load all of `logstore` with it.
-    from broker.replication.stored_records import CopyEnd, is_same_batch  # noqa: PLC0415 - see above
+    from broker.replication.tiered_records import CopyEnd, is_same_batch  # noqa: PLC0415 - see above
 
     batch = next(iterate_batches((await replica.fetch(end_offset - 1, max_bytes=1)).slice.data), None)
     return batch is not None and is_same_batch(batch, CopyEnd(end_offset, *last))

@@ -22,11 +22,11 @@ from broker import steps
 from broker.errors import StoreConflictError
 from broker.peer_questions import IdentifyBatch, LeaderBatch, ask
 from broker.remote.context import COMMIT_TIMEOUT_S, RemoteContext
-from broker.replication.stored_records import CopyEnd, is_as_written, is_same_batch
+from broker.replication.tiered_records import CopyEnd, is_as_written, is_same_batch
 from kraft.errors import QuorumError
 from metadata.image import EPOCH_STEP, METADATA_V5
 from metadata.remote.remote_changes import AdoptPartitions
-from metadata.remote.remote_state import UNKNOWN_CRC, UNKNOWN_NEWEST_MS, StoredPartition
+from metadata.remote.remote_state import UNKNOWN_CRC, UNKNOWN_NEWEST_MS, UploadedPartition
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import RecordBatch, iterate_batches
 
@@ -35,7 +35,7 @@ PARTITIONS_AT_ONCE: Final = 4
 
 
 class _Adopted(NamedTuple):
-    stored: StoredPartition
+    stored: UploadedPartition
     last_crc: int
     replaces: bool = False
     """Whether the adopted copy replaces the copy that the metadata names, even if that copy reaches further."""
@@ -103,9 +103,9 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
     return _Adopted(stored, last_crc, replaces, fork_offset)
 
 
-def _as_stored(topic: TopicCopy, partition: int, copy: PartitionCopy, *, has_log: bool) -> StoredPartition:
+def _as_stored(topic: TopicCopy, partition: int, copy: PartitionCopy, *, has_log: bool) -> UploadedPartition:
     named = None if copy.manifest is None else parse_key(partition_prefix(topic.topic_id, partition) + copy.manifest)
-    return StoredPartition(
+    return UploadedPartition(
         number=0 if named is None else named.number,
         manifest=copy.manifest,
         start_offset=copy.start_offset,
@@ -243,7 +243,7 @@ async def _ask_leader(
         ) from None
 
 
-async def _is_outdated(files: PartitionFiles, topic: TopicCopy, own: StoredPartition, adopted: Manifest) -> bool:
+async def _is_outdated(files: PartitionFiles, topic: TopicCopy, own: UploadedPartition, adopted: Manifest) -> bool:
     """Return whether the manifest that the metadata names is lost, or has another history than `adopted`.
 
     Raises StoreConflictError if records of that other history have left the disks, because the take-over could not set

@@ -43,14 +43,14 @@ from broker.remote.context import Key, RemoteContext
 from broker.remote.leaders import Leaders
 from broker.remote.losses import Losses
 from broker.remote.ownership import Ownership
-from broker.remote.stored_schedules import ScheduleCopy
 from broker.remote.sweep import Listing, Sweep
+from broker.remote.uploaded_schedules import ScheduleCopy
 from broker.steps import collect
 from kraft.errors import QuorumError
 from metadata.image import METADATA_V5, Image
 from metadata.remote.remote_changes import AnnounceCheckpoint, ConfirmCheckpoint, EndSweeps
 from metadata.remote.remote_state import CheckpointToken
-from metadata.remote.topic_rules import COPY_DISABLE, TAKE_OVER_MARK, is_stored
+from metadata.remote.topic_rules import COPY_DISABLE, TAKE_OVER_MARK, has_remote_storage
 from runtime.background.backoff import pause_after_s, wait_for_event
 from runtime.background.tasks import Tasks
 from schemas.copies import RegistryCopy
@@ -394,7 +394,7 @@ def _with_records(copy: TopicCopy, image: Image, tails: Tails) -> TopicCopy:
     if copy.mirror_source.startswith(TAKE_OVER_MARK):
         # A take-over copies all records before the cluster owns the store, so this topic is whole and only read-only.
         copy = replace(copy, gaps=(), stale_partitions=(), mirror_source="")
-    if not is_stored(topic.configs):
+    if not has_remote_storage(topic.configs):
         return replace(copy, has_records=False, gaps=(), stale_partitions=())
     partitions = []
     for index, state in enumerate(topic.partitions):

@@ -12,7 +12,7 @@ from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
 from metadata.image import Image
 from metadata.remote.remote_changes import RemoteChange
-from metadata.remote.remote_state import StoredPartition
+from metadata.remote.remote_state import UploadedPartition
 from metadata.requests import ChangeRemoteRequest
 
 COMMIT_TIMEOUT_S: Final = 10.0
@@ -37,7 +37,7 @@ class RemoteContext:
     def now_s(self) -> float:
         return self.node.loop.time()
 
-    def stored(self, key: Key) -> StoredPartition:
+    def stored(self, key: Key) -> UploadedPartition:
         return self.node.image.remote.partition(*key)
 
     async def commit(self, change: RemoteChange, *, timeout_s: float = COMMIT_TIMEOUT_S) -> None:

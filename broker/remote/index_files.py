@@ -16,7 +16,7 @@ from archive.partition_files import PartitionFiles
 from archive.store import StoreError
 from broker.remote.context import Key
 from broker.remote.ownership import Ownership
-from metadata.remote.remote_state import StoredPartition
+from metadata.remote.remote_state import UploadedPartition
 from runtime.background.tasks import Tasks
 
 CACHE_BYTES: Final = 8 << 20
@@ -48,7 +48,7 @@ class IndexFiles:
     def files(self, key: Key) -> PartitionFiles:
         return PartitionFiles(self._ownership.store, *key)
 
-    async def manifest(self, key: Key, stored: StoredPartition) -> Manifest:
+    async def manifest(self, key: Key, stored: UploadedPartition) -> Manifest:
         """Return the manifest that `stored` names, which must not be None.
 
         If it is lost, rebuild it from the objects.

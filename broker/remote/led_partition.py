@@ -7,10 +7,10 @@ from typing import NamedTuple
 from archive.manifests import Entry
 from broker.remote.context import RemoteContext
 from broker.replication.replica import Replica
-from broker.replication.stored_records import CopyEnd, continues, stored_end
+from broker.replication.tiered_records import CopyEnd, continues, uploaded_end
 from logstore.partition_log import PartitionLog
 from logstore.tiered_log import bytes_from, position_of
-from metadata.remote.remote_state import StoredPartition
+from metadata.remote.remote_state import UploadedPartition
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -64,7 +64,7 @@ class LedPartition:
         return self.replica.log
 
     @property
-    def stored(self) -> StoredPartition:
+    def stored(self) -> UploadedPartition:
         return self.context.stored(self.replica.key)
 
     @property
@@ -94,7 +94,7 @@ class LedPartition:
         Raises KAFKA_STORAGE_ERROR. The comparison reads a batch and is needed every second. So a positive answer is
         cached until the copy's end or the log's generation changes.
         """
-        compared = stored_end(self.context.image.remote, self.log), self.log.generation
+        compared = uploaded_end(self.context.image.remote, self.log), self.log.generation
         if self._continued != compared and continues(self.log, compared[0]):
             self._continued = compared
         return self._continued == compared

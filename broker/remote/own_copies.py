@@ -23,7 +23,7 @@ from broker.remote.context import Key, RemoteContext
 from broker.remote.uploads import with_crc
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.remote.remote_changes import NewManifest, StorePartitions
-from metadata.remote.remote_state import StoredPartition
+from metadata.remote.remote_state import UploadedPartition
 from wire.errors import ErrorCode, RefusedError
 
 PARTITIONS_AT_ONCE: Final = 16
@@ -120,7 +120,7 @@ async def _repair(context: RemoteContext, store: Store, key: Key, other_name: st
     return with_crc(change, draft.last_crc, image)
 
 
-async def _own_part(files: PartitionFiles, name: str, own: StoredPartition) -> Manifest | None:
+async def _own_part(files: PartitionFiles, name: str, own: UploadedPartition) -> Manifest | None:
     """Return the other owner's manifest `name`, cut back to the objects that this cluster had stored.
 
     Return None if that manifest does not begin with this cluster's objects. In that case, either no object ends where

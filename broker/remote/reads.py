@@ -24,10 +24,10 @@ from broker.remote import chunks
 from broker.remote.chunks import Chunk, ChunkCache, Source, cost_of, is_small
 from broker.remote.context import Key, RemoteContext
 from broker.remote.index_files import IndexFiles
-from broker.replication.stored_records import StoredRead, StoredSlice
+from broker.replication.tiered_records import TieredRead, TieredSlice
 from logstore.log_answers import LogSlice
 from logstore.partition_log import PartitionLog
-from metadata.remote.remote_state import StoredPartition
+from metadata.remote.remote_state import UploadedPartition
 from runtime.background.tasks import Tasks
 from wire.record_batch import Buffer
 
@@ -56,7 +56,7 @@ class _Download:
     failure: str | None = field(default=None, init=False)
 
 
-def gap_reason(log: PartitionLog, stored: StoredPartition) -> str:
+def gap_reason(log: PartitionLog, stored: UploadedPartition) -> str:
     """Return the message for the offsets between the end of the known copy and the start of the log.
 
     It does not advise a trim, because the store may still have these records if the metadata is older than the store.
@@ -77,7 +77,7 @@ def trim_command(log: PartitionLog, offset: int) -> str:
     return f"`kraft topic trim {arguments}`"
 
 
-class StoredReads:
+class TieredReads:
     def __init__(self, context: RemoteContext, index: IndexFiles, tasks: Tasks) -> None:
         self.cache = ChunkCache()
         self.downloaded_bytes = self.failures = 0
@@ -93,7 +93,7 @@ class StoredReads:
             return None
         return self._trouble[0]
 
-    def read(self, wanted: StoredRead) -> StoredSlice:
+    def read(self, wanted: TieredRead) -> TieredSlice:
         """Return the wanted batches from the cache, or start their download and return an empty slice.
 
         Raises StoreUnavailableError if that download has just failed.
@@ -103,15 +103,15 @@ class StoredReads:
         while offset < log.log_start_offset:
             if (chunk := self.cache.find(source, offset)) is None:
                 self._ask_for(source, offset, wanted)
-                return StoredSlice(LogSlice(b"", wanted.offset, wanted.offset))
+                return TieredSlice(LogSlice(b"", wanted.offset, wanted.offset))
             if chunk.ends and offset < chunk.ends[-1]:
                 return self._slice(chunk, offset, wanted)
             # The rest of this chunk has no records, so go on with the next chunk.
             self.cache.on_read(chunk, is_finished=True)
             offset = chunk.end_offset
-        return StoredSlice(LogSlice(b"", offset, offset))
+        return TieredSlice(LogSlice(b"", offset, offset))
 
-    def _slice(self, first: Chunk, offset: int, wanted: StoredRead) -> StoredSlice:
+    def _slice(self, first: Chunk, offset: int, wanted: TieredRead) -> TieredSlice:
         """Return the batches from `offset` on, out of the chunk `first` and the next cached chunks of its object."""
         parts: list[memoryview] = []
         aborts: dict[tuple[int, int], None] = {}
@@ -138,12 +138,12 @@ class StoredReads:
             self._read_ahead(chunk, wanted)
             chunk = self.cache.find(chunk.source, offset) if offset < first.object_end_offset else None
         if not parts:
-            return StoredSlice(LogSlice(b"", wanted.offset, wanted.offset))
+            return TieredSlice(LogSlice(b"", wanted.offset, wanted.offset))
         # Copy the batches, because a view would keep its whole chunk in memory while a slow client reads a part of it.
         batches = b"".join(parts)
-        return StoredSlice(LogSlice(batches, int.from_bytes(batches[:8], "big"), offset), tuple(aborts))
+        return TieredSlice(LogSlice(batches, int.from_bytes(batches[:8], "big"), offset), tuple(aborts))
 
-    def _ask_for(self, source: Source, offset: int, wanted: StoredRead) -> None:
+    def _ask_for(self, source: Source, offset: int, wanted: TieredRead) -> None:
         download = self._downloads.get((source, offset))
         if download is None and len(self._downloads) < DOWNLOADS_MAX:
             download = self._start(source, offset, _Download(wanted.log, wanted.on_download, 1))
@@ -166,7 +166,7 @@ class StoredReads:
             since_ms=node.clock.monotonic_ms(),
         )
 
-    def _read_ahead(self, chunk: Chunk, wanted: StoredRead) -> None:
+    def _read_ahead(self, chunk: Chunk, wanted: TieredRead) -> None:
         """Start the downloads of the chunks that follow `chunk`.
 
         Read-ahead stops when half of the budget is taken, so that it delays no reader that waits.

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from metadata.image import EPOCH_STEP
 from metadata.remote.remote_changes import NewStart, StorePartitions
-from metadata.remote.topic_rules import is_stored
+from metadata.remote.topic_rules import has_remote_storage
 
 if TYPE_CHECKING:
     from uuid import UUID
@@ -14,17 +14,17 @@ if TYPE_CHECKING:
     from broker.remote.context import RemoteContext
     from broker.remote.service import StoreService
     from broker.replication.replica import Replica
-    from broker.replication.stored_records import StoredRead, StoredSlice
+    from broker.replication.tiered_records import TieredRead, TieredSlice
     from logstore.log_answers import TimestampOffset
     from logstore.partition_log import PartitionLog
     from metadata.broker_reports import StoreReport
     from metadata.delta import Delta
     from metadata.image import Image
-    from metadata.remote.remote_state import StoredPartition
+    from metadata.remote.remote_state import UploadedPartition
 
 
 class RemoteStorage:
-    """Implements `StoredRecords`, through which replicas reach their records in the store. Used on the node's loop."""
+    """Implements `TieredRecords`, through which replicas reach their records in the store. Used on the node's loop."""
 
     def __init__(self, context: RemoteContext) -> None:
         self.stored_topics: set[UUID] = set()
@@ -47,7 +47,7 @@ class RemoteStorage:
     def on_image_change(self, image: Image, delta: Delta) -> None:
         self.stored_topics -= delta.deleted_topics.keys() | delta.changed_configs
         for topic_id in delta.created_topics | delta.changed_configs:
-            if is_stored(image.topics[topic_id].configs):
+            if has_remote_storage(image.topics[topic_id].configs):
                 self.stored_topics.add(topic_id)
         if self._service is not None or self.is_used:
             self.service.on_image_change(image, delta)
@@ -78,7 +78,7 @@ class RemoteStorage:
 
     # ---- for replicas
 
-    def stored(self, log: PartitionLog) -> StoredPartition:
+    def stored(self, log: PartitionLog) -> UploadedPartition:
         return self._context.node.image.remote.partition(log.topic_id, log.partition)
 
     def may_have_forgotten(self, log: PartitionLog, leader_epoch: int) -> bool:
@@ -86,7 +86,7 @@ class RemoteStorage:
         may_be_recovered = leader_epoch >= EPOCH_STEP
         return may_be_recovered and bool(self._context.node.config.remote.url) and self.service.forgotten.watch(log)
 
-    def read(self, wanted: StoredRead) -> StoredSlice:
+    def read(self, wanted: TieredRead) -> TieredSlice:
         self.service.forgotten.check_readable(wanted.log)
         return self.service.reads.read(wanted)
 

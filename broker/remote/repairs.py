@@ -24,9 +24,9 @@ from broker.remote.index_files import IndexFiles
 from broker.remote.led_partition import LedPartition, Loss
 from broker.remote.reads import trim_command
 from broker.remote.uploads import Uploads, has_gap, needs_fresh_copy, storable_end
-from broker.replication.stored_records import CopyEnd, continues
+from broker.replication.tiered_records import CopyEnd, continues
 from metadata.remote.remote_changes import NewManifest
-from metadata.remote.remote_state import UNKNOWN_CRC, StoredPartition
+from metadata.remote.remote_state import UNKNOWN_CRC, UploadedPartition
 
 CHECK_AGAIN_S: Final = 10.0
 """The pause between checks of a partition with lost records, so that health notices a file that was put back."""
@@ -102,7 +102,7 @@ class Repairs:
         return await self._write_manifest(led, files, stored, mended)
 
     async def _entries(
-        self, led: LedPartition, files: PartitionFiles, stored: StoredPartition
+        self, led: LedPartition, files: PartitionFiles, stored: UploadedPartition
     ) -> tuple[list[Entry], StoreError | None]:
         """Return the entries of the copy's objects, and the error of a lost manifest or page, if there is one.
 
@@ -136,7 +136,7 @@ class Repairs:
         )
         return [*before, *entries, *after], index_error
 
-    async def _copy_afresh(self, led: LedPartition, stored: StoredPartition, error: StoreError) -> NewManifest | None:
+    async def _copy_afresh(self, led: LedPartition, stored: UploadedPartition, error: StoreError) -> NewManifest | None:
         """Replace the damaged copy of a compacted log by a new copy of the whole log, which the disk has.
 
         Uploading only the lost part would mix two states of the log's compaction.
@@ -148,7 +148,7 @@ class Repairs:
         return await self._uploads.next_manifest(led)
 
     async def _upload_again(
-        self, led: LedPartition, files: PartitionFiles, lost: Entry, stored: StoredPartition
+        self, led: LedPartition, files: PartitionFiles, lost: Entry, stored: UploadedPartition
     ) -> list[Entry]:
         """Upload a lost object's records from the log again, and return the entries of the new objects.
 
@@ -176,7 +176,7 @@ class Repairs:
         return copies
 
     async def _write_manifest(
-        self, led: LedPartition, files: PartitionFiles, stored: StoredPartition, entries: list[Entry]
+        self, led: LedPartition, files: PartitionFiles, stored: UploadedPartition, entries: list[Entry]
     ) -> NewManifest | None:
         draft = files.empty_manifest(number=stored.number + 1, offset=stored.start_offset)
         for entry in entries:
@@ -207,7 +207,7 @@ class Repairs:
         return self._context.node.clock.wall_ms()
 
 
-def _check_unchanged(led: LedPartition, stored: StoredPartition) -> None:
+def _check_unchanged(led: LedPartition, stored: UploadedPartition) -> None:
     led.check_current()
     if led.stored.number != stored.number:
         raise StoreError("the partition has got another manifest while its files were checked")

@@ -14,7 +14,7 @@ from archive.store import StoreError
 from broker.errors import StoreUnavailableError
 from broker.remote.context import RemoteContext
 from broker.remote.index_files import IndexFiles
-from broker.remote.reads import StoredReads, gap_reason
+from broker.remote.reads import TieredReads, gap_reason
 from broker.replication.replica import STORE_WAIT_MS
 from logstore.log_answers import TimestampOffset
 from logstore.partition_log import PartitionLog
@@ -24,10 +24,10 @@ from wire.record_filter import offsets_and_timestamps
 AT_ONCE: Final = 8
 
 
-class StoredSearches:
+class TieredSearches:
     """Searches stored records by timestamp. All methods raise StoreUnavailableError if the store fails or is slow."""
 
-    def __init__(self, context: RemoteContext, index: IndexFiles, reads: StoredReads) -> None:
+    def __init__(self, context: RemoteContext, index: IndexFiles, reads: TieredReads) -> None:
         self._context = context
         self._index = index
         self._reads = reads

@@ -10,8 +10,8 @@ from broker.remote.index_files import IndexFiles
 from broker.remote.leaders import Leaders
 from broker.remote.ownership import Ownership
 from broker.remote.producer_snapshots import ProducerSnapshots
-from broker.remote.reads import StoredReads
-from broker.remote.searches import StoredSearches
+from broker.remote.reads import TieredReads
+from broker.remote.searches import TieredSearches
 from broker.remote.take_over import TakeOver, TakeOverPlan, marked_topics
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import StoreReport
@@ -32,8 +32,8 @@ class StoreService:
         self._tasks = tasks = context.node.tasks.child()
         self.ownership = Ownership(context, on_owned=self._on_owned)
         index = IndexFiles(self.ownership, tasks, context.node.clock.wall_ms)
-        self.reads = StoredReads(context, index, tasks)
-        self.searches = StoredSearches(context, index, self.reads)
+        self.reads = TieredReads(context, index, tasks)
+        self.searches = TieredSearches(context, index, self.reads)
         self.producers = ProducerSnapshots(context, tasks)
         self.leaders = Leaders(context, self.ownership, index, tasks)
         self.checkpoints = Checkpoints(context, self.ownership, self.leaders, tasks)

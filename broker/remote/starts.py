@@ -8,7 +8,7 @@ Invariant (R1): a record leaves the disk only if a committed manifest has it, or
 
 from broker.event_log import logger
 from broker.remote.led_partition import LedPartition
-from broker.replication.stored_records import earliest_offset, freed_newest_ms
+from broker.replication.tiered_records import earliest_offset, freed_newest_ms
 from logstore.tiered_log import newest_ms_below, retained_offset
 from metadata.remote.remote_changes import NewStart
 from metadata.remote.remote_state import UNKNOWN_NEWEST_MS

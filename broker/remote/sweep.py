@@ -34,10 +34,10 @@ from archive.partition_files import PartitionFiles
 from archive.store import Store
 from broker.remote.context import Key, RemoteContext
 from broker.remote.named_files import Copies, dropped_names, names_in
-from broker.remote.stored_schedules import unneeded_schedule_files
+from broker.remote.uploaded_schedules import unneeded_schedule_files
 from broker.steps import Pace, gather, keep, runs
 from metadata.image import Image
-from metadata.remote.topic_rules import is_stored
+from metadata.remote.topic_rules import has_remote_storage
 
 RETIRED_AT_ONCE: Final = 10
 """How many retired checkpoints are in memory together."""
@@ -151,7 +151,7 @@ class Sweep:
         return keys
 
     def _is_stored(self, topic_id: UUID) -> bool:
-        return (topic := self._image.topics.get(topic_id)) is not None and is_stored(topic.configs)
+        return (topic := self._image.topics.get(topic_id)) is not None and has_remote_storage(topic.configs)
 
     def _requests_to_list(self, key: Key) -> int:
         """Estimate how many requests a listing takes. Before the first listing, each manifest counts as one file."""

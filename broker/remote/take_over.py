@@ -26,7 +26,13 @@ from broker.remote.ownership import Ownership
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.image import Image, Topic
 from metadata.remote.remote_state import CheckpointToken
-from metadata.remote.topic_rules import CLEANUP_POLICY, DAMAGED_SOURCE, STORAGE_ENABLE, TAKE_OVER_MARK, is_stored
+from metadata.remote.topic_rules import (
+    CLEANUP_POLICY,
+    DAMAGED_SOURCE,
+    STORAGE_ENABLE,
+    TAKE_OVER_MARK,
+    has_remote_storage,
+)
 from metadata.requests import AlterConfigsRequest, ConfigChange, CreatePartitionsRequest, CreateTopicRequest
 from metadata.topic_configs import MIRROR_SOURCE, in_force
 from wire.errors import RefusedError
@@ -210,7 +216,7 @@ class TakeOver:
         These are tiered storage, the cleanup policy and any longer retention. With the settings of older metadata, the
         cluster could delete records that the store keeps.
         """
-        missed = {} if is_stored(topic.configs) else {STORAGE_ENABLE: "true"}
+        missed = {} if has_remote_storage(topic.configs) else {STORAGE_ENABLE: "true"}
         for key, kept in copy.retention.items():
             own = in_force(key, topic.configs, self._context.reconciler.topic_defaults)
             is_longer = key in RETENTION_LIMITS and int(own) >= 0 and not 0 <= int(kept) <= int(own)

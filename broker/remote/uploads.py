@@ -17,21 +17,21 @@ from msgspec.structs import asdict, replace
 from archive import objects
 from archive.manifests import Entry, Manifest
 from archive.names import FileKind, Writer, parse_key
-from archive.objects import BLOCK_BYTES, StoredObject, build_object
+from archive.objects import BLOCK_BYTES, ArchiveObject, build_object
 from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, StoreError
 from broker.remote.budget import Budget
 from broker.remote.context import RemoteContext
 from broker.remote.index_files import IndexFiles
 from broker.remote.led_partition import LedPartition
-from broker.replication.stored_records import CopyEnd, continues, is_as_written, last_batch
+from broker.replication.tiered_records import CopyEnd, continues, is_as_written, last_batch
 from logstore.log_config import KEEP_ALL, LogConfig
 from logstore.partition_log import PartitionLog
 from logstore.tiered_log import bytes_from, position_of
 from metadata.image import METADATA_V5, Image
 from metadata.integers import MAX_INT64
 from metadata.remote.remote_changes import NewManifest, NewManifestWithCrc
-from metadata.remote.remote_state import UNKNOWN_CRC, StoredPartition
+from metadata.remote.remote_state import UNKNOWN_CRC, UploadedPartition
 
 MEMORY_BYTES: Final = 32 << 20
 """The limit on the total size of the objects that are being uploaded. Building an object takes its size once more."""
@@ -47,7 +47,7 @@ def storable_end(log: PartitionLog) -> int:
     return log.readable_end_offset(committed_only=True)
 
 
-def has_gap(led: LedPartition, stored: StoredPartition) -> bool:
+def has_gap(led: LedPartition, stored: UploadedPartition) -> bool:
     """Return whether some offsets are neither in the known copy nor in the log, because the log begins after the copy.
 
     That can happen when the metadata is older than both the store and the log.
@@ -87,7 +87,7 @@ def _is_object_due(led: LedPartition, offset: int) -> bool:
     return size_bytes - bytes_from(log, end_offset, position_of(log, end_offset)) >= objects.OBJECT_BYTES
 
 
-def needs_fresh_copy(led: LedPartition, stored: StoredPartition) -> bool:
+def needs_fresh_copy(led: LedPartition, stored: UploadedPartition) -> bool:
     """Return whether the partition's copy must be replaced by a new copy of the whole log.
 
     That is possible only while the disk has all records of the partition. It is needed if the copy has another history
@@ -223,7 +223,7 @@ class Uploads:
         return with_crc(change, draft.last_crc, self._context.image)
 
     async def _first_draft(
-        self, led: LedPartition, files: PartitionFiles, stored: StoredPartition, *, is_fresh: bool
+        self, led: LedPartition, files: PartitionFiles, stored: UploadedPartition, *, is_fresh: bool
     ) -> Manifest:
         """Return the draft to begin with: a forgotten later manifest, the committed manifest, or an empty manifest."""
         if not is_fresh and has_gap(led, stored) and (later := await later_manifest(files, led.log, stored.number)):
@@ -287,7 +287,7 @@ class Uploads:
     @asynccontextmanager
     async def object_again(
         self, led: LedPartition, base_offset: int, end_offset: int, size_bytes: int | None
-    ) -> AsyncIterator[StoredObject]:
+    ) -> AsyncIterator[ArchiveObject]:
         """Build an object from the log again, to replace a lost object that begins at `base_offset`.
 
         `size_bytes` is the lost object's size. With it, the new object reaches `end_offset`. If it is None, the new
@@ -307,7 +307,7 @@ class Uploads:
 
     async def _build(
         self, led: LedPartition, base_offset: int, max_bytes: int, upper_offset: int = MAX_INT64
-    ) -> StoredObject | None:
+    ) -> ArchiveObject | None:
         """Build an object from the log's stable batches from `base_offset` on. Return None if there are none."""
         led.check_current()
         log, offset, end_offset = led.log, base_offset, min(storable_end(led.log), upper_offset)

@@ -39,7 +39,7 @@ from broker.replication.fetched import Fetched, Load
 from broker.replication.leader import Acknowledged, Diverging, FollowerFetch, OutOfRange
 from broker.replication.replica_context import rests_on_log_end
 from broker.replication.replica_role import ReplicaRole
-from broker.replication.stored_records import StoredRead, freed_newest_ms
+from broker.replication.tiered_records import TieredRead, freed_newest_ms
 from broker.replication.write_admission import check_write
 from broker.steps import Pace
 from logstore.append_rules import CheckedBatches, check_append
@@ -449,7 +449,7 @@ class Replica(ReplicaRole):
         upper_offset = log.readable_end_offset(committed_only=committed_only)
         if offset < log.log_start_offset:
             found, aborted = self.store.read(
-                StoredRead(
+                TieredRead(
                     log, leader.leader_epoch, offset, max_bytes, upper_offset, at_least_one, max_offsets,
                     self.announce_change,
                 )

@@ -17,7 +17,7 @@ from broker.errors import ExpectedOffsetError, OutcomeUnknownError
 from broker.metrics import BrokerCounts
 from broker.replication.leader import EpochInService, no_broker_runs, no_slow_disks
 from broker.replication.rejoin_waits import RejoinWaits
-from broker.replication.stored_records import StoredRecords
+from broker.replication.tiered_records import TieredRecords
 from broker.replication.unserved_clients import UnservedClients
 from logstore.log_answers import DamagedRangeError, NotCachedError
 from logstore.partition_log import PartitionLog
@@ -109,7 +109,7 @@ class ReplicaContext:
     rejoin_waits: RejoinWaits | None = None
     load_pages: Callable[[Storage, NotCachedError], asyncio.Future[None] | None] = lambda _storage, _missing: None
     """Has a thread load bytes for which a read would have to wait (see `PageLoader.load`)."""
-    store: StoredRecords | None = None
+    store: TieredRecords | None = None
     """Gives the replicas of stored topics access to their records in the store."""
     counts: BrokerCounts = field(default_factory=BrokerCounts)
     unserved: UnservedClients = field(default_factory=UnservedClients)

@@ -18,7 +18,7 @@ from broker.replication.divergence import last_record_epoch
 from broker.replication.incomplete_logs import lacks_records_after_truncation
 from broker.replication.leader import FollowerState, PartitionLeader
 from broker.replication.replica_context import Leadership, ReplicaContext
-from broker.replication.stored_records import StoredRecords, earliest_offset
+from broker.replication.tiered_records import TieredRecords, earliest_offset
 from broker.replication.write_admission import is_isolated
 from logstore.partition_log import PartitionLog
 from logstore.set_aside import permanent_place, tail_place
@@ -179,7 +179,7 @@ class ReplicaRole:
         return earliest_offset(log, self.store.stored(log)) if log.config.is_tiered else log.log_start_offset
 
     @property
-    def store(self) -> StoredRecords:
+    def store(self) -> TieredRecords:
         store = self._context.store
         assert store is not None, f"{self.name} is stored, on a broker without a store"
         return store
@@ -448,11 +448,11 @@ class ReplicaRole:
         """
         is_before_loss = NO_EPOCH < last_record_epoch(self.log) < max(self.cut_epoch, self.doubtful_epoch)
         if self.log.config.is_tiered and is_before_loss and not has_agreed:
-            self.start_at_stored_end(offset, start_offset=self.store.stored(self.log).start_offset)
+            self.start_at_uploaded_end(offset, start_offset=self.store.stored(self.log).start_offset)
         else:
             self.truncate_fully_and_start_at(offset)
 
-    def start_at_stored_end(self, offset: int, *, start_offset: int) -> None:
+    def start_at_uploaded_end(self, offset: int, *, start_offset: int) -> None:
         """Give up a log that does not continue the records in the store, and start an empty log at `offset`.
 
         The old log is set aside if it reaches beyond the partition's `start_offset`, because retention would have kept

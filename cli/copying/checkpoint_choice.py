@@ -12,11 +12,11 @@ from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, Store
 from cli.client.cluster_partitions import list_topics
 from cli.client.http_client import HttpClient
+from cli.copying.archived_records import CurrentCopies, read_manifest_of, read_pieces
 from cli.copying.arguments import CheckpointChoice
 from cli.copying.checkpoint_texts import lines_text, size_of
 from cli.copying.cluster_state import select_topics
 from cli.copying.earlier_backups import UNFINISHED
-from cli.copying.stored_records import CurrentCopies, read_manifest_of, read_pieces
 from cli.copying.workers import CopyProgress, run_jobs
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current

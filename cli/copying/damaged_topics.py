@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from archive.checkpoints import Checkpoint, TopicCopy, checkpoint_numbers, is_adoptable, read_checkpoint
 from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, Store
+from cli.copying.archived_records import read_manifest_of, read_pieces
 from cli.copying.checkpoint_texts import time_text
-from cli.copying.stored_records import read_manifest_of, read_pieces
 from cli.copying.workers import CopyProgress, run_jobs
 
 _SUFFIX: Final = "-damaged"

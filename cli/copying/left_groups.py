@@ -19,11 +19,11 @@ from archive.store import Store
 from broker.transactions.batch_stamps import without_producers
 from cli.client.cluster_partitions import list_topics
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.copying.archived_records import committed_batches, read_manifest_of, read_pieces
 from cli.copying.checkpoint_texts import names_text
 from cli.copying.cluster_state import read_cluster_state
 from cli.copying.group_requests import fits_into_path, group_text
 from cli.copying.partition_routes import PartitionRoutes
-from cli.copying.stored_records import committed_batches, read_manifest_of, read_pieces
 from cli.copying.workers import in_threads
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable

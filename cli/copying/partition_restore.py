@@ -15,9 +15,9 @@ from archive.partition_files import PartitionFiles
 from broker.copying.append_limits import append_runs
 from broker.errors import ExpectedOffsetError
 from broker.transactions.batch_stamps import without_producers
+from cli.copying.archived_records import committed_batches, read_manifest_of, read_pieces
 from cli.copying.malformed_batches import append_well_formed
 from cli.copying.partition_routes import PartitionWriter
-from cli.copying.stored_records import committed_batches, read_manifest_of, read_pieces
 from cli.copying.workers import CopyProgress
 from cli.terminal.failure import ExitCode, Failure
 from wire.record_batch import RecordBatch

@@ -16,10 +16,10 @@ from archive.partition_files import PartitionFiles
 from archive.store import Store
 from cli.client.cluster_partitions import list_topics
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.copying.archived_records import CurrentCopies, committed_batches, read_manifest_of, read_pieces
 from cli.copying.checkpoint_texts import lines_text, names_text, size_of, time_text
 from cli.copying.partition_restore import PartitionRestore
 from cli.copying.partition_routes import PartitionRoutes
-from cli.copying.stored_records import CurrentCopies, committed_batches, read_manifest_of, read_pieces
 from cli.copying.workers import CopyProgress, in_threads, run_jobs, run_requests
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current

@@ -27,8 +27,8 @@ from metadata.remote.remote_changes import (
     SeeStore,
     StorePartitions,
 )
-from metadata.remote.remote_state import NOTHING_STORED, UNKNOWN_CRC, RemoteState, StoredPartition
-from metadata.remote.topic_rules import compaction_refusal, is_compacted, is_stored
+from metadata.remote.remote_state import NOTHING_UPLOADED, UNKNOWN_CRC, RemoteState, UploadedPartition
+from metadata.remote.topic_rules import compaction_refusal, has_remote_storage, is_compacted
 
 
 def change_remote(image: Image, index: int, command: ChangeRemote) -> ApplyResult:
@@ -55,16 +55,21 @@ def change_remote(image: Image, index: int, command: ChangeRemote) -> ApplyResul
 
 
 def _with_changes(image: Image, command: StorePartitions) -> RemoteState:
-    changed: dict[UUID, dict[int, StoredPartition]] = {}
+    changed: dict[UUID, dict[int, UploadedPartition]] = {}
     crcs: dict[UUID, dict[int, int]] = {}
     for change in command.changes:
         topic, state = image.topics.get(change.topic_id), image.partition(change.topic_id, change.partition)
-        if topic is None or state is None or state.leader_epoch != change.leader_epoch or not is_stored(topic.configs):
+        if (
+            topic is None
+            or state is None
+            or state.leader_epoch != change.leader_epoch
+            or not has_remote_storage(topic.configs)
+        ):
             continue
         if topic.topic_id not in changed:
             changed[topic.topic_id] = dict(image.remote.topics.get(topic.topic_id, {}))
         partitions = changed[topic.topic_id]
-        stored = partitions.get(change.partition, NOTHING_STORED)
+        stored = partitions.get(change.partition, NOTHING_UPLOADED)
         if isinstance(change, NewManifest):
             partitions[change.partition] = _with_manifest(stored, change)
             if partitions[change.partition] is not stored:
@@ -92,7 +97,7 @@ def _with_crcs(remote: RemoteState, changed: Mapping[UUID, Mapping[int, int]]) -
     return replace(remote, last_crcs=kept or UNSET)
 
 
-def _with_manifest(stored: StoredPartition, change: NewManifest) -> StoredPartition:
+def _with_manifest(stored: UploadedPartition, change: NewManifest) -> UploadedPartition:
     """Return the partition's state with the new manifest, or `stored` itself if the change does not apply.
 
     The change must expect the current manifest number, and raise it. A fresh copy must not replace records that may be
@@ -101,7 +106,7 @@ def _with_manifest(stored: StoredPartition, change: NewManifest) -> StoredPartit
     if not change.expected_number == stored.number < change.number or (change.is_fresh_copy and stored.is_freed):
         return stored
     if change.is_fresh_copy:
-        stored = NOTHING_STORED
+        stored = NOTHING_UPLOADED
     return replace(
         stored,
         number=change.number,
@@ -113,7 +118,7 @@ def _with_manifest(stored: StoredPartition, change: NewManifest) -> StoredPartit
     )
 
 
-def _with_start(stored: StoredPartition, change: NewStart, *, may_free: bool) -> StoredPartition:
+def _with_start(stored: UploadedPartition, change: NewStart, *, may_free: bool) -> UploadedPartition:
     stored = replace(stored, start_offset=max(stored.start_offset, change.start_offset))
     if not (may_free and stored.local_start_offset < change.local_start_offset <= stored.end_offset):
         return stored
@@ -137,7 +142,7 @@ def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
     newer = {
         partition: replace(adopted, number=max(adopted.number, own.number))
         for partition, adopted in change.partitions.items()
-        if (own := known.get(partition, NOTHING_STORED)) is NOTHING_STORED
+        if (own := known.get(partition, NOTHING_UPLOADED)) is NOTHING_UPLOADED
         or (adopted.next_offset, adopted.number) > (own.next_offset, own.number)
         or partition in replaced
     }
@@ -177,9 +182,9 @@ def after_new_configs(remote: RemoteState, topic: Topic, configs: Mapping[str, s
     way can't be committed if the topic is stored again. Raises RefusedError(INVALID_CONFIG) if the settings would
     compact a topic whose records may be only in the store.
     """
-    if is_stored(topic.configs) and not is_stored(configs):
+    if has_remote_storage(topic.configs) and not has_remote_storage(configs):
         indexes = range(len(topic.partitions))
-        emptied = {at: StoredPartition(number=remote.partition(topic.topic_id, at).number + 1) for at in indexes}
+        emptied = {at: UploadedPartition(number=remote.partition(topic.topic_id, at).number + 1) for at in indexes}
         remote = without_topic(remote, topic.topic_id)
         return replace(remote, topics={**remote.topics, topic.topic_id: emptied})
     if is_compacted(configs) and remote.is_freed(topic.topic_id):

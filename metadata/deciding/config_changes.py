@@ -16,7 +16,7 @@ from metadata.broker_settings import CLUSTER_WIDE, DISK_PERCENT_MAX, LOST_AFTER,
 from metadata.commands import AlterBrokerConfigs, AlterGroupConfigs, AlterTopicConfigs
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.named_partitions import find_topic_by_name
-from metadata.deciding.stored_topics import check_new_configs
+from metadata.deciding.tiered_topics import check_new_configs
 from metadata.image import Image, Topic
 from metadata.remote.topic_rules import STORAGE_ENABLE
 from metadata.requests import AlterBrokerConfigsRequest, AlterConfigsRequest, AlterGroupConfigsRequest, ConfigChange

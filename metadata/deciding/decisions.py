@@ -44,7 +44,7 @@ from metadata.deciding.lost_replicas import lost_replicas, returned_replicas
 from metadata.deciding.named_partitions import find_topic, find_topic_by_name
 from metadata.deciding.partition_moves import reassign_partitions
 from metadata.deciding.placement import in_turns, spread, without_crowded
-from metadata.deciding.stored_topics import new_topic_configs
+from metadata.deciding.tiered_topics import new_topic_configs
 from metadata.image import (
     METADATA_V4,
     METADATA_V7,

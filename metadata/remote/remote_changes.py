@@ -17,8 +17,8 @@ from metadata.remote.remote_state import (
     ManifestField,
     NumberField,
     OffsetField,
-    StoredPartition,
     TimeField,
+    UploadedPartition,
 )
 
 
@@ -123,7 +123,7 @@ class AdoptPartitions(_Change, frozen=True, kw_only=True):
 
     topic_id: UUID
     partitions: Annotated[
-        Mapping[bounds.PartitionIndexField, StoredPartition], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)
+        Mapping[bounds.PartitionIndexField, UploadedPartition], Meta(max_length=bounds.MAX_CHANGES_PER_COMMAND)
     ]
     next_producer_id: bounds.ProducerIdField
     last_crcs: Mapping[bounds.PartitionIndexField, CrcField] | UnsetType = UNSET

@@ -23,7 +23,7 @@ CrcField = Annotated[int, Meta(ge=0, lt=2**32)]
 TimeField = Annotated[int, Meta(ge=-1, le=MAX_INT64)]
 
 
-class StoredPartition(Struct, frozen=True, kw_only=True, array_like=True, gc=False, forbid_unknown_fields=True):
+class UploadedPartition(Struct, frozen=True, kw_only=True, array_like=True, gc=False, forbid_unknown_fields=True):
     """What the store has of one partition: the records from `start_offset` up to, but without, `end_offset`.
 
     A trim may move the start beyond the end.
@@ -62,8 +62,8 @@ class StoredPartition(Struct, frozen=True, kw_only=True, array_like=True, gc=Fal
         return self.has_records and self.start_offset < self.local_start_offset
 
 
-NOTHING_STORED: Final = StoredPartition()
-StoredTopic = Mapping[bounds.PartitionIndexField, StoredPartition]
+NOTHING_UPLOADED: Final = UploadedPartition()
+StoredTopic = Mapping[bounds.PartitionIndexField, UploadedPartition]
 
 
 class CheckpointToken(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
@@ -90,12 +90,12 @@ class RemoteState(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     last_crcs: Mapping[UUID, Mapping[bounds.PartitionIndexField, CrcField]] | UnsetType = UNSET
     """The CRC of each partition's last stored batch, where it is known; from metadata version 5 on (R2).
 
-    It is no field of `StoredPartition`, because that is stored as an array whose length older nodes check.
+    It is no field of `UploadedPartition`, because that is stored as an array whose length older nodes check.
     """
 
-    def partition(self, topic_id: UUID, partition: int) -> StoredPartition:
+    def partition(self, topic_id: UUID, partition: int) -> UploadedPartition:
         topic = self.topics.get(topic_id)
-        return NOTHING_STORED if topic is None else topic.get(partition, NOTHING_STORED)
+        return NOTHING_UPLOADED if topic is None else topic.get(partition, NOTHING_UPLOADED)
 
     def last_crc(self, topic_id: UUID, partition: int) -> int:
         """Return the CRC of the partition's last stored batch, or UNKNOWN_CRC."""

@@ -22,7 +22,7 @@ DAMAGED_SOURCE: Final = "damaged copy"
 _NO_DEFAULTS: Final[Mapping[str, str]] = {}
 
 
-def is_stored(configs: Mapping[str, str]) -> bool:
+def has_remote_storage(configs: Mapping[str, str]) -> bool:
     return configs.get(STORAGE_ENABLE) == "true"
 
 
@@ -35,10 +35,10 @@ def check_settings(before: Mapping[str, str], after: Mapping[str, str], defaults
 
     `defaults` are the brokers' defaults, by the name of the topic setting.
     """
-    if is_stored(after):
+    if has_remote_storage(after):
         for total_key in ("retention.ms", "retention.bytes"):
             _check_local_retention(total_key, after, defaults)
-    elif is_stored(before) and after.get(DELETE_ON_DISABLE) != "true":
+    elif has_remote_storage(before) and after.get(DELETE_ON_DISABLE) != "true":
         raise _invalid(
             f"{STORAGE_ENABLE}=false deletes the topic's records in remote storage: set {DELETE_ON_DISABLE}=true with "
             f"it, or keep them and stop copying with {COPY_DISABLE}=true"

@@ -17,7 +17,7 @@ from metadata.image import (
     METADATA_V7,
 )
 from metadata.remote.remote_changes import AdoptPartitions
-from metadata.remote.remote_state import StoredPartition
+from metadata.remote.remote_state import UploadedPartition
 from metadata.requests import ChangeRemoteRequest, ElectLeadersRequest, LostReplicasRequest
 from tests.metadata.world import World
 
@@ -50,7 +50,7 @@ def recover(world: World) -> None:
 
 
 def take_over(world: World) -> None:
-    adopted = {0: StoredPartition(number=1, end_offset=20)}
+    adopted = {0: UploadedPartition(number=1, end_offset=20)}
     change = AdoptPartitions(topic_id=world.image.topic_ids["pay"], partitions=adopted, next_producer_id=0)
     world.ask(ChangeRemoteRequest(change=change))
 

@@ -10,25 +10,25 @@ from archive.folder_store import FolderStore
 from archive.schedule_files import read_schedules, schedules_count_of
 from archive.schedule_pages import unpack_schedules
 from archive.store import NewerFormatError
-from broker.remote import stored_schedules
+from broker.remote import uploaded_schedules
 from broker.schedules import stretches
 from broker.schedules.client import ScheduleClient
 from metadata.image import LATEST_METADATA_VERSION
-from tests.broker.remote.sites import TIERED, files_in, stored_site
+from tests.broker.remote.sites import TIERED, files_in, tiered_site
 from tests.schedules.sites import HOUR_S, SchedulingSite, text
 
 
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_take_over_warns_of_the_schedules_of_topics_that_the_cluster_has(tmp_path, folder, kraft):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         site = SchedulingSite(lost.cluster)
         await site.create("t", remote_storage_enable="false")
         await site.create("other", **TIERED)
         for name in ("t", "other"):
             await site.schedule(name=name, delay_s=HOUR_S)
         await lost.checkpoint()
-    async with stored_site(tmp_path / "new", folder) as successor:
+    async with tiered_site(tmp_path / "new", folder) as successor:
         site = SchedulingSite(successor.cluster)
         await site.create("t")
         taken = await kraft(site, "restore", folder, "--take-over", "-y")
@@ -41,7 +41,7 @@ async def stored(tmp_path, folder, monkeypatch):
     """A cluster with a store and 120 schedules, of which at most eight share a file."""
     monkeypatch.setattr(stretches, "CELL_OFFSETS", 4)
     monkeypatch.setattr(stretches, "STRETCH_SCHEDULES_MAX", 8)
-    async with stored_site(tmp_path / "site", folder) as running:
+    async with tiered_site(tmp_path / "site", folder) as running:
         site = SchedulingSite(running.cluster)
         site.checkpoint = running.checkpoint
         await site.create("t")
@@ -106,7 +106,7 @@ async def test_a_lost_file_of_schedules_is_named_and_written_again(stored, folde
     assert "--without-schedules" in (await kraft(None, "restore", folder, "--dry-run", code=1)).err
     await kraft(None, "restore", folder, "--dry-run", "--without-schedules")
     await stored.checkpoint()
-    monkeypatch.setattr(stored_schedules, "PAGES_BYTES_MAX", 1)
+    monkeypatch.setattr(uploaded_schedules, "PAGES_BYTES_MAX", 1)
     for _ in range(2):
         assert "those of an earlier checkpoint" in (await stored.checkpoint())["lacks"][0]
     assert "120 schedules" in (await kraft(target, "restore", folder, "--topics", "t")).out
@@ -130,7 +130,7 @@ async def test_a_file_of_schedules_that_has_rotted_is_not_shared_for_ever(stored
 @pytest.mark.ci
 async def test_schedules_move_into_files_only_with_metadata_version_8(stored, folder, monkeypatch):
     with monkeypatch.context() as earlier:
-        earlier.setattr(stored_schedules, "METADATA_V8", LATEST_METADATA_VERSION + 1)
+        earlier.setattr(uploaded_schedules, "METADATA_V8", LATEST_METADATA_VERSION + 1)
         earlier.delattr(ScheduleClient, "stretches")
         inline = (await stored.checkpoint())["number"]
     assert (120, False) == (len(await values_in(folder)), (folder / "schedules").exists())

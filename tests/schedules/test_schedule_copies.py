@@ -2,11 +2,11 @@
 
 import pytest
 
-from broker.remote import stored_schedules
+from broker.remote import uploaded_schedules
 from broker.schedules import views
 from cli.copying import backup_run
 from cli.terminal.failure import ExitCode, Failure
-from tests.broker.remote.sites import TIERED, stored_site
+from tests.broker.remote.sites import TIERED, tiered_site
 from tests.schedules.sites import HOUR_S, SchedulingSite, text
 
 
@@ -101,16 +101,16 @@ async def test_a_page_that_is_no_list_of_schedules_is_refused(old):
 async def test_a_take_over_brings_the_schedules_of_the_last_checkpoint_that_could_read_them(
     tmp_path, folder, kraft, monkeypatch
 ):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         site = SchedulingSite(lost.cluster)
         await site.create(**TIERED)
         await site.schedule("stored", delay_s=HOUR_S)
         assert [] == (await lost.checkpoint())["lacks"]
         with monkeypatch.context() as patch:
-            patch.setattr(stored_schedules, "PAGES_BYTES_MAX", 1)
+            patch.setattr(uploaded_schedules, "PAGES_BYTES_MAX", 1)
             (lack,) = (await lost.checkpoint())["lacks"]
         assert "the pending schedules are those of an earlier checkpoint: they take more than" in lack
-    async with stored_site(tmp_path / "new", folder) as successor:
+    async with tiered_site(tmp_path / "new", folder) as successor:
         site = SchedulingSite(successor.cluster)
         await kraft(site, "restore", folder, "--take-over", "-y")
         site.move_time(HOUR_S + 1)

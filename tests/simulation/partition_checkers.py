@@ -22,7 +22,7 @@ class PartitionCheckers(Checkers):
         """Values whose send was refused with nothing written."""
         self.deleted_to = 0
         """The highest offset before which records were deleted."""
-        self.stored_to: int | None = None
+        self.uploaded_to: int | None = None
         """The end of the committed manifest; None unless the topic is stored."""
         self._sent_by_name = sent_by_name
         self._lacks_last_write: set[int] = set()
@@ -75,8 +75,8 @@ class PartitionCheckers(Checkers):
 
     def starts_where_it_may(self, node_id: int) -> None:
         """S1: only deleted records are missing at the start of a log; R1: or stored ones."""
-        start, allowed = self.shadows[node_id].log_start_offset, max(self.deleted_to, self.stored_to or 0)
-        promise = "S1" if self.stored_to is None else "R1"
+        start, allowed = self.shadows[node_id].log_start_offset, max(self.deleted_to, self.uploaded_to or 0)
+        promise = "S1" if self.uploaded_to is None else "R1"
         self._require(promise, start <= allowed, f"node {node_id}'s log starts at {start}, deleted up to", allowed)
 
     def leads(self, broker_id: int, broker_epoch: int, leader_epoch: int) -> None:

@@ -23,7 +23,7 @@ from api.http.routing.resources import Links
 from broker.node import Node
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Image, Topic
-from metadata.remote.topic_rules import is_stored
+from metadata.remote.topic_rules import has_remote_storage
 from metadata.topic_configs import MIRROR_SOURCE, in_force
 from metadata.topic_names import is_internal
 from runtime.background.client_tasks import pause
@@ -128,7 +128,7 @@ def _summary(image: Image, topic: Topic, led: LedTopic) -> TopicSummary:
         leaderless_partitions_count=sum(image.leader_of(topic, index) is None for index in range(len(partitions))),
         under_replicated_partitions_count=sum(partition.is_under_replicated for partition in partitions),
         size_bytes=led.size_bytes if led.partitions_count == len(partitions) else None,
-        remote_size_bytes=sum(one.size_bytes for one in stored.values()) if is_stored(topic.configs) else None,
+        remote_size_bytes=sum(one.size_bytes for one in stored.values()) if has_remote_storage(topic.configs) else None,
         cleanup_policy=None,
         retention_ms=None,
         retention_bytes=None,

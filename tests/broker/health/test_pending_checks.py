@@ -10,7 +10,7 @@ from broker.health.pending_checks import Check, pending_reasons
 from broker.remote.ownership import Ownership
 from metadata.broker_reports import NO_REPORT, troubles_of, with_unreported
 from tests.broker.remote.recipes import copy_directories, put_back, recover_from, write_each
-from tests.broker.remote.sites import stored_site
+from tests.broker.remote.sites import tiered_site
 from tests.cli.copying.conftest import kraft
 from tests.cli.copying.sites import records, running_site
 from tests.clusters import RealCluster
@@ -51,7 +51,7 @@ async def test_h4_every_broker_in_service_must_be_in_the_summary(tmp_path):
 @pytest.mark.long
 @pytest.mark.ci
 async def test_h4_a_restored_cluster_is_not_well_before_it_has_looked_into_its_store(tmp_path, kraft, monkeypatch):
-    async with stored_site(tmp_path / "site", tmp_path / "store") as site:
+    async with tiered_site(tmp_path / "site", tmp_path / "store") as site:
         await site.create()
         await site.checkpoint()
         copy = await copy_directories(site, tmp_path / "copy")
@@ -80,7 +80,7 @@ async def test_h4_a_store_that_fails_after_a_recovery_is_named_and_not_awaited_f
 
     monkeypatch.setattr("broker.remote.forgotten.CHECK_S", 0.05)
     (tmp_path / "store").mkdir()
-    async with stored_site(tmp_path / "site", tmp_path / "store") as site:
+    async with tiered_site(tmp_path / "site", tmp_path / "store") as site:
         await site.create(remote_storage_enable="false")
         backup = await copy_directories(site, site.cluster.directories[1] / "backup", "metadata")
         await site.create("later", remote_storage_enable="false")

@@ -5,7 +5,7 @@ import pytest
 from broker.remote import checkpoints, commits, leaders, ownership, reads, repairs
 from tests.api.kafka.raw_client import OPENED
 from tests.archive.stores import seaweed, store_url
-from tests.broker.remote.sites import stored_site
+from tests.broker.remote.sites import tiered_site
 from tests.cli.copying.conftest import kraft, small_objects
 
 __all__ = ["kraft", "seaweed", "small_objects", "store_url"]
@@ -43,5 +43,5 @@ def folder(tmp_path):
 
 @pytest.fixture
 async def site(tmp_path, folder):
-    async with stored_site(tmp_path / "site", folder) as running:
+    async with tiered_site(tmp_path / "site", folder) as running:
         yield running

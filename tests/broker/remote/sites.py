@@ -15,16 +15,16 @@ TIERED = {"local_retention_bytes": "0", "segment_bytes": "3000"}
 
 
 @contextlib.asynccontextmanager
-async def stored_site(folder, url, size=1, settings=()):
+async def tiered_site(folder, url, size=1, settings=()):
     async with running_site(folder, size, (f"remote.storage.url={url}", *settings)) as site:
-        yield StoredSite(site.cluster)
+        yield TieredSite(site.cluster)
 
 
 def files_in(folder):
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
-class StoredSite(Site):
+class TieredSite(Site):
     def stored(self, name="t", partition=0):
         image = self.node.image
         return image.remote.partition(image.topic_ids[name], partition)

@@ -11,7 +11,7 @@ from archive.folder_store import FolderStore
 from broker.remote import checkpoints, completeness
 from broker.remote.uploads import Uploads
 from cli.local.formation import check_local_settings
-from tests.broker.remote.sites import TIERED, files_in, stored_site
+from tests.broker.remote.sites import TIERED, files_in, tiered_site
 from tests.cli.copying.sites import open_transaction, records, running_site
 from tests.waiting import until
 
@@ -21,7 +21,7 @@ def kinds_in(folder):
 
 
 async def test_a_checkpoint_now_needs_a_stored_topic(tmp_path, folder, kraft):
-    async with stored_site(tmp_path / "site", folder, settings=["log.remote.storage.enable=false"]) as site:
+    async with tiered_site(tmp_path / "site", folder, settings=["log.remote.storage.enable=false"]) as site:
         await site.create("plain")
         assert "no topic is tiered" in (await kraft(site, "backup", code=4)).err
         assert not folder.exists()
@@ -108,7 +108,7 @@ async def test_a_checkpoint_records_topics_that_are_no_longer_copied_or_still_be
 
 async def test_checkpoints_come_by_themselves_and_an_idle_partition_makes_no_request(tmp_path, folder, monkeypatch):
     settings = ["remote.checkpoint.interval.ms=100", "log.retention.check.interval.ms=100"]
-    async with stored_site(tmp_path / "site", folder, settings=settings) as site:
+    async with tiered_site(tmp_path / "site", folder, settings=settings) as site:
         await site.create(**TIERED)
         await site.fill(30)
         await until(lambda: site.stored().end_offset == 30)
@@ -163,7 +163,7 @@ async def test_r3_the_sweep_deletes_nothing_of_a_partition_whose_manifest_is_dam
 
 
 async def test_switching_off_deletes_the_records_in_the_store_and_ends_the_checkpoints(tmp_path, folder):
-    async with stored_site(tmp_path / "site", folder, settings=["remote.checkpoint.interval.ms=100"]) as site:
+    async with tiered_site(tmp_path / "site", folder, settings=["remote.checkpoint.interval.ms=100"]) as site:
         await site.create(**TIERED)
         await site.fill(30)
         await site.free()
@@ -183,7 +183,7 @@ async def test_switching_off_deletes_the_records_in_the_store_and_ends_the_check
 @pytest.mark.ci
 async def test_a_compacted_topic_stays_whole_and_its_copy_follows_the_cleaner(tmp_path, folder, kraft):
     settings = ["log.cleaner.backoff.ms=10", "log.flush.offset.checkpoint.interval.ms=100"]
-    async with stored_site(tmp_path / "site", folder, settings=settings) as site:
+    async with tiered_site(tmp_path / "site", folder, settings=settings) as site:
         configs = {"min_cleanable_dirty_ratio": "1", "delete_retention_ms": "0"}
         await site.create(cleanup_policy="compact", **TIERED, **configs)
         for number in range(80):

@@ -13,7 +13,7 @@ from broker.remote import adoption, checkpoints, completeness, forgotten, upload
 from metadata import codec
 from metadata.remote.remote_state import UNKNOWN_CRC
 from tests.broker.remote.recipes import copy_directories, put_back, recover_from, run_advice, write_each
-from tests.broker.remote.sites import TIERED, stored_site
+from tests.broker.remote.sites import TIERED, tiered_site
 from tests.cli.copying.sites import records
 from tests.waiting import until
 from wire.errors import ErrorCode
@@ -80,7 +80,7 @@ async def test_r2_no_replica_keeps_the_other_history(tmp_path, folder, kraft, mo
         topic = site.node.image.topic("t")
         return () if topic is None else topic.partitions[0].in_sync_replicas
 
-    async with stored_site(tmp_path / "site", folder, size=3) as site:
+    async with tiered_site(tmp_path / "site", folder, size=3) as site:
         await site.create(replicas=3)
         await write_each(site, b"first", 2)
         await site.checkpoint()
@@ -143,7 +143,7 @@ async def test_r2_the_store_wins_over_a_longer_copy_that_the_metadata_names(site
 @pytest.mark.parametrize("age", ["today", "metadata without CRCs"], indirect=True)
 @pytest.mark.usefixtures("age")
 async def test_r2_of_a_compacted_topic_the_store_gets_the_history_of_the_disks(tmp_path, folder, kraft):
-    async with stored_site(tmp_path / "lost", folder) as site:
+    async with tiered_site(tmp_path / "lost", folder) as site:
         await site.create(cleanup_policy="compact")
         await site.checkpoint()
         copy = await copy_directories(site, tmp_path / "copy")
@@ -153,7 +153,7 @@ async def test_r2_of_a_compacted_topic_the_store_gets_the_history_of_the_disks(t
         await write_each(site, b"later", 5)
         await run_advice(kraft, site, "--take-over")
         served = await site.read()
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         await kraft(site, "restore", folder, "--take-over", "-y")
         assert served == await site.read()
 

@@ -12,7 +12,7 @@ from archive.folder_store import FolderStore
 from archive.lost_index import Candidate, chain
 from archive.manifests import Entry
 from archive.store import DeniedError
-from tests.broker.remote.sites import files_in, stored_site
+from tests.broker.remote.sites import files_in, tiered_site
 from tests.cli.copying.conftest import target
 from tests.cli.copying.sites import records
 from tests.waiting import until
@@ -104,7 +104,7 @@ async def test_a_sweep_has_lost_files_stored_again_from_the_disk(site, target, f
 @pytest.mark.long
 @pytest.mark.ci
 async def test_the_controller_has_other_leaders_store_their_files_again(tmp_path, folder):
-    async with stored_site(tmp_path / "site", folder, 3) as site:
+    async with tiered_site(tmp_path / "site", folder, 3) as site:
         await site.create(partitions=3)
         for partition in range(3):
             await site.fill(5, partition=partition)
@@ -211,12 +211,12 @@ async def test_a_manifest_that_is_lost_with_an_object_costs_only_what_is_on_no_d
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["batches", "manifest"])
 async def test_a_take_over_names_a_lost_object_and_does_without_a_manifest(tmp_path, folder, kraft, kind):
-    async with stored_site(tmp_path / "lost", folder) as former:
+    async with tiered_site(tmp_path / "lost", folder) as former:
         written = (await fill(former, 30))[2]
         manifest = former.stored().manifest
     path = objects_in(folder)[0] if kind == "batches" else next(folder.rglob(manifest))
     path.unlink()
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         ended = await kraft(site, "restore", folder, "--take-over", "-y", code=int(kind == "batches"))
         if kind == "batches":
             assert f"{path.name} is missing" in ended.err

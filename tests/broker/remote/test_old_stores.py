@@ -13,7 +13,7 @@ from archive.names import parse_key, partition_prefix
 from archive.partition_files import PartitionFiles
 from archive.store import StoreError
 from broker.remote import checkpoints, reads, sweep
-from tests.broker.remote.sites import TIERED, files_in, stored_site
+from tests.broker.remote.sites import TIERED, files_in, tiered_site
 from tests.cli.copying.sites import records
 from tests.waiting import until
 
@@ -131,10 +131,10 @@ async def test_one_sweep_catches_up_with_any_number_of_checkpoints(site, folder,
 async def test_r3_a_checkpoint_stays_until_the_files_of_a_former_owner_that_it_names_are_deleted(
     tmp_path, folder, kraft, monkeypatch
 ):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await lost.create(**TIERED)
         await add_objects(lost, 11)
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         await kraft(site, "restore", folder, "--take-over", "-y")
         await site.checkpoint()
         first = min(folder.rglob("*.batches"))

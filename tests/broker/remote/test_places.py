@@ -10,7 +10,7 @@ from broker.configuration.meta_properties import format_directory
 from broker.place.node_place import PLACE_PROPERTIES, NodePlace, Placement
 from broker.remote.places import cluster_placement
 from tests.broker.remote.recipes import run_advice
-from tests.broker.remote.sites import TIERED, files_in, stored_site
+from tests.broker.remote.sites import TIERED, files_in, tiered_site
 from tests.cli.copying.sites import records
 from tests.waiting import until
 
@@ -71,7 +71,7 @@ async def test_r6_a_copy_does_not_claim_an_empty_store_either(site, folder):
 @pytest.mark.long
 @pytest.mark.ci
 async def test_r6_one_running_voter_in_its_place_vouches_for_the_others(tmp_path, folder):
-    async with stored_site(tmp_path / "site", folder, 3) as site:
+    async with tiered_site(tmp_path / "site", folder, 3) as site:
         await site.create()
         await until(lambda: owners(site) == [1, 2, 3])
         await restart(site, copied=[1, 2], left_down=[3])

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.broker.remote.sites import TIERED, stored_site
+from tests.broker.remote.sites import TIERED, tiered_site
 from tests.cli.copying.queues import Q, acknowledge, acquire
 from tests.cli.copying.sites import records
 
@@ -53,13 +53,13 @@ async def test_a_group_may_start_at_a_time_that_only_the_store_has(site):
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_queue_goes_on_after_a_take_over(tmp_path, folder, kraft):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await lost.create(**TIERED)
         await lost.fill(30)
         await acquire(lost, max_records=1, timeout=60_000)
         await drain(lost, 20)
         await lost.free()
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         await kraft(site, "restore", folder, "--take-over", "-y")
         assert [0, *range(21, 30)] == await drain(site, 10)
         assert (0, 0) == tuple(map((await site.http("GET", Q)).get, ("lag", "expired_count")))

@@ -12,7 +12,7 @@ from broker.remote import chunks, leaders
 from broker.remote.uploads import Uploads
 from broker.replication import replica, unserved_clients
 from tests.api.kafka.messages import fetch
-from tests.broker.remote.sites import TIERED, stored_site
+from tests.broker.remote.sites import TIERED, tiered_site
 from tests.cli.copying.sites import records
 from tests.logstore.cold_files import ColdFiles
 from tests.waiting import until
@@ -38,7 +38,7 @@ async def write_history(site):
 
 
 async def test_readers_get_the_same_records_from_the_store_as_from_the_disk(tmp_path, store_url):
-    async with stored_site(tmp_path / "site", store_url) as site:
+    async with tiered_site(tmp_path / "site", store_url) as site:
         await site.create(segment_bytes="3000")
         await write_history(site)
         before = await site.read(), await site.read(isolation="read_uncommitted"), await site.fetch_all()
@@ -217,7 +217,7 @@ async def test_h2_uploads_that_neither_end_nor_fail_make_the_cluster_not_well(si
 async def test_more_partitions_than_the_cache_holds_all_get_their_turn(tmp_path, folder, monkeypatch):
     monkeypatch.setattr(chunks, "UNREAD_BYTES", 3 * chunks.OVERHEAD_BYTES)
     monkeypatch.setattr(chunks, "CACHE_BYTES", 4 * chunks.OVERHEAD_BYTES)
-    async with stored_site(tmp_path / "site", folder) as site:
+    async with tiered_site(tmp_path / "site", folder) as site:
         topic = await site.create(partitions=12, **TIERED)
         for partition in range(12):
             await site.fill(6, partition=partition)
@@ -258,7 +258,7 @@ async def test_r5_a_backup_has_the_records_that_are_only_in_the_store(site, kraf
 
 
 async def test_an_upload_lets_a_thread_wait_for_the_disk(tmp_path, monkeypatch):
-    async with stored_site(tmp_path / "site", (tmp_path / "store").as_uri()) as site:
+    async with tiered_site(tmp_path / "site", (tmp_path / "store").as_uri()) as site:
         await site.create()
         files = ColdFiles(monkeypatch, "t")
         await site.fill(5)

@@ -10,7 +10,7 @@ from cli.copying import take_over
 from cli.terminal.failure import Failure
 from metadata.image import EPOCH_STEP
 from tests.broker.remote.recipes import recover_from
-from tests.broker.remote.sites import TIERED, files_in, stored_site
+from tests.broker.remote.sites import TIERED, files_in, tiered_site
 from tests.cli.copying.sites import records, running_site
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
@@ -33,9 +33,9 @@ async def history(site):
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_lost_cluster_comes_back_from_its_store_without_copying(tmp_path, store_url, kraft):
-    async with stored_site(tmp_path / "lost", store_url) as lost:
+    async with tiered_site(tmp_path / "lost", store_url) as lost:
         before, image = await history(lost), lost.node.image
-    async with stored_site(tmp_path / "new", store_url) as site:
+    async with tiered_site(tmp_path / "new", store_url) as site:
         assert (
             f"is of cluster {image.cluster_id}" in (await kraft(site, "restore", store_url, "--take-over", code=1)).err
         )
@@ -60,12 +60,12 @@ async def test_a_lost_cluster_comes_back_from_its_store_without_copying(tmp_path
 @pytest.mark.long
 @pytest.mark.ci
 async def test_r3_the_new_owner_deletes_the_former_ones_files_when_it_drops_them(tmp_path, folder, kraft):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await history(lost)
         await lost.fill(40)
         await until(lambda: lost.stored().end_offset > 52)
         former = lost.node.image.quorum_id.hex
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         await kraft(site, "restore", folder, "--take-over", "-y")
         number = site.stored().number
         await site.http("POST", "/topics/t/partitions/0/records:trim", json={"before_offset": None})
@@ -80,7 +80,7 @@ async def test_r3_the_new_owner_deletes_the_former_ones_files_when_it_drops_them
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("step", ["adopt", "take-over"])
 async def test_a_take_over_that_is_cut_short_goes_on(tmp_path, folder, kraft, monkeypatch, step):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         before = await history(lost)
     files, send = files_in(folder), take_over._send
 
@@ -90,7 +90,7 @@ async def test_a_take_over_that_is_cut_short_goes_on(tmp_path, folder, kraft, mo
             raise Failure("cut short")
         return answer
 
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         with monkeypatch.context() as patch:
             patch.setattr(take_over, "_send", send_or_fail)
             await kraft(site, "restore", folder, "--take-over", "-y", code=1)
@@ -102,15 +102,15 @@ async def test_a_take_over_that_is_cut_short_goes_on(tmp_path, folder, kraft, mo
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_take_over_is_refused_before_any_change(tmp_path, folder, kraft):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await history(lost)
         await kraft(lost, "backup", tmp_path / "backup")
-    async with stored_site(tmp_path / "other", tmp_path / "backup") as site:
+    async with tiered_site(tmp_path / "other", tmp_path / "backup") as site:
         assert "uses other remote storage" in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
         assert "is a backup" in (await kraft(site, "restore", tmp_path / "backup", "--take-over", "-y", code=4)).err
         await site.create("mine")
         await until(lambda: "is a backup" in site.reasons())
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         assert "set it with -r" in (await kraft(site, "restore", folder, "--take-over", "-y", "-r", "2", code=1)).err
         await kraft(site, "restore", folder, "--take-over", "--topics", "t", code=2)
         for name in ("table", "t"):
@@ -124,7 +124,7 @@ async def test_a_take_over_is_refused_before_any_change(tmp_path, folder, kraft)
 async def test_a_rehearsal_with_the_url_of_production_changes_nothing_in_the_store(site, tmp_path, folder, kraft):
     before = await history(site)
     files, settings = files_in(folder), ["remote.checkpoint.interval.ms=100"]
-    async with stored_site(tmp_path / "rehearsal", folder, settings=settings) as rehearsal:
+    async with tiered_site(tmp_path / "rehearsal", folder, settings=settings) as rehearsal:
         await kraft(rehearsal, "restore", folder)
         await rehearsal.http("DELETE", "/topics/table")
         await until(lambda: f"belongs to cluster {site.node.cluster_id}" in rehearsal.reasons())
@@ -168,7 +168,7 @@ async def test_a_copy_from_a_live_store_outlasts_its_checkpoint(site, tmp_path, 
 @pytest.mark.ci
 async def test_a_cluster_whose_store_is_taken_over_stores_and_frees_nothing_more(site, tmp_path, folder, kraft):
     await history(site)
-    async with stored_site(tmp_path / "new", folder) as new:
+    async with tiered_site(tmp_path / "new", folder) as new:
         await kraft(new, "restore", folder, "--take-over", "-y")
         await until(lambda: f"belongs to cluster {new.node.cluster_id}" in site.reasons())
         await site.fill(40)
@@ -207,11 +207,11 @@ async def test_r3_a_recovered_quorum_deletes_nothing_that_it_has_forgotten(site,
 
 
 async def test_an_applications_topic_is_not_taken_for_the_copy_of_a_compacted_one(tmp_path, folder, kraft):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await lost.create("table", cleanup_policy="compact")
         await lost.write(records(b"precious", key=b"a"), "table")
         await lost.checkpoint()
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         await site.create("table", cleanup_policy="compact")
         await site.write(records(b"by an application", key=b"z"), "table")
         assert "table exists already" in (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
@@ -246,12 +246,12 @@ async def test_r3_restored_directories_lose_nothing_that_the_store_got_later(sit
 async def test_c1_schemas_come_back_from_the_store_with_their_ids(tmp_path, folder, kraft):
     for name in ("int", "string"):
         (tmp_path / f"{name}.avsc").write_text(f'"{name}"')
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await lost.create(**TIERED)
         for name in ("string", "int"):
             await kraft(lost, "schema", "register", name, str(tmp_path / f"{name}.avsc"))
         await lost.checkpoint()
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         await kraft(site, "restore", folder, "--take-over", "-y")
         assert '"int"' in (await kraft(site, "schema", "get", "--id", "2")).out
 
@@ -263,11 +263,11 @@ async def test_c1_a_checkpoint_without_the_last_schemas_does_not_free_their_ids(
         raise RefusedError(ErrorCode.NOT_COORDINATOR, "it is moving")
 
     (file := tmp_path / "int.avsc").write_text('"int"')
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await lost.create(**TIERED)
         await kraft(lost, "schema", "register", "s", str(file))
         monkeypatch.setattr(lost.node.schemas, "export", fail)
         await lost.checkpoint()
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         await kraft(site, "restore", folder, "--take-over", "-y")
         assert "has the id 100002" in (await kraft(site, "schema", "register", "t", str(file))).out

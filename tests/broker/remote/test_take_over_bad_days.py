@@ -10,7 +10,7 @@ from broker.remote.led_partition import LedPartition
 from cli.copying import take_over
 from cli.terminal.failure import Failure
 from tests.broker.remote.recipes import copy_directories, put_back, run_advice, write_each
-from tests.broker.remote.sites import TIERED, files_in, stored_site
+from tests.broker.remote.sites import TIERED, files_in, tiered_site
 from tests.cli.copying.sites import records
 from tests.waiting import until
 
@@ -58,10 +58,10 @@ def newest_object(site, folder, name):
 
 @pytest.mark.parametrize("has_later_checkpoint", [False, pytest.param(True, marks=pytest.mark.long)])
 async def test_a_take_over_that_is_killed_at_its_end_is_finished(tmp_path, folder, kraft, has_later_checkpoint):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await fill_topics(lost)
         before = await contents(lost, NAMES[:2])
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         with pytest.MonkeyPatch.context() as patch:
             interrupt_after(patch, "take-over")
             await kraft(site, "restore", folder, "--take-over", "-y", code=1)
@@ -78,7 +78,7 @@ async def test_a_take_over_that_is_killed_at_its_end_is_finished(tmp_path, folde
 async def test_a_cluster_gets_its_store_back_after_a_rehearsal(site, tmp_path, folder, kraft, advice, has_written):
     await fill_topics(site)
     await site.cluster.members[1].stop()
-    async with stored_site(tmp_path / "rehearsal", folder) as rehearsal:
+    async with tiered_site(tmp_path / "rehearsal", folder) as rehearsal:
         assert (
             "was never" in (await kraft(rehearsal, "restore", folder, "--take-over", "--after-rehearsal", code=4)).err
         )
@@ -108,7 +108,7 @@ async def test_s21_a_take_over_refuses_to_drop_records_that_have_left_the_disks(
     await until(lambda: site.replica().log.log_start_offset > 10)
     before = await site.read()
     await site.cluster.members[1].stop()
-    async with stored_site(tmp_path / "rehearsal", folder) as rehearsal:
+    async with tiered_site(tmp_path / "rehearsal", folder) as rehearsal:
         await kraft(rehearsal, "restore", folder, "--take-over", "-y")
         await rehearsal.fill(100)
         await rehearsal.checkpoint()
@@ -120,7 +120,7 @@ async def test_s21_a_take_over_refuses_to_drop_records_that_have_left_the_disks(
 
 @pytest.mark.parametrize("has_intact_earlier_copy", [True, pytest.param(False, marks=pytest.mark.long)])
 async def test_r3_a_damaged_topic_blocks_no_other_and_keeps_its_files(tmp_path, folder, kraft, has_intact_earlier_copy):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await fill_topics(lost)
         await lost.commit("g", 3, "table")
         await lost.checkpoint()
@@ -132,7 +132,7 @@ async def test_r3_a_damaged_topic_blocks_no_other_and_keeps_its_files(tmp_path, 
         before, path = await contents(lost, NAMES[:2]), newest_object(lost, folder, "table")
     intact = path.read_bytes()
     path.write_bytes(intact[:-1] + b"!")
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         with pytest.MonkeyPatch.context() as patch:
             interrupt_after(patch, "adopt")
             await kraft(site, "restore", folder, "--take-over", "-y", code=1)
@@ -155,7 +155,7 @@ async def test_r3_a_damaged_topic_blocks_no_other_and_keeps_its_files(tmp_path, 
 @pytest.mark.long
 @pytest.mark.ci
 async def test_r2_two_histories_that_an_earlier_release_has_joined_count_as_damage(tmp_path, folder, kraft):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await fill_topics(lost)
         copy = await copy_directories(lost, tmp_path / "copy")
         await write_each(lost, b"stored", 2, "table")
@@ -166,7 +166,7 @@ async def test_r2_two_histories_that_an_earlier_release_has_joined_count_as_dama
             patch.setattr(LedPartition, "continues_store", lambda _: True)
             await run_advice(kraft, lost, "--take-over")
     assert "other records for offset 4" in (await kraft(None, "restore", folder, "--dry-run", code=1)).err
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         assert "topic table" in (await kraft(site, "restore", folder, "--take-over", "-y", code=1)).err
         await site.write(records(b"next"))
         await site.checkpoint()
@@ -175,7 +175,7 @@ async def test_r2_two_histories_that_an_earlier_release_has_joined_count_as_dama
 
 @pytest.mark.parametrize("is_damaged", [pytest.param(False, marks=pytest.mark.long), True])
 async def test_a_take_over_can_use_the_previous_checkpoint(tmp_path, folder, kraft, is_damaged):
-    async with stored_site(tmp_path / "lost", folder) as lost:
+    async with tiered_site(tmp_path / "lost", folder) as lost:
         await fill_topics(lost)
         before = await contents(lost, NAMES[:2])
         for name in NAMES:
@@ -184,7 +184,7 @@ async def test_a_take_over_can_use_the_previous_checkpoint(tmp_path, folder, kra
     if is_damaged:
         (folder / checkpoint_key(newest)).write_bytes(b"garbage")
     files = files_in(folder)
-    async with stored_site(tmp_path / "new", folder) as site:
+    async with tiered_site(tmp_path / "new", folder) as site:
         asked = await kraft(site, "restore", folder, "--take-over", "--checkpoint", newest - 1, code=1)
         assert ("only later checkpoints have is deleted" in asked.err, files) == (True, files_in(folder))
         await kraft(site, "restore", folder, "--take-over", "--checkpoint", newest - 1, "-y")

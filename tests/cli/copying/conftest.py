@@ -41,7 +41,7 @@ def small_objects(monkeypatch):
     monkeypatch.setattr("api.http.copying.batches.OBJECT_BYTES", 2000)
     monkeypatch.setattr(next_object, "STEP_BYTES", 500)
     monkeypatch.setattr(manifests, "PAGE_ENTRIES", 3)
-    monkeypatch.setattr("cli.copying.stored_records.BLOCK_BYTES", 200)
+    monkeypatch.setattr("cli.copying.archived_records.BLOCK_BYTES", 200)
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from archive.checkpoints import PartitionCopy
 from archive.names import Writer
 from archive.partition_files import PartitionFiles
 from archive.store import StoreError
-from cli.copying import partition_backup, stored_records
+from cli.copying import archived_records, partition_backup
 from cli.copying.partition_backup import PartitionBackup
 from cli.copying.partition_restore import PartitionRestore
 from cli.terminal.failure import ExitCode, Failure
@@ -41,7 +41,7 @@ from wire.record_batch import NO_PRODUCER_ID, iterate_batches
 
 SMALL_SIZES: Final = (
     (objects, "BLOCK_BYTES", 50),
-    (stored_records, "BLOCK_BYTES", 50),
+    (archived_records, "BLOCK_BYTES", 50),
     (manifests, "PAGE_ENTRIES", 3),
     (partition_backup, "SAVE_S", 0.1),
 )

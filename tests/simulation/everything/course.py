@@ -46,7 +46,7 @@ class EverythingCourse(Course):
     async def run(self) -> None:
         recipes, rng = self._recipes, self._recipes.rng
         plan = Plan.of(self._cluster.seed, has_grown=len(self._cluster.voters) == 1)
-        await self._begin(is_stored_late=plan.is_stored_late)
+        await self._begin(is_tiered_late=plan.is_tiered_late)
         for day, name in enumerate(plan.recipes):
             if not recipes.copies or (day and rng.random() < 0.3):
                 await self._copy_directories()
@@ -64,20 +64,20 @@ class EverythingCourse(Course):
         await self._replicas.check()
         await self._replicas.check_command()
 
-    async def _begin(self, *, is_stored_late: bool) -> None:
+    async def _begin(self, *, is_tiered_late: bool) -> None:
         cluster, advice = self._cluster, self._advice
         cluster.heal()
         await self._recipes.form()
         create = "kraft topic create -r 3 -c min.insync.replicas=2 -c retention.ms=-1"
         compaction = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0.2"
-        await advice.insist(f"{create} {TIERED} -p 2 {'' if is_stored_late else TIERING}")
-        await advice.insist(f"{create} {COMPACTED} -p 1 {compaction} {'' if is_stored_late else STORED}")
+        await advice.insist(f"{create} {TIERED} -p 2 {'' if is_tiered_late else TIERING}")
+        await advice.insist(f"{create} {COMPACTED} -p 1 {compaction} {'' if is_tiered_late else STORED}")
         await advice.insist(f"{create} {DEAD_LETTERS} -p 1 -c errors.deadletterqueue.group.enable=true")
         settings = " ".join(f"-c {key}={value}" for key, value in QUEUE_SETTINGS.items())
         await advice.insist(f"kraft group config {QUEUE} {settings}")
         self._clients.start()
         await cluster.run_for(1.5)
-        if is_stored_late:
+        if is_tiered_late:
             await self._copy_directories()
             await advice.insist(f"kraft topic config {TIERED} {TIERING}")
             await advice.insist(f"kraft topic config {COMPACTED} {STORED}")

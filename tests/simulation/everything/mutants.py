@@ -6,7 +6,7 @@ from unittest.mock import patch
 from broker.formation import second_quorum
 from broker.groups.log_losses import LogLosses
 from broker.remote.remote_storage import RemoteStorage
-from broker.replication import stored_records
+from broker.replication import tiered_records
 from logstore.log.compaction_state import NO_BASIS
 from logstore.partition_log import PartitionLog
 from tests.simulation.kinds import EVERYTHING
@@ -25,7 +25,7 @@ def commits_stay_beyond_a_cut() -> Iterator[None]:
 @mutant("a log continues the store if their leader epochs agree", "R2", "R5", "S21", kind=EVERYTHING)
 def the_store_is_compared_by_epochs() -> Iterator[None]:
     with patch.object(
-        stored_records, "is_same_batch", lambda batch, end: batch.partition_leader_epoch == end.leader_epoch
+        tiered_records, "is_same_batch", lambda batch, end: batch.partition_leader_epoch == end.leader_epoch
     ):
         yield
 

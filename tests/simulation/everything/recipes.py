@@ -49,17 +49,17 @@ class Plan(NamedTuple):
     """What the seed alone decides about a run."""
 
     recipes: list[str]
-    is_stored_late: bool
+    is_tiered_late: bool
     """The store comes into use only after the first copy of the directories."""
 
     @classmethod
     def of(cls, seed: int, *, has_grown: bool) -> "Plan":
         rng, weights = Random(f"{seed} plan"), WEIGHTS | {FIRST_DISK: 6 * has_grown}
         recipes = rng.choices(list(weights), list(weights.values()), k=rng.choice((2, 2, 3)))
-        is_stored_late = rng.random() < 0.4
+        is_tiered_late = rng.random() < 0.4
         if rng.random() < COMPACTION_SHARE:
             recipes[2:] = [rng.choice(COMPACTIONS)]
-        return cls(recipes, is_stored_late)
+        return cls(recipes, is_tiered_late)
 
 
 @dataclass(frozen=True, slots=True)

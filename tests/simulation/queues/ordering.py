@@ -236,9 +236,9 @@ class OrderedJobs(Jobs):
 
 
 class OrderedEverythingCourse(EverythingCourse):
-    async def _begin(self, *, is_stored_late: bool) -> None:
+    async def _begin(self, *, is_tiered_late: bool) -> None:
         jobs = OrderedJobs(self._cluster, self._cluster.ledger)
         for worker in self._clients.workers:
             worker._ledger = jobs
         with patch.dict("tests.simulation.queues.course.SETTINGS", {keys.SHARE_ORDER: "key"}):
-            await super()._begin(is_stored_late=is_stored_late)
+            await super()._begin(is_tiered_late=is_tiered_late)

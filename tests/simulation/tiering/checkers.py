@@ -17,8 +17,8 @@ from logstore.log import retention
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.partition_log import PartitionLog
 from metadata.image import Image
-from metadata.remote.remote_state import StoredPartition
-from metadata.remote.topic_rules import is_stored
+from metadata.remote.remote_state import UploadedPartition
+from metadata.remote.topic_rules import has_remote_storage
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.shadow import values_of
 from tests.simulation.tiering.store import StoredFiles
@@ -62,15 +62,17 @@ class StoreCheckers:
     def on_commit(self, image: Image) -> None:
         before, self._image = self._image, image
         for topic in image.topics.values():
-            for key in ((topic.topic_id, at) for at in range(len(topic.partitions)) if is_stored(topic.configs)):
+            for key in (
+                (topic.topic_id, at) for at in range(len(topic.partitions)) if has_remote_storage(topic.configs)
+            ):
                 stored, checkers = image.remote.partition(*key), self._watch.of(key)
-                checkers.stored_to = stored.end_offset
+                checkers.uploaded_to = stored.end_offset
                 if self._has_retention:
                     checkers.deleted_to = max(checkers.deleted_to, stored.start_offset)
                 if stored != before.remote.partition(*key):
                     self._watch.check(self._has_committed_records, key, stored)
 
-    def _has_committed_records(self, key: Key, stored: StoredPartition) -> None:
+    def _has_committed_records(self, key: Key, stored: UploadedPartition) -> None:
         """R2: the objects have the committed records without a gap; R3: all of them are there."""
         checkers, files = self._watch.of(key), self._files(key)
         if stored.start_offset > checkers.deleted_to:
@@ -198,7 +200,7 @@ class StoreCheckers:
     def _prepare_trim(self, real: Any) -> Any:
         def prepare_trim(log: PartitionLog, offset: int) -> Any:
             checkers = self._watch.of(log.key)
-            allowed = max(checkers.deleted_to, checkers.stored_to or 0)
+            allowed = max(checkers.deleted_to, checkers.uploaded_to or 0)
             self._require("R1", offset <= allowed, f"{log} is freed up to {offset}, stored or deleted is {allowed}")
             return real(log, offset)
 

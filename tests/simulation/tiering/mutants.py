@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from broker.errors import StoreUnavailableError
 from broker.remote import leaders, uploads
 from broker.remote.producer_snapshots import ProducerSnapshots
-from broker.remote.reads import StoredReads
+from broker.remote.reads import TieredReads
 from broker.remote.sweep import Sweep
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.partition_log import PartitionLog
-from metadata.remote.remote_state import NOTHING_STORED
+from metadata.remote.remote_state import NOTHING_UPLOADED
 from tests.simulation.kinds import TIERED_TRANSACTIONS, TIERING
 from tests.simulation.mutant import Mutants
 
@@ -56,7 +56,7 @@ def sweep_ignores_the_number() -> Iterator[None]:
 
     def sweep_all(self: Sweep, key: Any, *args: Any) -> Any:
         topics = dict(self._image.remote.topics)
-        topics[key[0]] = {**topics.get(key[0], {}), key[1]: replace(NOTHING_STORED, number=2**62)}
+        topics[key[0]] = {**topics.get(key[0], {}), key[1]: replace(NOTHING_UPLOADED, number=2**62)}
         self._image = replace(self._image, remote=replace(self._image.remote, topics=topics))
         return sweep(self, key, *args)
 
@@ -75,9 +75,9 @@ def sweep_deletes_nothing() -> Iterator[None]:
 
 @mutant("a failed download is answered with OFFSET_OUT_OF_RANGE", "R4", kind=TIERING)
 def failed_download_is_out_of_range() -> Iterator[None]:
-    read = StoredReads.read
+    read = TieredReads.read
 
-    def read_or_give_up(self: StoredReads, wanted: Any) -> Any:
+    def read_or_give_up(self: TieredReads, wanted: Any) -> Any:
         try:
             return read(self, wanted)
         except StoreUnavailableError:
@@ -86,7 +86,7 @@ def failed_download_is_out_of_range() -> Iterator[None]:
                 wanted.offset, earliest=log.log_start_offset, latest=log.high_watermark
             ) from None
 
-    with patch.object(StoredReads, "read", read_or_give_up):
+    with patch.object(TieredReads, "read", read_or_give_up):
         yield
 
 

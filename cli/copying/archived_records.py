@@ -9,7 +9,7 @@ from archive.checkpoints import Checkpoint, PartitionCopy, checkpoint_numbers, r
 from archive.frames import damaged_file
 from archive.lost_index import LOST_FILE, rebuild_manifest
 from archive.manifests import Entry, Manifest, entries_from
-from archive.objects import BLOCK_BYTES, ObjectHead, StoredObject
+from archive.objects import BLOCK_BYTES, ArchiveObject, ObjectHead
 from archive.partition_files import PartitionFiles
 from archive.store import MissingFileError, Store, StoreError
 from broker.replication.fetched import Fetched, visible_batches
@@ -109,14 +109,14 @@ async def read_pieces(
 
 async def _with_small_objects(
     files: PartitionFiles, manifest: Manifest, offset: int, bytes_max: int
-) -> AsyncGenerator[tuple[Entry, StoredObject | None], None]:
+) -> AsyncGenerator[tuple[Entry, ArchiveObject | None], None]:
     """Yield the entry of each object from `offset` on, and the object itself unless it has more than `bytes_max`.
 
     Neighbouring objects are downloaded together, up to `bytes_max` in all, because a quiet partition has many tiny
     ones. A StoreError is raised only when it is the turn of its object.
     """
 
-    async def download(entry: Entry) -> StoredObject | StoreError | None:
+    async def download(entry: Entry) -> ArchiveObject | StoreError | None:
         try:
             return await files.read_object(entry) if entry.size_bytes <= bytes_max else None
         except StoreError as error:

@@ -4,7 +4,13 @@ from collections.abc import Mapping
 
 from metadata.deciding.decision_context import DecisionContext
 from metadata.image import METADATA_V4, Topic
-from metadata.remote.topic_rules import STORAGE_ENABLE, check_settings, compaction_refusal, is_compacted, is_stored
+from metadata.remote.topic_rules import (
+    STORAGE_ENABLE,
+    check_settings,
+    compaction_refusal,
+    has_remote_storage,
+    is_compacted,
+)
 from metadata.topic_names import INTERNAL_TOPICS, has_internal_id
 from metadata.versions import check_setting
 from wire.errors import ErrorCode, RefusedError
@@ -21,12 +27,12 @@ def new_topic_configs(name: str, configs: Mapping[str, str], context: DecisionCo
 
 def check_new_configs(topic: Topic, configs: Mapping[str, str], context: DecisionContext) -> None:
     """Raise RefusedError if the rules of tiered storage forbid an existing topic to get these settings."""
-    if is_stored(configs) and has_internal_id(topic.topic_id):
+    if has_remote_storage(configs) and has_internal_id(topic.topic_id):
         raise _refusal(f"{topic.name} is internal, and checkpoints have what a restore needs of it")
     _check(topic.name, topic.configs, configs, context)
     defaults = context.topic_defaults
     becomes_compacted = is_compacted(configs, defaults) and not is_compacted(topic.configs, defaults)
-    if not (becomes_compacted and is_stored(configs)):
+    if not (becomes_compacted and has_remote_storage(configs)):
         return
     remote = context.image.remote
     if remote.is_freed(topic.topic_id):
@@ -41,7 +47,7 @@ def check_new_configs(topic: Topic, configs: Mapping[str, str], context: Decisio
 
 
 def _check(name: str, before: Mapping[str, str], after: Mapping[str, str], context: DecisionContext) -> None:
-    if is_stored(after) and not is_stored(before):
+    if has_remote_storage(after) and not has_remote_storage(before):
         if name in INTERNAL_TOPICS:
             raise _refusal(f"{name} is internal, and checkpoints have what a restore needs of it")
         if not context.policy.has_store:

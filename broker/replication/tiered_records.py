@@ -12,7 +12,7 @@ from typing import NamedTuple, Protocol
 
 from logstore.log_answers import LogSlice, TimestampOffset
 from logstore.partition_log import PartitionLog
-from metadata.remote.remote_state import UNKNOWN_CRC, RemoteState, StoredPartition
+from metadata.remote.remote_state import UNKNOWN_CRC, RemoteState, UploadedPartition
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import RecordBatch, iterate_batches
 from wire.record_filter import delete_horizon_ms
@@ -26,7 +26,7 @@ class CopyEnd(NamedTuple):
     crc: int
 
 
-class StoredRead(NamedTuple):
+class TieredRead(NamedTuple):
     """A request to read records below the local log's start. Its limits are those of `PartitionLog.read`."""
 
     log: PartitionLog
@@ -40,7 +40,7 @@ class StoredRead(NamedTuple):
     """Called when the read should be repeated."""
 
 
-class StoredSlice(NamedTuple):
+class TieredSlice(NamedTuple):
     """The result of a read from the store.
 
     If the slice has no data, the records are not downloaded yet. But if its `next_offset` has moved, the read goes on
@@ -51,13 +51,13 @@ class StoredSlice(NamedTuple):
     aborted: tuple[tuple[int, int], ...] = ()
 
 
-class StoredRecords(Protocol):
+class TieredRecords(Protocol):
     """What a replica can ask of the store.
 
     All methods except `stored` and `may_have_forgotten` raise StoreUnavailableError if the store fails (R4).
     """
 
-    def stored(self, log: PartitionLog) -> StoredPartition:
+    def stored(self, log: PartitionLog) -> UploadedPartition:
         """Return what the latest image says about this partition's records in the store."""
 
     def may_have_forgotten(self, log: PartitionLog, leader_epoch: int) -> bool:
@@ -67,7 +67,7 @@ class StoredRecords(Protocol):
         skip a record any more.
         """
 
-    def read(self, wanted: StoredRead) -> StoredSlice:
+    def read(self, wanted: TieredRead) -> TieredSlice:
         """Return the wanted records from the cache. If they are not cached, start their download and return no data."""
 
     async def find_timestamp(self, log: PartitionLog, timestamp_ms: int) -> TimestampOffset | None:
@@ -80,12 +80,12 @@ class StoredRecords(Protocol):
         """Have the quorum move the partition's start to `offset`. Raise as `Node.admin` does."""
 
 
-def earliest_offset(log: PartitionLog, stored: StoredPartition) -> int:
+def earliest_offset(log: PartitionLog, stored: UploadedPartition) -> int:
     """Return the partition's first offset as clients see it, which is in the store if the store has records."""
     return stored.start_offset if stored.has_records else max(stored.start_offset, log.log_start_offset)
 
 
-def freed_newest_ms(log: PartitionLog, stored: StoredPartition) -> int | None:
+def freed_newest_ms(log: PartitionLog, stored: UploadedPartition) -> int | None:
     """Return an upper bound for the timestamps of the records that are only in the store.
 
     The result is -1 if there are no such records, and None if no bound is known.
@@ -95,7 +95,7 @@ def freed_newest_ms(log: PartitionLog, stored: StoredPartition) -> int | None:
     return stored.freed_newest_ms if log.log_start_offset <= stored.local_start_offset else None
 
 
-def stored_end(remote: RemoteState, log: PartitionLog) -> CopyEnd:
+def uploaded_end(remote: RemoteState, log: PartitionLog) -> CopyEnd:
     """Return where the metadata says that the log's copy in the store ends. Without records, its epoch is -1."""
     stored = remote.partition(*log.key)
     if not stored.has_records:
@@ -157,4 +157,4 @@ def is_overruled(log: PartitionLog, remote: RemoteState) -> bool:
 
     A damaged log is never overruled.
     """
-    return log.config.is_tiered and log.damaged_from is None and not continues(log, stored_end(remote, log))
+    return log.config.is_tiered and log.damaged_from is None and not continues(log, uploaded_end(remote, log))
