@@ -24,7 +24,7 @@ from runtime.background.timer import Timer
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 
-    from archive.store import Patience
+    from archive.store import RetryLimits
     from archive.store_url import S3Url
     from wire.record_batch import Buffer
 
@@ -102,7 +102,7 @@ class UploadWatch:
 
 
 class S3Store:
-    def __init__(self, url: S3Url, environment: Mapping[str, str], patience: Patience) -> None:
+    def __init__(self, url: S3Url, environment: Mapping[str, str], patience: RetryLimits) -> None:
         """Set up the client, without a request.
 
         Raises StoreError if the library or the keys are missing, or if an environment variable has a wrong value.
@@ -310,7 +310,7 @@ class S3Store:
             await asyncio.sleep(min(backoff.take_s() * random.uniform(0.5, 1), left_s))  # noqa: S311 - no secret
 
     def _report_delay(self, error: StoreError, now_s: float) -> None:
-        """Call `on_delay`, but at most once in `Patience.limit_s`, because many requests wait at the same time."""
+        """Call `on_delay`, but at most once in `RetryLimits.limit_s`, because many requests wait at the same time."""
         if self._reported_s is None or now_s - self._reported_s > self._patience.limit_s:
             self._reported_s = now_s
             self._patience.on_delay(error)

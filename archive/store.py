@@ -38,7 +38,7 @@ class DeniedError(StoreError):
     """The store accepts the access keys, but they do not have the right for this request."""
 
 
-class Patience(NamedTuple):
+class RetryLimits(NamedTuple):
     """For how long a store repeats a request while its server is busy or can't be reached."""
 
     limit_s: float

@@ -24,7 +24,7 @@ from metadata.image import Broker, Image, Topic
 from wire.errors import RefusedError
 
 LOOK_S: Final = 0.25
-OUT_OF_TOUCH_MS: Final = 2_000
+CONTROLLER_UNREACHABLE_MS: Final = 2_000
 """How long after the end of its session a node is out of touch. The election of a controller takes less time."""
 TURN_MS: Final = 2_000
 """How long the node names the same leader. Kafka's clients ask about once a second while they don't reach a leader."""
@@ -65,14 +65,18 @@ class LostContact:
         return self._session.overdue_ms(self._node.clock.monotonic_ms())
 
     @property
-    def is_out_of_touch(self) -> bool:
+    def is_controller_unreachable(self) -> bool:
         """Whether the controller has been silent for so long that a request should not wait for news from it."""
-        return self._overdue_ms() >= OUT_OF_TOUCH_MS
+        return self._overdue_ms() >= CONTROLLER_UNREACHABLE_MS
 
     def is_beyond_reach(self, broker_id: int) -> bool:
         """Whether this node is out of touch and has no link to that other node, so that asking it would waste time."""
         node = self._node
-        return broker_id != node.broker_id and self.is_out_of_touch and broker_id not in node.quorum.connected_ids
+        return (
+            broker_id != node.broker_id
+            and self.is_controller_unreachable
+            and broker_id not in node.quorum.connected_ids
+        )
 
     # ---- who leads
 
@@ -96,7 +100,7 @@ class LostContact:
         if leader is not None and not is_isolated and not self.is_beyond_reach(leader.broker_id):
             return leader
         # The first turn is longer, so that the clients that were waiting at the cut all get the best guess.
-        turn = int(max(0.0, overdue_ms - OUT_OF_TOUCH_MS) // TURN_MS)
+        turn = int(max(0.0, overdue_ms - CONTROLLER_UNREACHABLE_MS) // TURN_MS)
         if is_isolated and serves_readers:
             turn, is_own_turn = divmod(turn, 2)
             if is_own_turn:

@@ -1,6 +1,7 @@
 """Decides how long a client's request may wait for a leader or a coordinator, and pauses between its attempts.
 
-Invariant (L6): on a node that is out of touch, no attempt begins later than `OUT_OF_TOUCH_WAIT_S` after the first.
+Invariant (L6): on a node that is out of touch, no attempt begins later than `CONTROLLER_UNREACHABLE_WAIT_S` after the
+first.
 """
 
 import asyncio
@@ -11,7 +12,7 @@ from runtime.background.backoff import Alarm, Backoff
 
 FIRST_PAUSE_S: Final = 0.01
 PAUSE_S_MAX: Final = 0.2
-OUT_OF_TOUCH_WAIT_S: Final = 0.5
+CONTROLLER_UNREACHABLE_WAIT_S: Final = 0.5
 """How long a node that is out of touch retries a request. It only keeps a client without a pause from spinning."""
 
 
@@ -21,7 +22,7 @@ class RetryingNode(Protocol):
     leader_changes: Alarm
 
     @property
-    def is_out_of_touch(self) -> bool: ...
+    def is_controller_unreachable(self) -> bool: ...
 
 
 class RetryBudget:
@@ -41,7 +42,9 @@ class RetryBudget:
         """Whether the request must fail now, because an attempt after the next pause would come too late."""
         if self._is_draining is not None and self._is_draining():
             return True
-        wait_s = min(self.wait_s, OUT_OF_TOUCH_WAIT_S) if self._node.is_out_of_touch else self.wait_s
+        wait_s = (
+            min(self.wait_s, CONTROLLER_UNREACHABLE_WAIT_S) if self._node.is_controller_unreachable else self.wait_s
+        )
         return self._now_s() + self._backoff.next_s > self.start_s + wait_s
 
     async def pause(self) -> None:

@@ -49,7 +49,7 @@ class NoLinkError(RefusedError):
 
 def check_within_reach(node: NodeContext, broker_id: int) -> None:
     """Raise NoLinkError if the node is out of touch and has no peer link to the broker, so a call would hang (L6)."""
-    if node.is_out_of_touch and broker_id not in node.quorum.connected_ids:
+    if node.is_controller_unreachable and broker_id not in node.quorum.connected_ids:
         raise NoLinkError(broker_id, f"node {node.broker_id} does not reach the controller either: ask another node")
 
 

@@ -15,7 +15,7 @@ from archive.store import (
     DeniedError,
     MissingFileError,
     NewerFormatError,
-    Patience,
+    RetryLimits,
     Store,
     StoreError,
 )
@@ -49,7 +49,7 @@ def open_store(url: FolderUrl | S3Url) -> Store:
     def on_delay(error: StoreError) -> None:
         notice(f"Retrying for up to {PATIENCE_MINUTES} minutes: {error}")
 
-    return opening.open_store(url, patience=Patience(PATIENCE_MINUTES * 60, on_delay))
+    return opening.open_store(url, patience=RetryLimits(PATIENCE_MINUTES * 60, on_delay))
 
 
 class CheckpointChoice(NamedTuple):

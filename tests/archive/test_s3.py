@@ -11,7 +11,7 @@ from aiohttp import web
 from archive import s3_settings, s3_store
 from archive.opening import open_store
 from archive.s3_settings import choose_settings
-from archive.store import DeniedError, Patience, StoreError
+from archive.store import DeniedError, RetryLimits, StoreError
 from archive.store_url import parse_store_url
 from tests.archive.bucket_server import VARIABLES, bucket, refusal, running_bucket
 from tests.archive.stores import KEYS
@@ -21,7 +21,7 @@ CHECKSUM = "x-amz-checksum-sha256"
 
 
 def store_at(url, limit_s=30, **more):
-    return open_store(parse_store_url(url), patience=Patience(limit_s, **more))
+    return open_store(parse_store_url(url), patience=RetryLimits(limit_s, **more))
 
 
 # ---- the URL and the variables

@@ -23,7 +23,7 @@ from wire.record_batch import build_batch, iterate_batches
 FAST = ("broker.session.timeout.ms=2500", "broker.heartbeat.interval.ms=100", "replica.lag.time.max.ms=2500")
 FOLLOWS_FOR_LONG = "replica.lag.time.max.ms=30000"
 """No follower leaves the in-sync replicas for being slow, however busy the machine."""
-PATIENT = ("broker.session.timeout.ms=30000", "fast.failover.enable=false", FOLLOWS_FOR_LONG)
+LONG_TIMEOUTS = ("broker.session.timeout.ms=30000", "fast.failover.enable=false", FOLLOWS_FOR_LONG)
 """No broker is fenced either, however busy the machine, and also not one that crashes."""
 
 

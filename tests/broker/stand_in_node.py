@@ -28,7 +28,7 @@ def stand_in_node(**attributes: object) -> SimpleNamespace:
         "tasks": Tasks(raise_bug),
         "work_queue": WorkQueue(),
         "leader_changes": Alarm(),
-        "is_out_of_touch": False,
+        "is_controller_unreachable": False,
         "has_blocked_links": False,
         "counts": BrokerCounts(),
         "unserved": UnservedClients(),

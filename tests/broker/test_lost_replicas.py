@@ -16,7 +16,7 @@ from logstore.files.disk import storage_refusal
 from logstore.log.damage import mark_damaged
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
-from tests.broker.nodes import FOLLOWS_FOR_LONG, PATIENT, one, three_nodes, values
+from tests.broker.nodes import FOLLOWS_FOR_LONG, LONG_TIMEOUTS, one, three_nodes, values
 from tests.broker.replication.brokers import flip_a_bit, values_of
 from tests.clusters import create
 from tests.waiting import until
@@ -33,7 +33,7 @@ def read_to_the_end(replica: Replica) -> None:
 @pytest.mark.long
 @pytest.mark.ci
 async def test_s18_a_damaged_leader_hands_over_and_copies_the_new_leader(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         for n in range(10):
             await three.send(topic_id, b"%d" % n * 100)
@@ -54,7 +54,7 @@ async def test_s18_a_damaged_leader_hands_over_and_copies_the_new_leader(tmp_pat
 @pytest.mark.ci
 async def test_s11_s18_a_damaged_follower_ignores_the_answer_to_an_earlier_fetch(tmp_path: Path) -> None:
     """The answer continues the old log; appended to the truncated one it would stop the node."""
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         for n in range(10):
             await three.send(topic_id, b"%d" % n)
@@ -85,7 +85,7 @@ async def test_l1_a_replica_that_a_full_disk_refused_is_created_once_there_is_sp
         return create_log(directory, *arguments)
 
     monkeypatch.setattr(LogDirectory, "create_log", create_log_or_refuse)
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         await until(lambda: 3 not in three.state(topic_id).in_sync_replicas)
         if is_asked_for:
@@ -108,7 +108,7 @@ async def test_l1_a_damaged_replica_is_truncated_once_there_is_space(tmp_path: P
         return truncate(log, offset, **how)
 
     monkeypatch.setattr(PartitionLog, "truncate_fully_and_start_at", truncate_or_refuse)
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         await three.send(topic_id, b"a")
         damaged = next(broker_id for broker_id in three.nodes if broker_id != three.state(topic_id).leader)
@@ -265,7 +265,7 @@ async def test_l1_damage_found_while_a_sync_runs_does_not_stop_other_partitions(
 @pytest.mark.long
 @pytest.mark.ci
 async def test_s19_l1_new_partitions_get_leaders_with_a_working_disk(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         before = await create(three.nodes[1], "before", replication_factor=3, min_insync_replicas="2")
         await three.send(before, b"a")
         (directory,) = three.nodes[3]._directories._directories
@@ -286,7 +286,7 @@ async def test_s19_a_broker_without_a_working_log_directory_is_fenced_until_it_r
 ) -> None:
     """Kafka stops such a broker; here its process goes on, since it may vote in the quorum."""
     two_disks = f"log.dirs={tmp_path / 'disk-a'}-$,{tmp_path / 'disk-b'}-$"
-    async with three_nodes(tmp_path, *PATIENT, two_disks) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS, two_disks) as three:
         first, second = three.nodes[3]._directories._directories
         first._disk.fail(OSError(errno.EIO, "Input/output error"))
         await create(three.nodes[1], "before", partitions_count=3)

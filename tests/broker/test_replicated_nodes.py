@@ -19,7 +19,7 @@ from metadata.requests import (
     PartitionReassignment,
     ReassignPartitionsRequest,
 )
-from tests.broker.nodes import FOLLOWS_FOR_LONG, PATIENT, one, three_nodes, values
+from tests.broker.nodes import FOLLOWS_FOR_LONG, LONG_TIMEOUTS, one, three_nodes, values
 from tests.broker.replication.brokers import values_of
 from tests.clusters import create
 from tests.waiting import until
@@ -89,7 +89,7 @@ async def test_a_lower_min_insync_replicas_takes_effect_at_once(tmp_path: Path) 
 @pytest.mark.ci
 async def test_s2_unsynced_records_are_synced_when_flush_messages_becomes_1(tmp_path: Path) -> None:
     """From then on a power cut loses no acknowledged record, not even one from before the change."""
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, flush_messages="1000")
         await three.send(topic_id, b"a")
         logs = [(await three.replica(node_id, topic_id)).log for node_id in three.nodes]
@@ -160,7 +160,7 @@ async def test_s5_an_old_leader_truncates_records_that_no_other_replica_has(tmp_
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_partition_that_moves_to_other_brokers_leaves_no_folder_behind(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=1)
         for n in range(10):
             await three.send(topic_id, b"%d" % n)
@@ -177,7 +177,7 @@ async def test_a_partition_that_moves_to_other_brokers_leaves_no_folder_behind(t
 
 async def test_s12_a_broker_that_learns_of_a_move_and_its_own_fencing_at_once_stops_leading(tmp_path: Path) -> None:
     """As after a pause. A fenced broker must also check partitions that are no longer assigned to it."""
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=1)
         await three.send(topic_id, b"0")
         old = three.state(topic_id).leader
@@ -195,7 +195,7 @@ async def test_s12_a_broker_that_learns_of_a_move_and_its_own_fencing_at_once_st
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_broker_that_hands_over_before_it_stops_fails_no_write(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(
             three.nodes[1], "pay", partitions_count=6, replication_factor=3, min_insync_replicas="2"
         )
@@ -237,7 +237,7 @@ async def test_a_broker_that_hands_over_before_it_stops_fails_no_write(tmp_path:
 @pytest.mark.ci
 @pytest.mark.parametrize("role", ["leader", "follower"])
 async def test_s19_a_broker_with_a_failed_disk_leaves_the_in_sync_replicas(tmp_path: Path, role: str) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(
             three.nodes[1], "pay", partitions_count=3, replication_factor=3, min_insync_replicas="2"
         )
@@ -257,7 +257,7 @@ async def test_s19_a_broker_with_a_failed_disk_leaves_the_in_sync_replicas(tmp_p
 @pytest.mark.ci
 async def test_s3_a_replica_on_a_failed_disk_does_not_rejoin_the_in_sync_replicas(tmp_path: Path) -> None:
     """Without new writes it seems to be in sync; if it were elected, the partition would have no leader."""
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         await three.send(topic_id, b"a")
         await three.all_in_sync(topic_id)
@@ -281,7 +281,7 @@ async def test_s3_a_replica_on_a_failed_disk_does_not_rejoin_the_in_sync_replica
 @pytest.mark.long
 @pytest.mark.ci
 async def test_s3_s19_an_elected_replica_on_a_failed_disk_is_reported_again(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         await three.send(topic_id, b"a")
         failed = next(n for n in (1, 2, 3) if n != three.state(topic_id).leader)
@@ -301,7 +301,7 @@ async def test_s3_s19_an_elected_replica_on_a_failed_disk_is_reported_again(tmp_
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_write_in_flight_succeeds_when_its_leader_moves(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="3")
         await three.send(topic_id, b"a")
         old = three.state(topic_id).leader

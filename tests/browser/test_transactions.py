@@ -5,7 +5,7 @@ from playwright.async_api import expect
 
 from tests.api.http.open_transactions import UNKNOWN_PRODUCER, Transactions, hang_at_once
 from tests.api.http.real_groups import group_cluster
-from tests.broker.nodes import PATIENT
+from tests.broker.nodes import LONG_TIMEOUTS
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]
 NAME = "billing/<b>{1}</b>?%2F\x1b\u202e"
@@ -20,7 +20,7 @@ async def abort(tab):
 
 async def test_transactions_are_found_and_aborted(tab, tmp_path, monkeypatch):
     hang_at_once(monkeypatch)
-    async with group_cluster(tmp_path, settings=PATIENT) as api:
+    async with group_cluster(tmp_path, settings=LONG_TIMEOUTS) as api:
         await api.ready("orders", 1, replicas=3)
         transactions = await Transactions(api.cluster).start()
         await transactions.commit("shipping", await transactions.begin("shipping", "orders"))

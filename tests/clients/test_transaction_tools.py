@@ -8,14 +8,14 @@ import pytest
 
 from broker.replication.replica import ACKS_ALL
 from tests.api.http.open_transactions import Transactions
-from tests.broker.nodes import PATIENT
+from tests.broker.nodes import LONG_TIMEOUTS
 from tests.clients.installation import MissingError, environment_of, java_tools
 from tests.clusters import RealCluster
 from tests.waiting import until
 from wire.record_batch import build_batch
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
-SETTINGS = [*PATIENT, "transaction.state.log.num.partitions=1", "default.replication.factor=3"]
+SETTINGS = [*LONG_TIMEOUTS, "transaction.state.log.num.partitions=1", "default.replication.factor=3"]
 PLACE = ("--topic", "t", "--partition", "0")
 
 

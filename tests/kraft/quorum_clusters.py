@@ -11,7 +11,7 @@ from kraft.quorum import MetadataQuorum, RaftQuorum
 from tests.kraft.quorum_harness import RecordingMachine, quorum_configs
 from tests.waiting import until
 
-PATIENT = {"heartbeat_interval_s": 0.05, "election_timeout_min_s": 0.6, "election_timeout_max_s": 1.2}
+LONG_TIMEOUTS = {"heartbeat_interval_s": 0.05, "election_timeout_min_s": 0.6, "election_timeout_max_s": 1.2}
 
 
 class ThreadCluster:
@@ -24,7 +24,7 @@ class ThreadCluster:
     def __init__(self, directory: Path, *, voters: int, observers: int = 0, **settings: object) -> None:
         self.members: dict[int, Any] = {}
         self.machines: dict[int, RecordingMachine] = {}
-        self.configs = quorum_configs(directory, voters=voters, observers=observers, **(PATIENT | settings))
+        self.configs = quorum_configs(directory, voters=voters, observers=observers, **(LONG_TIMEOUTS | settings))
         self.configs[1] = dataclasses.replace(self.configs[1], election_timeout_min_s=0.2, election_timeout_max_s=0.4)
 
     async def start(self, node_id: int) -> MetadataQuorum:

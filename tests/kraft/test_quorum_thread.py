@@ -16,7 +16,7 @@ from kraft.errors import OutcomeUnknown
 from kraft.files.disk import PosixFile
 from kraft.quorum import RaftQuorum
 from kraft.threaded_quorum import LoopCallQueue
-from tests.kraft.quorum_clusters import PATIENT, ThreadCluster
+from tests.kraft.quorum_clusters import LONG_TIMEOUTS, ThreadCluster
 from tests.kraft.quorum_harness import RecordingMachine, quorum_configs
 from tests.waiting import until
 
@@ -97,7 +97,7 @@ async def test_a_node_loop_blocked_for_longer_than_voters_wait_causes_no_electio
     changes = []
     for member in cluster.members.values():
         member.on_role_change(changes.append)
-    blocked_s = PATIENT["election_timeout_max_s"] + 0.3
+    blocked_s = LONG_TIMEOUTS["election_timeout_max_s"] + 0.3
     end = time.perf_counter() + blocked_s
     if is_busy:
         while time.perf_counter() < end:

@@ -108,7 +108,7 @@ async def test_s15_a_refusal_does_not_hide_that_an_earlier_attempt_may_have_writ
         ]
     )
     with pytest.raises(expected, match="busy"):
-        await SchemaClient(send, Mock(), Mock(leader_changes=Alarm(), is_out_of_touch=False)).ask(call)
+        await SchemaClient(send, Mock(), Mock(leader_changes=Alarm(), is_controller_unreachable=False)).ask(call)
 
 
 @pytest.mark.long

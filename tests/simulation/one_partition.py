@@ -7,7 +7,7 @@ from tests.broker.replication.brokers import batch
 from tests.simulation.cluster import SimulatedCluster, simulated_cluster
 from tests.simulation.nemesis import TOO_LITTLE_BYTES
 
-PATIENT = ("replica.lag.time.max.ms=30000",)
+LONG_TIMEOUTS = ("replica.lag.time.max.ms=30000",)
 
 
 class Partition:
@@ -57,7 +57,7 @@ class Partition:
 
 def scenario(play: Callable[[Partition], Awaitable[None]]) -> Callable[[], None]:
     async def live(cluster: SimulatedCluster) -> None:
-        cluster.settings += PATIENT
+        cluster.settings += LONG_TIMEOUTS
         await cluster.begin()
         await cluster.until(cluster.is_fully_replicated, "in sync", 30)
         partition = Partition(cluster)

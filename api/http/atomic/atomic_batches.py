@@ -98,7 +98,7 @@ async def post_atomic_batch(request: web.Request, context: Context, query: Atomi
 def _should_give_up(context: Context, request: web.Request) -> bool:
     """Whether a failed step is not worth repeating: the client is gone, or should go to another node."""
     is_disconnected = request.transport is None or request.transport.is_closing()
-    return is_disconnected or context.is_draining or context.node.is_out_of_touch
+    return is_disconnected or context.is_draining or context.node.is_controller_unreachable
 
 
 async def _encode_by_schemas(context: Context, batch: AtomicBatch) -> int:

@@ -102,7 +102,7 @@ class StreamReader:
 
     def _is_stuck(self, failed: int, status: int) -> bool:
         """Whether this node would retry the partition without effect, because it can't get through to its leader."""
-        if self._context.node.is_out_of_touch:
+        if self._context.node.is_controller_unreachable:
             return status in PASSING_STATUSES and self._has_sent_all_but(failed)
         leader_id = self._leader_id(failed)
         if status != 503 or leader_id not in self._unreached_ids():

@@ -14,7 +14,7 @@ from typing import Final
 
 from scripts.bench.kafka_producer import produce_request
 from scripts.bench.nodes import Node
-from scripts.bench.overload.flood import BACKOFF_S, CLUSTER, PATIENT_S, RETRY_AFTER_S, running
+from scripts.bench.overload.flood import BACKOFF_S, CLUSTER, LONG_TIMEOUT_S, RETRY_AFTER_S, running
 from scripts.bench.overload.kafka_floods import Leaders
 from scripts.bench.overload.links import HttpLink, KafkaLink, Network, Target
 from scripts.bench.raw_http import partition_records
@@ -114,7 +114,7 @@ class Bystanders:
     async def _write_http(self, link: HttpLink, partition: int) -> bool:
         body = b'{"value":{"type":"STRING","data":"small"}}'
         request = self._target.request("small", "POST", partition_records(SMALL_TOPIC, partition), body)
-        response = await link.ask(request, timeout_s=PATIENT_S)
+        response = await link.ask(request, timeout_s=LONG_TIMEOUT_S)
         if response.status == 429:
             await asyncio.sleep(RETRY_AFTER_S - BACKOFF_S)
         return response.status == 200
@@ -123,7 +123,7 @@ class Bystanders:
         batch = bytes(build_batch([(None, b"small", (), time.time_ns() // 1_000_000)]))
         request = produce_request(self._leaders.topic_id, [partition], batch, -1)
         with suppress(OSError):
-            response = await link.ask(ApiKey.PRODUCE, request, ProduceResponse, timeout_s=PATIENT_S)
+            response = await link.ask(ApiKey.PRODUCE, request, ProduceResponse, timeout_s=LONG_TIMEOUT_S)
             if not response.responses[0].partition_responses[0].error_code:
                 return True
         link.close()
@@ -135,11 +135,11 @@ class Bystanders:
         """Ask on a new connection and without a login, as Kubernetes does."""
         request = self._target._replace(password=None).request("probe", "GET", "/healthz")
         with HttpLink(self._network, port) as link:
-            return (await link.ask(request, timeout_s=PATIENT_S)).status == 200
+            return (await link.ask(request, timeout_s=LONG_TIMEOUT_S)).status == 200
 
     async def _read_health(self, link: HttpLink) -> bool:
         request = self._target.request("monitor", "GET", f"{CLUSTER}/health")
-        response = await link.ask(request, timeout_s=PATIENT_S, keeps_body=True)
+        response = await link.ask(request, timeout_s=LONG_TIMEOUT_S, keeps_body=True)
         if "conditions" not in (health := json.loads(response.body)):
             return False
         for condition in health["conditions"]:

@@ -20,7 +20,7 @@ TOPIC: Final = "flooded"
 PARTITIONS: Final = 6
 AGENT: Final = "flood"
 """The `User-Agent` and `client.id` of all clients of a flood, which thus are one application."""
-PATIENT_S: Final = 30.0
+LONG_TIMEOUT_S: Final = 30.0
 """The timeout of most clients, which is the default of Kafka's clients and of `kraft_log`."""
 RETRY_AFTER_S: Final = 1.0
 BACKOFF_S: Final = 0.1
@@ -124,7 +124,7 @@ class Flood(ABC):
     def _http_link(self, number: int) -> HttpLink:
         return HttpLink(self.network, self.target.http_ports[number % len(self.target.http_ports)])
 
-    async def _attempt(self, link: HttpLink, request: bytes, timeout_s: float = PATIENT_S) -> Response | None:
+    async def _attempt(self, link: HttpLink, request: bytes, timeout_s: float = LONG_TIMEOUT_S) -> Response | None:
         """Send a request once, and return its response if that is a success.
 
         Otherwise return None when the client may retry: at once after a timeout, and later after a 429.
@@ -167,7 +167,7 @@ def count_lost_records(client: Client, acknowledged: Sequence[int]) -> int:
     """
     if not acknowledged:
         return 0
-    deadline_s = time.monotonic() + 2 * PATIENT_S
+    deadline_s = time.monotonic() + 2 * LONG_TIMEOUT_S
     while any(one["high_watermark"] != one["log_end_offset"] for one in client.api.list_partitions(TOPIC)["data"]):
         if time.monotonic() > deadline_s:
             raise TimeoutError(f"the followers of {TOPIC} do not catch up, although the flood is over")

@@ -10,7 +10,17 @@ from uuid import UUID
 
 from crc32c import crc32c
 
-from scripts.bench.overload.flood import AGENT, BACKOFF_S, PARTITIONS, PATIENT_S, TOPIC, VALUE, Flood, Pace, running
+from scripts.bench.overload.flood import (
+    AGENT,
+    BACKOFF_S,
+    LONG_TIMEOUT_S,
+    PARTITIONS,
+    TOPIC,
+    VALUE,
+    Flood,
+    Pace,
+    running,
+)
 from scripts.bench.overload.links import KafkaLink, Link, Network
 from wire.connection import ClientConnection
 from wire.errors import ErrorCode
@@ -64,7 +74,7 @@ class Leaders:
 
     async def wait_for(self, partitions: int) -> None:
         """Return when the leaders of so many partitions are known."""
-        async with asyncio.timeout(PATIENT_S):
+        async with asyncio.timeout(LONG_TIMEOUT_S):
             while len(self.ports) < partitions:
                 await self.refresh()
                 await asyncio.sleep(BACKOFF_S)
@@ -89,7 +99,7 @@ class NumberedProduce:
     def __init__(self, partition: int, acks: int) -> None:
         batch = bytes(build_batch([(None, VALUE % 0, (), time.time_ns() // 1_000_000)]))
         data = TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(partition, batch)])
-        request = ProduceRequest(acks=acks, timeout_ms=round(1000 * PATIENT_S), topic_data=[data])
+        request = ProduceRequest(acks=acks, timeout_ms=round(1000 * LONG_TIMEOUT_S), topic_data=[data])
         frame = b"".join(ClientConnection(AGENT).send(ApiKey.PRODUCE, PRODUCE_VERSION, request)[1])
         checked_at = len(frame) - len(batch) + ATTRIBUTES_AT
         self._start, self._middle = frame[:8], frame[12 : checked_at - 4]
@@ -178,7 +188,7 @@ class Consumers(KafkaFlood):
         """By member, the generation in which its last heartbeat has succeeded."""
         self._ended_generations: set[tuple[str, int]] = set()
         async with super().connected(), running(map(self._run_member, range(self.many_clients))):
-            async with asyncio.timeout(2 * PATIENT_S):
+            async with asyncio.timeout(2 * LONG_TIMEOUT_S):
                 while not self._are_groups_stable():  # noqa: ASYNC110 - nothing is measured yet
                     await asyncio.sleep(BACKOFF_S)
             ended_before = len(self._ended_generations)
@@ -205,7 +215,7 @@ class Consumers(KafkaFlood):
             await pace.wait()
             self.tally.sent += 1
             try:
-                response = await link.ask(ApiKey.FETCH, request, FetchResponse, timeout_s=PATIENT_S)
+                response = await link.ask(ApiKey.FETCH, request, FetchResponse, timeout_s=LONG_TIMEOUT_S)
             except OSError as error:
                 return error
             if response.error_code or not response.responses[0].partitions[0].records:
@@ -228,7 +238,9 @@ class Consumers(KafkaFlood):
         request, ports = FindCoordinatorRequest(coordinator_keys=[group]), self.target.kafka_ports
         with KafkaLink(self.network, ports[number % len(ports)], AGENT) as link:
             while True:
-                found = await link.ask(ApiKey.FIND_COORDINATOR, request, FindCoordinatorResponse, timeout_s=PATIENT_S)
+                found = await link.ask(
+                    ApiKey.FIND_COORDINATOR, request, FindCoordinatorResponse, timeout_s=LONG_TIMEOUT_S
+                )
                 if not found.coordinators[0].error_code:
                     return KafkaLink(self.network, found.coordinators[0].port, AGENT)
                 await asyncio.sleep(5 * BACKOFF_S)
@@ -237,11 +249,11 @@ class Consumers(KafkaFlood):
         """Return the member's id, and its generation unless it must join again. The bench assigns the partitions."""
         protocols = [JoinGroupRequestProtocol("range", SUBSCRIPTION)]
         join = JoinGroupRequest(group, SESSION_MS, 2 * SESSION_MS, member_id, None, "consumer", protocols)
-        joined = await link.ask(ApiKey.JOIN_GROUP, join, JoinGroupResponse, timeout_s=PATIENT_S)
+        joined = await link.ask(ApiKey.JOIN_GROUP, join, JoinGroupResponse, timeout_s=LONG_TIMEOUT_S)
         if joined.error_code:
             return joined.member_id if joined.error_code == ErrorCode.MEMBER_ID_REQUIRED else "", None
         sync = SyncGroupRequest(group, joined.generation_id, joined.member_id, None, "consumer", "range", [])
-        synced = await link.ask(ApiKey.SYNC_GROUP, sync, SyncGroupResponse, timeout_s=PATIENT_S)
+        synced = await link.ask(ApiKey.SYNC_GROUP, sync, SyncGroupResponse, timeout_s=LONG_TIMEOUT_S)
         return joined.member_id, None if synced.error_code else joined.generation_id
 
     async def _send_heartbeats(self, link: KafkaLink, request: HeartbeatRequest, number: int) -> None:

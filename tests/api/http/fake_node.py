@@ -340,7 +340,7 @@ class FakeNode:
 
     clock_check = SimpleNamespace(is_new=False)
     port_probes = SimpleNamespace(unreached_ports=tuple)
-    is_out_of_touch = False
+    is_controller_unreachable = False
     has_blocked_links = False
     lost_contact = SimpleNamespace(is_beyond_reach=lambda _broker_id: False)
 

@@ -14,7 +14,7 @@ from broker.calls.broker_calls import BrokerCalls
 from broker.errors import OutcomeUnknownError
 from broker.transactions.calls import AbortTransaction
 from tests.api.http.real_groups import C
-from tests.api.http.transactional import BATCH, PATIENT, consumed, entry, refusal, transaction_cluster
+from tests.api.http.transactional import BATCH, LONG_TIMEOUTS, consumed, entry, refusal, transaction_cluster
 from tests.manual.blocks import blocks_of
 from tests.programs import skip_without
 from tests.waiting import until
@@ -332,7 +332,7 @@ async def test_only_the_owner_of_a_partition_commits_it_and_not_beside_automatic
 async def test_a_batch_waits_for_a_pending_offset(api, source):
     await api.instance(source)
     pending = await api.open(source, offset=2)
-    late = await api.atomic(offsets=consumed(source, 0, 1), query=PATIENT | {"timeout": 100})
+    late = await api.atomic(offsets=consumed(source, 0, 1), query=LONG_TIMEOUTS | {"timeout": 100})
     assert (503, 50003, "unknown") == refusal(late)
     await pending.end(commits=False)
     assert 200 == (await api.atomic(offsets=consumed(source, 0, 1))).status

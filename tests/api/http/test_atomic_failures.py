@@ -12,7 +12,7 @@ from broker.node import Node
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
-from tests.api.http.transactional import BATCH, PATIENT, consumed, entry, refusal, transaction_cluster
+from tests.api.http.transactional import BATCH, LONG_TIMEOUTS, consumed, entry, refusal, transaction_cluster
 from tests.api.kafka.rights import CLOSED, allow, set_acls
 from tests.waiting import until
 
@@ -108,7 +108,7 @@ async def test_an_offline_partition_refuses_its_batch_and_holds_no_reader_of_the
         await api.cluster.members[3].leave()
         node = api.cluster.running_nodes[0]
         await until(lambda: node.image.leader_of(node.image.topic("t"), 1) is None)
-        answer = await api.atomic(*entries, query=PATIENT | {"timeout": 500})
+        answer = await api.atomic(*entries, query=LONG_TIMEOUTS | {"timeout": 500})
         assert (503, 50003, "not_written") == refusal(answer)
         assert "t-1 has no leader" in answer.body["message"]
         assert 2 == (await api.atomic(entries[0])).body["successes"][0]["offset"]

@@ -18,7 +18,7 @@ class Reader(StreamReader):
         topic = SimpleNamespace(topic_id="t")
         node = SimpleNamespace(
             image=SimpleNamespace(topics={"t": topic}, partition=lambda _, at: SimpleNamespace(leader=leaders[at])),
-            is_out_of_touch=False,
+            is_controller_unreachable=False,
             port_probes=SimpleNamespace(unreached_ports=lambda: [SimpleNamespace(owner_id=UNREACHED)]),
         )
         offsets = dict.fromkeys(range(len(leaders)), 0)

@@ -16,10 +16,10 @@ from metadata.broker_reports import BrokerReport, HangingTransactions, troubles_
 from tests.api.http.open_transactions import UNKNOWN_PRODUCER, Transactions, hang_at_once
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.http.scrapes import Scraped
-from tests.broker.nodes import PATIENT
+from tests.broker.nodes import LONG_TIMEOUTS
 from tests.waiting import until
 
-SETTINGS = [*PATIENT, "broker.heartbeat.interval.ms=100"]
+SETTINGS = [*LONG_TIMEOUTS, "broker.heartbeat.interval.ms=100"]
 ODD = ["a/b", "50%2F", "{x}?y#z", "..", "x:abort", "a b+c&d", "\x1b[31mré\nd"]
 
 

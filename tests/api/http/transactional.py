@@ -12,7 +12,7 @@ from tests.api.http.real_groups import C, GroupApi, group_cluster
 from wire.record_batch import build_batch
 
 BATCH = f"{C}/records:batch"
-PATIENT = {"transaction_timeout": 120_000, "timeout": 120_000}
+LONG_TIMEOUTS = {"transaction_timeout": 120_000, "timeout": 120_000}
 """A second attempt on a busy machine would have other offsets."""
 
 
@@ -56,7 +56,7 @@ class OpenTransaction:
 
 
 class TransactionApi(GroupApi):
-    async def atomic(self, *entries, node=1, query=PATIENT, headers=None, **fields):
+    async def atomic(self, *entries, node=1, query=LONG_TIMEOUTS, headers=None, **fields):
         body = {"atomic": True, "entries": entries, **fields}
         return await self("POST", BATCH, json=body, node=node, params=query, headers=headers)
 

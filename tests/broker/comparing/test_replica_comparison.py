@@ -9,7 +9,7 @@ from broker.comparing.replica_comparison import Comparison, PolledWork
 from logstore.log.compaction_state import NO_BASIS
 from runtime.background.tasks import Tasks
 from tests.broker.cut_replicas import CLEANS_SOON, COMPACTED, elect_the_first, put
-from tests.broker.nodes import PATIENT, three_nodes
+from tests.broker.nodes import LONG_TIMEOUTS, three_nodes
 from tests.clusters import create
 from tests.logstore.cleaning_harness import read_keyed
 from tests.waiting import until
@@ -25,7 +25,7 @@ async def compare(node, topic_id) -> Comparison:
 @pytest.mark.long
 @pytest.mark.ci
 async def test_replicas_that_are_written_and_compacted_meanwhile_never_differ(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, *CLEANS_SOON, *PATIENT) as three:
+    async with three_nodes(tmp_path, *CLEANS_SOON, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "t", replication_factor=3, **COMPACTED)
         leader = await three.leading(topic_id)
 

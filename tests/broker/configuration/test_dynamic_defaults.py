@@ -4,13 +4,13 @@ from pathlib import Path
 
 from metadata.broker_settings import CLUSTER_WIDE
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
-from tests.broker.nodes import PATIENT, three_nodes
+from tests.broker.nodes import LONG_TIMEOUTS, three_nodes
 from tests.clusters import create
 from tests.waiting import until
 
 
 async def test_s2_leaders_health_and_restarted_nodes_apply_the_defaults_of_all_brokers(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         await until(lambda: three.nodes[1].image.timelines)
         topic_id = await create(three.nodes[1], "pay", replication_factor=3)
         leader_id = three.state(topic_id).leader

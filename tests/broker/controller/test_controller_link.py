@@ -200,9 +200,9 @@ async def test_a_controller_of_an_older_release_gets_no_request_that_it_cannot_r
 )
 async def test_l6_only_a_request_in_doubt_waits_for_a_slow_election(monkeypatch, first, election_timeout_ms, error):
     """With a long election timeout, nodes are out of touch in an ordinary failover."""
-    monkeypatch.setattr("broker.retry_budget.OUT_OF_TOUCH_WAIT_S", 0)
+    monkeypatch.setattr("broker.retry_budget.CONTROLLER_UNREACHABLE_WAIT_S", 0)
     quorum = Leaders([first("no response"), PeerUnavailable("no connection"), DONE])
     config = SimpleNamespace(quorum_election_timeout_ms=election_timeout_ms)
-    node = stand_in_node(broker_id=2, quorum=quorum, config=config, is_out_of_touch=True)
+    node = stand_in_node(broker_id=2, quorum=quorum, config=config, is_controller_unreachable=True)
     with pytest.raises(error) if error else contextlib.nullcontext():
         assert DONE == await ControllerLink(node, None).ask(REQUEST, timeout_s=5, is_patient=False)

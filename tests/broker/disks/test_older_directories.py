@@ -11,7 +11,7 @@ from logstore.log.damage import mark_damaged
 from metadata.requests import ElectLeadersRequest, PartitionName
 from tests.broker.nodes import (
     FOLLOWS_FOR_LONG,
-    PATIENT,
+    LONG_TIMEOUTS,
     Three,
     leader_on,
     one,
@@ -89,7 +89,7 @@ async def test_s22_an_older_log_directory_leads_only_after_an_unclean_election(t
 async def test_s21_a_damaged_replica_keeps_its_records_until_it_has_copied_them(
     tmp_path: Path, monkeypatch, *, has_space: bool, has_lost_redo_log: bool
 ) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         written = [b"%d" % n * 1000 for n in range(10)]
         for value in written:
@@ -116,7 +116,7 @@ async def test_s21_a_damaged_replica_keeps_its_records_until_it_has_copied_them(
 @pytest.mark.long
 @pytest.mark.ci
 async def test_s21_a_damaged_replica_keeps_the_records_that_its_next_leader_lacks(tmp_path: Path, monkeypatch) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         await three.send(topic_id, b"a")
         leader = three.state(topic_id).leader

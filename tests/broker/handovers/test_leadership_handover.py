@@ -9,7 +9,7 @@ import pytest
 from metadata.answers import AdminAnswer, Done
 from metadata.broker_reports import CLIENTS_WAIT_MS
 from metadata.requests import AdminRequest
-from tests.broker.nodes import PATIENT, one, three_nodes, values
+from tests.broker.nodes import LONG_TIMEOUTS, one, three_nodes, values
 from tests.clusters import create
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
@@ -18,7 +18,7 @@ from wire.errors import ErrorCode, RefusedError
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_node_whose_clients_wait_hands_over_partitions_that_others_can_lead(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         shared = await create(
             three.nodes[1], "shared", partitions_count=3, replication_factor=3, min_insync_replicas="2"
         )
@@ -49,7 +49,7 @@ async def test_a_node_accepts_writes_again_if_the_controller_refuses_the_handove
     async def refuse(_request: AdminRequest, *, timeout_s: float) -> AdminAnswer:
         raise RefusedError(ErrorCode.BROKER_NOT_AVAILABLE, f"no controller within {timeout_s} s")
 
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         await three.send(topic_id, b"a")
         leader = three.state(topic_id).leader
@@ -62,7 +62,7 @@ async def test_a_node_accepts_writes_again_if_the_controller_refuses_the_handove
 
 async def test_no_write_is_accepted_between_an_election_and_the_old_leaders_resignation(tmp_path: Path) -> None:
     """A node that hands over thousands of partitions resigns in slices of a few milliseconds."""
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         await three.send(topic_id, b"a")
         leader = three.state(topic_id).leader
@@ -91,7 +91,7 @@ async def test_a_handover_that_ends_leaves_the_hold_of_another_in_place(tmp_path
             await elected.wait()
         return Done(index=0)
 
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id, elected = await create(three.nodes[1], "pay", replication_factor=3), asyncio.Event()
         replica, state = await three.leading(topic_id), three.state(topic_id)
         handover = three.nodes[state.leader].handover

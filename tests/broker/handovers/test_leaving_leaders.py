@@ -7,7 +7,7 @@ import pytest
 
 from broker.handovers import leaving_leaders
 from metadata.requests import AlterPartitionRequest, PartitionReassignment, ReassignPartitionsRequest
-from tests.broker.nodes import PATIENT, send, three_nodes
+from tests.broker.nodes import LONG_TIMEOUTS, send, three_nodes
 from tests.clusters import create
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
@@ -28,7 +28,7 @@ async def test_writes_are_answered_or_refused_while_the_leader_leaves(tmp_path):
                 offsets.append(await send(await three.leading(topic_id), b"a"))
             await asyncio.sleep(0.001)
 
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id, offsets = await create(three.nodes[1], "pay", replication_factor=2), []
         writers = [asyncio.create_task(write()) for _ in range(8)]
         for _ in range(4):
@@ -52,7 +52,7 @@ async def test_a_leader_whose_move_does_not_end_takes_writes_again(tmp_path, mon
         return await admin(request, **options)
 
     monkeypatch.setattr(leaving_leaders, "HELD_S", 0.0)
-    async with three_nodes(tmp_path, *PATIENT) as three:
+    async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id, reports = await create(three.nodes[1], "pay", replication_factor=2), []
         replica, node = await three.leading(topic_id), three.nodes[three.state(topic_id).leader]
         admin, holds = node.admin, []

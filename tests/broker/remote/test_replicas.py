@@ -8,7 +8,7 @@ from api.http.settings import HttpSettings
 from broker.replication.replica import ACKS_ALL
 from metadata.requests import ElectLeadersRequest, PartitionReassignment, ReassignPartitionsRequest
 from tests.broker.cut_replicas import elect_the_first
-from tests.broker.nodes import PATIENT, set_aside, three_nodes
+from tests.broker.nodes import LONG_TIMEOUTS, set_aside, three_nodes
 from tests.broker.remote.sites import TIERED, TieredSite, tiered_site
 from tests.cli.copying.sites import records
 from tests.clusters import create
@@ -19,7 +19,7 @@ from wire.record_batch import build_batch
 @pytest.mark.long
 @pytest.mark.ci
 async def test_s13_a_new_replica_copies_the_local_tail_and_knows_the_producers_before_it(tmp_path, folder):
-    async with tiered_site(tmp_path / "site", folder, 3, PATIENT) as site:
+    async with tiered_site(tmp_path / "site", folder, 3, LONG_TIMEOUTS) as site:
         topic = await site.create(**TIERED)
         other = site.cluster.leader(topic).node.broker_id % 3 + 1
         retried = build_batch(records(b"once"), producer_id=5, producer_epoch=0, base_sequence=0)
@@ -105,7 +105,7 @@ async def test_s21_records_that_a_cut_gave_up_are_set_aside_although_their_offse
 @pytest.mark.long
 @pytest.mark.ci
 async def test_r1_no_disk_is_freed_while_a_replicas_broker_has_another_folder(tmp_path, folder):
-    async with tiered_site(tmp_path / "site", folder, 3, PATIENT) as site:
+    async with tiered_site(tmp_path / "site", folder, 3, LONG_TIMEOUTS) as site:
         other = site.node.quorum.leader_id % 3 + 1
         await site.cluster.members[other].stop()
         (tmp_path / "own").mkdir()
