@@ -17,7 +17,7 @@ from broker.cluster_image import ClusterImage
 from broker.configuration.meta_properties import Formation, MetaProperties, identify_directory
 from broker.configuration.node_config import NodeConfig
 from broker.job_threads import JobRunner, JobThreads
-from broker.place.node_place import NodePlace, Place
+from broker.location.node_location import Location, NodeLocation
 from broker.quorum_membership import quorum_for
 from kraft.quorum import MetadataQuorum
 from logstore.storage import PosixStorage, Storage
@@ -54,7 +54,7 @@ class Machine:
     clock: Clock = field(default_factory=SystemClock)
     storage: Callable[[], Storage] = PosixStorage
     identify_directory: IdentifyDirectory = identify_directory
-    place_of: Callable[[NodeConfig], Place] = NodePlace
+    place_of: Callable[[NodeConfig], Location] = NodeLocation
     threads: Callable[[int, str], Executor] = _threads
     job_threads: Callable[[int, str], JobRunner] = JobThreads
     has_kernel_syncs: bool = False

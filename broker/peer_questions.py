@@ -10,7 +10,7 @@ from uuid import UUID
 import msgspec
 from msgspec import Struct
 
-from broker.place.node_place import Placement
+from broker.location.node_location import Placement
 from kraft.errors import OutcomeUnknown
 from kraft.generations import Standing
 from kraft.quorum import MetadataQuorum

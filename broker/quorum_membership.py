@@ -10,7 +10,7 @@ from uuid import UUID
 from broker.cluster_image import ClusterImage
 from broker.configuration.meta_properties import Formation, MetaProperties
 from broker.configuration.node_config import NodeConfig
-from broker.place.node_place import NodePlace
+from broker.location.node_location import NodeLocation
 from kraft.errors import OutcomeUnknown
 from kraft.quorum import MetadataQuorum, RaftQuorum
 from kraft.quorum_config import LEADER_FALLBACK_S, PeerTls, QuorumConfig
@@ -27,7 +27,7 @@ def quorum_for(
 ) -> MetadataQuorum:
     """Create this node's member of the metadata quorum, without starting it."""
     settings = quorum_config_of(config, identity, formation)
-    return RaftQuorum(dataclasses.replace(settings, claims_members=not NodePlace(config).may_be_drill), image)
+    return RaftQuorum(dataclasses.replace(settings, claims_members=not NodeLocation(config).may_be_drill), image)
 
 
 def quorum_config_of(config: NodeConfig, identity: MetaProperties, formation: Formation | None) -> QuorumConfig:

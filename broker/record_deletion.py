@@ -52,7 +52,7 @@ async def _delete_records(
     await wait_for_leader_syncs([replica], purgatory, timeout_s=min(timeout_s, LEADER_SYNC_S_MAX))
     if replica.is_leader and not replica.is_isolated:  # else it is refused below
         await replica.confirm()  # S23: a successor may have committed more records
-    await replica.wait_for_trim_turn()
+    await replica.wait_for_trim_iteration()
     start_offset = _start_offset(replica, before_offset)
     if log.config.is_tiered:
         return await _trim_stored(replica, start_offset, timeout_s=deadline_s - asyncio.get_running_loop().time())

@@ -79,7 +79,7 @@ class SyncQueue(Protocol):
     on_results: Callable[[], None]
     """The callback that the queue calls on the node's loop when syncs have ended. The flusher sets it."""
 
-    def free_places(self) -> int: ...
+    def free_slots(self) -> int: ...
 
     def begin(self, handles: list[int]) -> int:
         """Begin to sync these files, and return how many were accepted, counted from the start of the list."""
@@ -308,7 +308,7 @@ class Flusher:
         queue, waiting = self._queue, self._waiting_for_queue
         assert queue is not None
         syncs: list[Sync] = []
-        while waiting and (places_count := queue.free_places() - len(syncs)) > 0:
+        while waiting and (places_count := queue.free_slots() - len(syncs)) > 0:
             for log in list(islice(waiting, places_count)):
                 if log not in waiting:
                     continue  # the directory has failed

@@ -41,12 +41,12 @@ class SegmentFile(NamedTuple):
     size_bytes: int
 
 
-def permanent_place(reason: Reason, now_ms: int) -> str:
+def permanent_folder(reason: Reason, now_ms: int) -> str:
     """Return the folder for records that are set aside at `now_ms`, relative to the log directory."""
     return f"{SET_ASIDE}/{time_label(now_ms)}-{reason}"
 
 
-def tail_place(now_ms: int) -> str:
+def tail_folder(now_ms: int) -> str:
     """Return the folder for the end of a log that is truncated at `now_ms`, relative to the log directory."""
     return f"{TRUNCATED_TAILS}/{time_label(now_ms)}"
 

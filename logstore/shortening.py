@@ -25,7 +25,7 @@ from logstore.log.damage import note_damage
 from logstore.producers.replay import BrokenHeadersError
 from logstore.segments.batch_walk import BrokenBatchError, scan_batches
 from logstore.segments.segment import LOG_SUFFIX, Segment
-from logstore.segments.segment_swap import CLEANED_SUFFIX, rest_path, stem, take_place
+from logstore.segments.segment_swap import CLEANED_SUFFIX, rename_to_final, rest_path, stem
 from logstore.segments.segments import discard_segments
 
 if TYPE_CHECKING:
@@ -270,7 +270,7 @@ class Shortening:
         log, old = self._log, self._cut.segment
         log.forget_unsynced([old])
         discard_segments(log.disk, [old])
-        take_place(self._storage, log.folder, path, self._cut.offset)
+        rename_to_final(self._storage, log.folder, path, self._cut.offset)
         rest = Segment(
             log.disk,
             log.folder,

@@ -22,7 +22,7 @@ from schemas.model import (
     StoredVersion,
     SubjectSettings,
 )
-from schemas.registry import Place, Registry, size_of
+from schemas.registry import Registry, VersionKey, size_of
 
 PART_ENTRIES: Final = 200
 PART_BYTES: Final = 512 * 1024
@@ -79,7 +79,7 @@ def parts_of(copy: RegistryCopy) -> Iterator[RegistryPart]:
     """
     schemas = {schema.schema_id: schema for schema in copy.schemas}
     versions = {(version.subject, version.version): version for version in copy.versions}
-    taken: dict[Place | int, Entry] = {}
+    taken: dict[VersionKey | int, Entry] = {}
     size_bytes = 0
     if copy.highest_id is not None:  # first, so that no registration takes an id of a later part
         yield RegistryPart(highest_id=copy.highest_id)
@@ -95,12 +95,12 @@ def parts_of(copy: RegistryCopy) -> Iterator[RegistryPart]:
         yield part_with(others[start : start + ENTRIES_MAX])
 
 
-def single_versions(copy: RegistryCopy) -> Iterator[tuple[Place, RegistryPart]]:
+def single_versions(copy: RegistryCopy) -> Iterator[tuple[VersionKey, RegistryPart]]:
     """Yield each version of a copy as a separate part, together with all that the version refers to."""
     schemas = {schema.schema_id: schema for schema in copy.schemas}
     versions = {(version.subject, version.version): version for version in copy.versions}
     for place in versions:
-        taken: dict[Place | int, Entry] = {}
+        taken: dict[VersionKey | int, Entry] = {}
         _take(place, versions, schemas, taken)
         yield place, part_with(taken.values())
 
@@ -109,7 +109,7 @@ def with_subjects(copy: RegistryCopy, is_wanted: Callable[[str], bool]) -> Regis
     """Return a copy that has only the wanted subjects, their own settings, and all that their versions refer to."""
     schemas = {schema.schema_id: schema for schema in copy.schemas}
     versions = {(version.subject, version.version): version for version in copy.versions}
-    taken: dict[Place | int, Entry] = {}
+    taken: dict[VersionKey | int, Entry] = {}
     for place in versions:
         if is_wanted(place[0]):
             _take(place, versions, schemas, taken)
@@ -120,10 +120,10 @@ def with_subjects(copy: RegistryCopy, is_wanted: Callable[[str], bool]) -> Regis
 
 
 def _take(
-    place: Place,
-    versions: dict[Place, StoredVersion],
+    place: VersionKey,
+    versions: dict[VersionKey, StoredVersion],
     schemas: dict[int, StoredSchema],
-    taken: dict[Place | int, Entry],
+    taken: dict[VersionKey | int, Entry],
 ) -> int:
     """Add the version at `place` to `taken`, with its schema and all that the schema refers to.
 

@@ -40,7 +40,7 @@ ENTRY_BYTES: Final = 100
 """The bytes that each entry counts against `STORED_BYTES_MAX`, in addition to the size of its texts."""
 DEFAULT_SETTINGS: Final = SubjectSettings(subject=GLOBAL, level=Level.BACKWARD, mode=Mode.READWRITE)
 
-Place: TypeAlias = tuple[str, int]
+VersionKey: TypeAlias = tuple[str, int]
 """The name of a subject and the number of one of its versions."""
 Key = TypeVar("Key")
 Member = TypeVar("Member")
@@ -81,7 +81,7 @@ class Registry:
         """For each schema id, the subjects that have this schema, and its version numbers in each subject."""
         self._ids_by_fingerprint: dict[bytes, set[int]] = {}
         self._ids_by_guid: dict[UUID, set[int]] = {}
-        self._referrers: dict[Place, set[int]] = {}
+        self._referrers: dict[VersionKey, set[int]] = {}
         """For each version of a subject, the ids of the schemas that refer to that version."""
 
     # ---- changes

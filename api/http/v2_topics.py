@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from api.http.access.needs import DESCRIBE_TOPIC, READ_TOPIC, SEE_TOPICS, WRITE_TOPIC, Place, on_topic
+from api.http.access.needs import DESCRIBE_TOPIC, READ_TOPIC, SEE_TOPICS, WRITE_TOPIC, NamedIn, on_topic
 from api.http.access.quotas import READS, WRITES
 from api.http.access.rights import client_rights
 from api.http.protocol import json_guard
@@ -126,7 +126,7 @@ async def list_topics(context: Context) -> list[str]:
     "GET",
     TOPIC_V2,
     "getTopicV2",
-    needs=(*DESCRIBE_TOPIC, on_topic(Operation.DESCRIBE_CONFIGS, Place.ANSWER)),
+    needs=(*DESCRIBE_TOPIC, on_topic(Operation.DESCRIBE_CONFIGS, NamedIn.ANSWER)),
     media_types=V2_MEDIA_TYPES,
 )
 async def get_topic(topic: Topic) -> TopicV2:

@@ -48,7 +48,7 @@ class KernelSyncs:
         self._may_set_up = True
         self._running_count = 0
 
-    def free_places(self) -> int:
+    def free_slots(self) -> int:
         return RUNNING_MAX - self._running_count
 
     def begin(self, handles: list[int]) -> int:

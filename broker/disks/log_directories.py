@@ -37,7 +37,7 @@ from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
 from logstore.redo_keeper import RedoSettings
-from logstore.set_aside import SET_ASIDE, Reason, permanent_place
+from logstore.set_aside import SET_ASIDE, Reason, permanent_folder
 from metadata.broker_reports import DiskSpeed, SetAsideRecords
 from metadata.image import METADATA_V6, Crash, Image
 from metadata.topic_names import INTERNAL_TOPICS
@@ -507,7 +507,7 @@ class LogDirectories:
         if not log.size_bytes:
             directory.delete_log(*key)
             return
-        path = directory.set_log_aside(*key, permanent_place(reason, self._clock.wall_ms()))
+        path = directory.set_log_aside(*key, permanent_folder(reason, self._clock.wall_ms()))
         self._log.error("records set aside", log=log.name, end_offset=log.log_end_offset, place=path)
         self.on_set_aside()
 

@@ -11,7 +11,7 @@ from uuid import UUID
 from broker.clock import Clock
 from broker.event_log import logger
 from logstore.log_directory import LogDirectory
-from logstore.set_aside import permanent_place
+from logstore.set_aside import permanent_folder
 from logstore.unplaced import Run, delete_run, is_in_log, list_runs, set_run_aside
 from metadata.image import Image, Partition
 
@@ -91,7 +91,7 @@ class UnplacedRecords:
             del self._due[run]
 
     def _set_aside(self, directory: LogDirectory, run: Run, topic_name: str) -> None:
-        place = permanent_place("redo", self._clock.wall_ms())
+        place = permanent_folder("redo", self._clock.wall_ms())
         self._on_set_aside()
         folder = set_run_aside(directory.storage, directory.path, run, place=place, topic_name=topic_name)
         logger().error("records of the redo log set aside", log=f"{topic_name}-{run.name.partition}", place=folder)

@@ -36,7 +36,7 @@ from broker.copying.cluster_state import cluster_state, offsets_in
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.groups.all_offsets import OffsetsByGroup, collect_all_offsets
-from broker.place.node_place import Placement
+from broker.location.node_location import Placement
 from broker.remote import completeness
 from broker.remote.completeness import AwaitStableOffsets, Tails
 from broker.remote.context import Key, RemoteContext

@@ -4,7 +4,7 @@ The cluster owns the store if the newest checkpoint has a token that the cluster
 
 Invariant (R3): a node uploads, frees its disk and sweeps only if the cluster owned the store at the node's last look.
 So a new cluster, an old copy of the data folders, a changed URL and a folder that is not shared change nothing in a
-store, and lose nothing. `places.py` keeps out a copy of the cluster that has the newest token (R6).
+store, and lose nothing. `voter_locations.py` keeps out a copy of the cluster that has the newest token (R6).
 """
 
 import asyncio
@@ -17,9 +17,9 @@ from archive.checkpoints import CheckpointHead, checkpoint_numbers, read_checkpo
 from archive.store import Store, StoreError
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
-from broker.place.node_place import Placement
+from broker.location.node_location import Placement
 from broker.remote.context import RemoteContext
-from broker.remote.places import Places
+from broker.remote.voter_locations import VoterLocations
 from metadata.remote.remote_changes import SeeStore
 from metadata.remote.remote_state import CheckpointToken
 from runtime.background.backoff import Backoff, wait_for_event
@@ -40,7 +40,7 @@ class Ownership:
     def __init__(self, context: RemoteContext, *, on_owned: Callable[[], None]) -> None:
         self.newest: CheckpointHead | None = None
         """The head of the store's newest checkpoint at the last successful look, or None if there was no checkpoint."""
-        self.places = Places(context.node)
+        self.places = VoterLocations(context.node)
         self._context = context
         self._on_owned = on_owned
         self._store: Store | None = None

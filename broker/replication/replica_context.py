@@ -113,7 +113,7 @@ class ReplicaContext:
     """Gives the replicas of stored topics access to their records in the store."""
     counts: BrokerCounts = field(default_factory=BrokerCounts)
     unserved: UnservedClients = field(default_factory=UnservedClients)
-    trim_turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    trim_iteration: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Gives each trim a turn of the loop of its own, because a trim writes the checkpoint of its whole directory."""
 
     def as_client_error(self, refused: RefusedError, name: str) -> RefusedError:

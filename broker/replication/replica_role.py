@@ -21,7 +21,7 @@ from broker.replication.replica_context import Leadership, ReplicaContext
 from broker.replication.tiered_records import TieredRecords, earliest_offset
 from broker.replication.write_admission import is_isolated
 from logstore.partition_log import PartitionLog
-from logstore.set_aside import permanent_place, tail_place
+from logstore.set_aside import permanent_folder, tail_folder
 from metadata.image import Partition
 from metadata.requests import InSyncReplicasChange
 from wire.errors import ErrorCode, RefusedError
@@ -402,9 +402,9 @@ class ReplicaRole:
         log, now_ms = self.log, self._context.clock.wall_ms()
         is_doubted = self.doubtful_epoch > (log.leader_epochs.epoch_for(max(offset, log.log_start_offset)) or 0)
         if not (may_be_committed or is_doubted) and offset >= log.high_watermark:
-            log.truncate_to(offset, place=tail_place(now_ms))
+            log.truncate_to(offset, place=tail_folder(now_ms))
             return
-        end_offset, place = log.log_end_offset, permanent_place("cut", now_ms)
+        end_offset, place = log.log_end_offset, permanent_folder("cut", now_ms)
         log.truncate_to(offset, place=place)
         logger().error("records set aside", log=self.name, offset=offset, end_offset=end_offset, place=place)
         self._context.on_set_aside()
@@ -422,7 +422,7 @@ class ReplicaRole:
             raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.name} must be copied from its leader again")
         self.fail_writers()
         end_offset = log.log_end_offset
-        place = permanent_place("cut", self._context.clock.wall_ms()) if log.log_start_offset < end_offset else None
+        place = permanent_folder("cut", self._context.clock.wall_ms()) if log.log_start_offset < end_offset else None
         # If the leader's log starts later, the first fetch moves this log's start there.
         if log.truncate_fully_and_start_at(0, place=place) is not None:
             logger().error("log set aside, to be copied again", log=self.name, end_offset=end_offset, place=place)
@@ -436,7 +436,7 @@ class ReplicaRole:
         kept.
         """
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
-        place = tail_place(self._context.clock.wall_ms()) if keeps_as_tail else None
+        place = tail_folder(self._context.clock.wall_ms()) if keeps_as_tail else None
         return self.log.truncate_fully_and_start_at(offset, place=place)
 
     def skip_to_leaders_start(self, offset: int, *, has_agreed: bool) -> None:
@@ -460,14 +460,14 @@ class ReplicaRole:
         """
         self.abandon()
         log, end_offset = self.log, self.log.log_end_offset
-        place = permanent_place("cut", self._context.clock.wall_ms()) if end_offset > start_offset else None
+        place = permanent_folder("cut", self._context.clock.wall_ms()) if end_offset > start_offset else None
         if log.truncate_fully_and_start_at(offset, place=place) is not None:
             logger().error("records set aside", log=self.name, stored_to=offset, end_offset=end_offset, place=place)
             self._context.on_set_aside()
 
-    async def wait_for_trim_turn(self) -> None:
+    async def wait_for_trim_iteration(self) -> None:
         """Return in a turn of the loop in which no other trim of this broker begins."""
-        async with self._context.trim_turn:
+        async with self._context.trim_iteration:
             await asyncio.sleep(0)
 
     def announce_start(self) -> None:

@@ -19,8 +19,8 @@ from broker.calls.messages import Answer, BrokerCall
 from broker.schemas import calls
 from broker.schemas.answers import ANSWERS
 from broker.schemas.calls import ExportedPart, Registered
+from broker.schemas.fair_lock import FairLock, current_owner, working_for
 from broker.schemas.jobs import Analyse, Compare
-from broker.schemas.turns import Turns, current_owner, working_for
 from broker.schemas.version_search import AnalysedSchema, VersionSearch
 from broker.schemas.worker_process import WorkerProcess
 from schemas import decisions
@@ -78,7 +78,7 @@ class RegistryCoordinator:
         self._search = VersionSearch(log.registry, worker)
         self._now_ms = now_ms
         # A change also waits for the disks and for other users' jobs, so a long turn is not the fault of its user.
-        self._turns = Turns(limits_costly=False)
+        self._turns = FairLock(limits_costly=False)
         self._exports: dict[str, list[Entry]] = {}
 
     async def answer(self, call: BrokerCall[Answer]) -> Answer:

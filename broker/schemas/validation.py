@@ -13,7 +13,7 @@ from broker.access.identity import Identity
 from broker.batch_checks import LOOP_WEIGHT_MAX, check_if_long, weight_of_batch
 from broker.errors import OutcomeUnknownError
 from broker.schemas.client import SchemaClient
-from broker.schemas.turns import Owner, current_owner, user_of, working_for
+from broker.schemas.fair_lock import Owner, current_owner, user_of, working_for
 from broker.steps import collect
 from logstore.append_rules import RECORDS_NAMED_MAX, CheckedBatches, check_append
 from logstore.log_config import LogConfig

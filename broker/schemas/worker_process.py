@@ -12,8 +12,8 @@ from typing import Any, Final, get_args
 from msgspec import msgpack
 
 from broker.event_log import logger
+from broker.schemas.fair_lock import FairLock
 from broker.schemas.jobs import CPU_S_MAX, LENGTH_BYTES, Conversion, Convert, Job, JobAnswer, Result
-from broker.schemas.turns import Turns
 from runtime.background.tasks import Tasks
 from schemas.errors import Code, RegistryError
 from schemas.model import Definition
@@ -46,7 +46,7 @@ class WorkerProcess:
         """How often the process has died of a job that was too costly."""
         self._name = name
         self._process: asyncio.subprocess.Process | None = None
-        self._turns = Turns()
+        self._turns = FairLock()
         self._tasks = tasks.child()
         self._idle: asyncio.TimerHandle | None = None
 

@@ -64,7 +64,7 @@ class ShareContext:
             self._parsed = sources, settings_of(values_in_force(*sources))
         return self._parsed[1]
 
-    async def wait_for_turn(self) -> None:
+    async def wait_for_own_iteration(self) -> None:
         """Return in a turn of the loop in which no other call of this method returns."""
         async with self._turn:
             await asyncio.sleep(0)

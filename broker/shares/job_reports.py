@@ -24,7 +24,7 @@ _STATES: Final[dict[RecordState, JobState]] = {
 _RANKS: Final = {state: rank for rank, state in enumerate(get_args(JobState))}
 
 
-def place_in_list(job: JobReport) -> tuple[object, ...]:
+def position_in_list(job: JobReport) -> tuple[object, ...]:
     """Return the key that sorts jobs by state, and then puts the longest run and the earliest next try first.
 
     Blocked jobs come last, so that they do not push the jobs that block them out of a short list.
@@ -34,7 +34,7 @@ def place_in_list(job: JobReport) -> tuple[object, ...]:
 
 
 async def list_jobs(queues: list[Queue], call: ListJobs, now_ms: float) -> JobListing:
-    """Return the first jobs of these open queues, in the order of `place_in_list`."""
+    """Return the first jobs of these open queues, in the order of `position_in_list`."""
     pace, total_count = Pace(), 0
     heads: list[tuple[JobReport, int, Queue]] = []  # the first job of each run, and the offset at which the run ends
     for queue in queues:
@@ -47,7 +47,7 @@ async def list_jobs(queues: list[Queue], call: ListJobs, now_ms: float) -> JobLi
                 total_count += run.end - first
             await pace.pause_if_due()
         if len(heads) > 2 * call.limit or queue is queues[-1]:
-            heads = (await sort(heads, key=lambda head: place_in_list(head[0])))[: call.limit]
+            heads = (await sort(heads, key=lambda head: position_in_list(head[0])))[: call.limit]
     jobs: list[JobReport] = []
     for head, end, queue in heads:
         offsets = range(head.offset, end)[: call.limit - len(jobs)]

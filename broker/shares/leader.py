@@ -58,7 +58,7 @@ from broker.shares.job_reports import find_job, list_jobs
 from broker.shares.letter_review import discard_all, review_letters
 from broker.shares.partition import BLOCKED, NEVER_MS
 from broker.shares.permits import Permits
-from broker.shares.queue import Queue, in_turn
+from broker.shares.queue import Queue, in_rotation
 from broker.shares.state_writer import StateWriter
 from broker.shares.tracebacks import Tracebacks
 from broker.steps import Pace, collect, runs
@@ -229,7 +229,7 @@ class ShareLeader:
         budget.has_records, budget.renews_first = call.has_records, call.renews_first
         taken: list[tuple[Queue, Acquired, int]] = []
         try:
-            for queue in in_turn(queues):
+            for queue in in_rotation(queues):
                 lock_ms = call.lock_ms or queue.settings.lock_ms
                 while budget.records > 0 and (acquired := queue.acquire(None, lock_ms, budget)):
                     taken.append((queue, acquired, queue.sequence))

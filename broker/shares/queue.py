@@ -60,7 +60,7 @@ READ_PAUSE_S: Final = 0.2
 """How long a queue gives out no records after a read of its log has failed."""
 TIMER_MS_MIN: Final = 5.0
 COPY_PAUSE_S: Final = 1.0
-RANGES_WITHOUT_TURN_MAX: Final = 50
+RANGES_WITHOUT_PAUSE_MAX: Final = 50
 """A state with more ranges is loaded in a turn of the loop of its own, because many queues open at the same time."""
 LETTERS_MAX: Final = 500
 LETTER_BYTES_MAX: Final = 512 * 1024
@@ -99,7 +99,7 @@ class Queue:
         self.sequence = 0
         """The sequence number of the latest change of the queue's state, which may not be stored yet."""
         self.turn = 0
-        """A number that orders all queues by when they last gave out records. `in_turn` serves the lowest first."""
+        """A number that orders all queues by when they last gave out records. `in_rotation` serves the lowest first."""
         self.waiters: dict[Waiter, None] = {}
         """The requests that wait for records, in the order of their arrival. Each waiter removes itself."""
         self.used_ms = context.node.clock.monotonic_ms()
@@ -153,8 +153,8 @@ class Queue:
                     self.presets = self.presets if opened.presets is None else opened.presets
                     self.apply_settings()
                     start_offset = await self._start_offset() if opened.state.next_offset == NOT_STARTED else None
-                    if len(opened.state.ranges) > RANGES_WITHOUT_TURN_MAX:
-                        await self._context.wait_for_turn()
+                    if len(opened.state.ranges) > RANGES_WITHOUT_PAUSE_MAX:
+                        await self._context.wait_for_own_iteration()
                     end_offset = await self._shared_end_offset(opened.state)
                     if not self.is_closed:
                         self._load(opened.state, start_offset, end_offset)
@@ -418,7 +418,7 @@ class Queue:
     async def _catch_up(self) -> None:
         """Read keys and block jobs until a job may run. All queues of the node take turns, with one step in each."""
         while True:
-            await self._context.wait_for_turn()
+            await self._context.wait_for_own_iteration()
             if not self.is_open:
                 return
             self._finder.pass_gaps(self._clock.wall_ms(), SPANS_MAX)
@@ -725,7 +725,7 @@ class Queue:
         return HttpUse(idle_ms, int(self.core.http_locks_end_ms(now_ms) - now_ms))
 
 
-def in_turn(queues: list[Queue]) -> list[Queue]:
+def in_rotation(queues: list[Queue]) -> list[Queue]:
     """Return the queues that have work: the urgent ones first, and then those that gave out records longest ago.
 
     A rotation over all partitions would be unfair, because the empty partitions would all pass their turns to the same

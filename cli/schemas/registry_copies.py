@@ -35,7 +35,7 @@ from schemas.model import (
     StoredVersion,
     SubjectSettings,
 )
-from schemas.registry import Place
+from schemas.registry import VersionKey
 from schemas.subjects import DEFAULT_CONTEXT, subject_named, topic_of
 
 EXPORT_ATTEMPTS: Final = 3
@@ -69,11 +69,11 @@ class ForeignCopy:
     """The copy of another registry, together with what was read there but can't be imported."""
 
     copy: RegistryCopy
-    left_out: dict[Place, str]
+    left_out: dict[VersionKey, str]
     """The reason why each (subject, version) is left out of the import."""
     unapplied_settings: dict[str, list[str]]
     """For each subject, the settings that it has in the other registry and that the import does not apply."""
-    ids: dict[Place, int]
+    ids: dict[VersionKey, int]
     """The schema id of every (subject, version) that was read, including the versions that are not imported."""
 
 
@@ -111,10 +111,10 @@ class RegistryReader:
         self._client = client
         self._base = base
         self._schemas: dict[int, StoredSchema] = {}
-        self._versions: dict[Place, StoredVersion] = {}
-        self._left_out: dict[Place, str] = {}
+        self._versions: dict[VersionKey, StoredVersion] = {}
+        self._left_out: dict[VersionKey, str] = {}
         self._unapplied_settings: dict[str, list[str]] = {}
-        self._ids: dict[Place, int] = {}
+        self._ids: dict[VersionKey, int] = {}
 
     def read(self, is_wanted: Callable[[str], object] | None) -> RegistryCopy:
         """Return a copy of the subjects that `is_wanted` accepts, with their levels and all schemas that they refer to.

@@ -24,7 +24,7 @@ from logstore.log.record_age import newest_record_ms
 from logstore.log_config import FOREVER_MS
 from logstore.producers.producer_state import NO_PRODUCERS
 from logstore.segments.segment import LOG_SUFFIX, Segment
-from logstore.segments.segment_swap import CLEANED_SUFFIX, stem, swap_path, take_place
+from logstore.segments.segment_swap import CLEANED_SUFFIX, rename_to_final, stem, swap_path
 from logstore.segments.segments import discard_segments
 from wire.identifiers import NO_EPOCH
 
@@ -225,7 +225,7 @@ def _swap_files(log: PartitionLog, cleaned: CleanedSegment) -> None:
     swap = swap_path(folder, base_offset, cleaned.next_offset)
     storage.rename(stem(folder, base_offset) + LOG_SUFFIX + CLEANED_SUFFIX, swap)
     discard_segments(log.disk, cleaned.replaced)
-    take_place(storage, folder, swap, base_offset)
+    rename_to_final(storage, folder, swap, base_offset)
     cleaned_segment = Segment(
         log.disk,
         folder,

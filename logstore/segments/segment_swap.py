@@ -56,7 +56,7 @@ def rest_path(folder: str, old_base_offset: int, base_offset: int) -> str:
     return f"{stem(folder, old_base_offset)}-{base_offset:020d}.rest"
 
 
-def take_place(storage: Storage, folder: str, swap: str, base_offset: int) -> None:
+def rename_to_final(storage: Storage, folder: str, swap: str, base_offset: int) -> None:
     """Rename the log file `swap` and its `.cleaned` indexes to their final names.
 
     A missing index is skipped, because a segment rebuilds an index that was lost in a crash.
@@ -74,14 +74,14 @@ def finish_swaps(storage: Storage, folder: str, names: Iterable[str]) -> bool:
     found = [(name, int(match[1]), int(match[2])) for name in sorted(names) if (match := _SWAP.fullmatch(name))]
     for name, base_offset, next_offset in found:
         _hide_segments(storage, folder, names, range(base_offset, next_offset))
-        take_place(storage, folder, f"{folder}/{name}", base_offset)
+        rename_to_final(storage, folder, f"{folder}/{name}", base_offset)
     rests = [(name, int(match[1]), int(match[2])) for name in sorted(names) if (match := _REST.fullmatch(name))]
     for name, old_base_offset, base_offset in rests:
         if storage.status(stem(folder, old_base_offset) + LOG_SUFFIX) is not None:
             storage.unlink(f"{folder}/{name}")
         else:
             _hide_segments(storage, folder, names, range(old_base_offset, base_offset))
-            take_place(storage, folder, f"{folder}/{name}", base_offset)
+            rename_to_final(storage, folder, f"{folder}/{name}", base_offset)
     if found or rests:
         storage.fsync_directory(folder)
     return bool(found or rests)

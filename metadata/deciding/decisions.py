@@ -43,7 +43,7 @@ from metadata.deciding.leader_choices import elect_leaders
 from metadata.deciding.lost_replicas import lost_replicas, returned_replicas
 from metadata.deciding.named_partitions import find_topic, find_topic_by_name
 from metadata.deciding.partition_moves import reassign_partitions
-from metadata.deciding.placement import in_turns, spread, without_crowded
+from metadata.deciding.placement import alternating_racks, spread, without_crowded
 from metadata.deciding.tiered_topics import new_topic_configs
 from metadata.image import (
     METADATA_V4,
@@ -403,7 +403,7 @@ def _place_new_partitions(topic: Topic, added: int, context: DecisionContext) ->
     start, shift = _random_start_and_shift(context)
     first_leader = topic.partitions[0].replicas[0]
     if first_leader in context.usable_brokers:
-        start = in_turns(context.usable_brokers, context.locations).index(first_leader)
+        start = alternating_racks(context.usable_brokers, context.locations).index(first_leader)
     count = len(topic.partitions)
     return _spread_replicas(context, partitions=added, factor=factor, start=start, shift=shift, first_partition=count)
 

@@ -23,16 +23,16 @@ def spread(
 ) -> list[tuple[int, ...]]:
     """Return the replicas of each new partition, with the preferred leader first.
 
-    `start` is the position, in the order of `in_turns`, of the broker that leads partition 0. `shift` sets the distance
-    of the second replica from the first. It grows by one with each round over the brokers, so that the followers are
-    spread too. `first_partition` is the index of the first new partition. The brokers in `absent` get replicas only if
-    `broker_ids` are too few.
+    `start` is the position, in the order of `alternating_racks`, of the broker that leads partition 0. `shift` sets the
+    distance of the second replica from the first. It grows by one with each round over the brokers, so that the
+    followers are spread too. `first_partition` is the index of the first new partition. The brokers in `absent` get
+    replicas only if `broker_ids` are too few.
     """
     count = len(broker_ids)
     assert 1 <= replication_factor <= count + len(absent), (replication_factor, count, absent)
     widest = spread_of(broker_ids, locations)
     turn = widest.racks if widest.racks > 1 else widest.machines
-    order = in_turns(broker_ids, locations)
+    order = alternating_racks(broker_ids, locations)
 
     @cache  # the choices repeat, so that thousands of partitions take little time
     def replicas_of(first: int, distance: int, first_absent: int) -> tuple[int, ...]:
@@ -68,7 +68,7 @@ def without_crowded(
     return next((some for some in (with_space, in_all_racks) if reach(some) == reach(broker_ids)), broker_ids)
 
 
-def in_turns(broker_ids: Iterable[int], locations: Locations) -> list[int]:
+def alternating_racks(broker_ids: Iterable[int], locations: Locations) -> list[int]:
     """Order the brokers so that racks alternate, and machines within a rack (Kafka's `getRackAlternatedBrokerList`)."""
     racks: dict[str | None, dict[str, list[int]]] = {}
     for broker_id in broker_ids:

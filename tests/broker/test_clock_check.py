@@ -12,7 +12,7 @@ from broker.health.trouble_reasons import NodeView, clock_reasons
 from broker.machine import THIS_MACHINE, Machine
 from broker.node import Node
 from logstore.log_config import LogConfig
-from logstore.set_aside import TRUNCATED_TAILS, tail_place
+from logstore.set_aside import TRUNCATED_TAILS, tail_folder
 from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import ClusterTroubles, WrongClock
 from metadata.deciding.clock_comparison import READING_LASTS_MS, ClockComparison
@@ -164,7 +164,7 @@ async def test_cut_tails_and_parts_of_segments_on_a_full_disk_go_only_by_a_clock
         (node,) = cluster.running_nodes
         (directory,) = node._directories._directories
         node.clock_check.on_answer(answer(node.clock.wall_ms()))
-        tail = tmp_path / directory.path / tail_place(node.clock.wall_ms())
+        tail = tmp_path / directory.path / tail_folder(node.clock.wall_ms())
         tail.mkdir(parents=True)
         await append_now(node, topic)
         node.machine.clock.ahead_ms = MONTH_MS
@@ -183,7 +183,7 @@ async def test_a_node_that_is_behind_dates_cut_tails_by_the_majority(tmp_path, m
         topic = await cluster.create()
         (node,) = cluster.running_nodes
         await append_now(node, topic)
-        earliest = tail_place(node.clock.wall_ms() - 1000)
+        earliest = tail_folder(node.clock.wall_ms() - 1000)
         node.clock_check.on_answer(answer(node.clock.wall_ms()))
         node.machine.clock.ahead_ms = -MONTH_MS
         replica = node.replica(topic.topic_id, 0)

@@ -8,7 +8,7 @@ import pytest
 
 from logstore.inspection import iterate_folder, list_logs
 from logstore.log_config import LogConfig
-from logstore.set_aside import TAILS_KEPT_MS, count_records, permanent_place, places, tail_place
+from logstore.set_aside import TAILS_KEPT_MS, count_records, permanent_folder, places, tail_folder
 from tests.logstore.owner import TOPIC_ID, Owner, append, batch, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import end, send
@@ -45,7 +45,7 @@ def kept(storage):
 @pytest.mark.parametrize("offset", range(8))
 def test_s21_a_cut_keeps_exactly_the_records_that_leave_the_log(offset):
     storage, _, log = a_log()
-    log.truncate_to(offset, place=permanent_place("cut", NOW_MS))
+    log.truncate_to(offset, place=permanent_folder("cut", NOW_MS))
     storage.crash(Random(offset))
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
     assert (RECORDS[:offset], RECORDS[offset:]) == (read_all(log), kept(storage))
@@ -58,7 +58,7 @@ def test_set_aside_records_are_counted_without_markers_and_without_a_torn_end(mo
     send(log, 7, b"a", b"b")
     end(log, 7, commits=True)
     append(log, [b"torn"])
-    log.truncate_to(1, place=permanent_place("cut", NOW_MS))
+    log.truncate_to(1, place=permanent_folder("cut", NOW_MS))
     *files, last = sorted(owner.directory.measure_set_aside()[1])
     files.append(last._replace(size_bytes=last.size_bytes - 1))
     assert 7 + 2 == sum(sum(count_records(storage, file)) for file in files)
@@ -72,7 +72,7 @@ def test_s21_no_interruption_of_a_cut_loses_a_record(operation, offset):
         storage, _, log = a_log()
         storage.fail(operation, errno.EIO, after=after)
         with contextlib.suppress(OSError):
-            log.truncate_to(offset, place=permanent_place("cut", NOW_MS))
+            log.truncate_to(offset, place=permanent_folder("cut", NOW_MS))
         storage.crash(Random(after))
         log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
         assert set(RECORDS) == {*read_all(log), *kept(storage)}
@@ -82,15 +82,15 @@ def test_s21_a_tail_that_does_not_fit_is_not_cut():
     storage, owner, log = a_log()
     storage.capacity_bytes = 1 << 20
     with pytest.raises(RefusedError, match="no space to keep"):
-        log.truncate_to(4, place=tail_place(NOW_MS))
+        log.truncate_to(4, place=tail_folder(NOW_MS))
     assert (RECORDS, False) == (read_all(log), owner.directory.is_offline)
 
 
 def test_s21_retention_deletes_old_tails_and_nothing_that_is_set_aside():
     storage, owner, log = a_log()
-    log.truncate_to(7, place=tail_place(NOW_MS))
-    log.truncate_to(6, place=tail_place(NOW_MS))
-    owner.directory.set_log_aside(TOPIC_ID, 0, permanent_place("unknown", NOW_MS))
+    log.truncate_to(7, place=tail_folder(NOW_MS))
+    log.truncate_to(6, place=tail_folder(NOW_MS))
+    owner.directory.set_log_aside(TOPIC_ID, 0, permanent_folder("unknown", NOW_MS))
     for later_ms, left in ((TAILS_KEPT_MS, RECORDS), (TAILS_KEPT_MS + 60_000, RECORDS[:6])):
         owner.directory.run_retention(NOW_MS + later_ms)
         owner.settle()

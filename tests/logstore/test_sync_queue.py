@@ -19,11 +19,11 @@ class ManualQueue:
         self.running, self.results, self.submissions = [], [], []
         self.accepts = places
 
-    def free_places(self):
+    def free_slots(self):
         return self.places - len(self.running) - len(self.results)
 
     def begin(self, handles):
-        assert 0 < len(handles) <= self.free_places()
+        assert 0 < len(handles) <= self.free_slots()
         accepted = handles[: self.accepts]
         self.running += accepted
         self.submissions.append(len(accepted))

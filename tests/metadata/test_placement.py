@@ -5,7 +5,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from metadata.deciding.placement import in_turns, spread
+from metadata.deciding.placement import alternating_racks, spread
 from metadata.locations import Location, spread_of
 
 
@@ -63,7 +63,7 @@ KAFKAS_RACKS = {0: "rack1", 1: "rack3", 2: "rack3", 3: "rack2", 4: "rack2", 5: "
 def test_racks_take_turns_as_in_kafkas_own_example():
     """Of the comment of `AdminUtils.assignReplicasToBrokers`."""
     locations = apart(range(6), KAFKAS_RACKS)
-    assert [0, 3, 1, 5, 4, 2] == in_turns(range(6), locations)
+    assert [0, 3, 1, 5, 4, 2] == alternating_racks(range(6), locations)
     placed = spread(range(6), partitions=12, replication_factor=3, start=0, shift=0, locations=locations)
     assert [
         (0, 3, 1), (3, 1, 5), (1, 5, 4), (5, 4, 2), (4, 2, 0), (2, 0, 3),

@@ -13,8 +13,8 @@ from pathlib import Path
 from random import Random
 from typing import Any, NoReturn
 
+from broker.location.node_location import Placement
 from broker.machine import Machine
-from broker.place.node_place import Placement
 from logstore.redo_keeper import IDENTITY_FILE
 from logstore.storage import Bytes, replace_file
 from tests.logstore.simulated_storage import SimulatedFile, SimulatedStorage

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple, TypeAlias
 from metadata.access.acls import Operation, ResourceType
 
 
-class Place(Enum):
+class NamedIn(Enum):
     """Where a request names the resources on which a right is needed. This also decides which code checks the right."""
 
     PATH = auto()
@@ -34,7 +34,7 @@ class Need(NamedTuple):
 
     operation: Operation
     resource_type: ResourceType
-    place: Place = Place.PATH
+    place: NamedIn = NamedIn.PATH
     or_on_cluster: Operation | None = None
     """An alternative right: a client that may do this operation on the cluster also meets the need."""
     or_login: bool = False
@@ -52,11 +52,11 @@ def on_cluster(operation: Operation) -> Need:
     return Need(operation, ResourceType.CLUSTER)
 
 
-def on_topic(operation: Operation, place: Place = Place.PATH) -> Need:
+def on_topic(operation: Operation, place: NamedIn = NamedIn.PATH) -> Need:
     return Need(operation, ResourceType.TOPIC, place)
 
 
-def on_group(operation: Operation, place: Place = Place.PATH) -> Need:
+def on_group(operation: Operation, place: NamedIn = NamedIn.PATH) -> Need:
     return Need(operation, ResourceType.GROUP, place)
 
 
@@ -67,31 +67,31 @@ DELETE_TOPIC: Final = (on_topic(Operation.DELETE),)
 DESCRIBE_TOPIC: Final = (on_topic(Operation.DESCRIBE),)
 DESCRIBE_TOPIC_CONFIGS: Final = (on_topic(Operation.DESCRIBE_CONFIGS),)
 ALTER_TOPIC_CONFIGS: Final = (on_topic(Operation.ALTER_CONFIGS),)
-CREATE_TOPIC: Final = (Need(Operation.CREATE, ResourceType.TOPIC, Place.BODY, or_on_cluster=Operation.CREATE),)
+CREATE_TOPIC: Final = (Need(Operation.CREATE, ResourceType.TOPIC, NamedIn.BODY, or_on_cluster=Operation.CREATE),)
 WRITE_ANY_TOPIC: Final = (
-    Need(Operation.WRITE, ResourceType.TOPIC, Place.ANY, or_on_cluster=Operation.IDEMPOTENT_WRITE),
+    Need(Operation.WRITE, ResourceType.TOPIC, NamedIn.ANY, or_on_cluster=Operation.IDEMPOTENT_WRITE),
 )
 WRITE_ATOMICALLY: Final = (
-    on_topic(Operation.WRITE, Place.BODY),
-    Need(Operation.READ, ResourceType.GROUP, Place.OFFSETS),
-    on_topic(Operation.READ, Place.OFFSETS),
+    on_topic(Operation.WRITE, NamedIn.BODY),
+    Need(Operation.READ, ResourceType.GROUP, NamedIn.OFFSETS),
+    on_topic(Operation.READ, NamedIn.OFFSETS),
 )
-DESCRIBE_SUBJECT: Final = (on_topic(Operation.DESCRIBE, Place.SUBJECT),)
-REGISTER_SCHEMA: Final = (on_topic(Operation.WRITE, Place.SUBJECT),)
-ALTER_SUBJECT: Final = (on_topic(Operation.ALTER_CONFIGS, Place.SUBJECT),)
-DESCRIBE_SCHEMA: Final = (on_topic(Operation.DESCRIBE, Place.SCHEMA),)
-SEE_TOPICS: Final = (on_topic(Operation.DESCRIBE, Place.ANSWER),)
-SEE_TOPIC_CONFIGS: Final = (on_topic(Operation.DESCRIBE_CONFIGS, Place.ANSWER),)
-SEE_GROUPS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, Place.ANSWER, or_on_cluster=Operation.DESCRIBE),)
+DESCRIBE_SUBJECT: Final = (on_topic(Operation.DESCRIBE, NamedIn.SUBJECT),)
+REGISTER_SCHEMA: Final = (on_topic(Operation.WRITE, NamedIn.SUBJECT),)
+ALTER_SUBJECT: Final = (on_topic(Operation.ALTER_CONFIGS, NamedIn.SUBJECT),)
+DESCRIBE_SCHEMA: Final = (on_topic(Operation.DESCRIBE, NamedIn.SCHEMA),)
+SEE_TOPICS: Final = (on_topic(Operation.DESCRIBE, NamedIn.ANSWER),)
+SEE_TOPIC_CONFIGS: Final = (on_topic(Operation.DESCRIBE_CONFIGS, NamedIn.ANSWER),)
+SEE_GROUPS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, NamedIn.ANSWER, or_on_cluster=Operation.DESCRIBE),)
 
 DESCRIBE_GROUP: Final = (on_group(Operation.DESCRIBE),)
 SEE_OFFSETS: Final = (*DESCRIBE_GROUP, *SEE_TOPICS)
-SEE_LAGS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, Place.ANSWER), *SEE_TOPICS)
-NAME_DEAD_LETTERS: Final = on_topic(Operation.WRITE, Place.DEAD_LETTERS)
-CREATE_DEAD_LETTERS: Final = Need(Operation.CREATE, ResourceType.TOPIC, Place.CREATED, or_on_cluster=Operation.CREATE)
+SEE_LAGS: Final = (Need(Operation.DESCRIBE, ResourceType.GROUP, NamedIn.ANSWER), *SEE_TOPICS)
+NAME_DEAD_LETTERS: Final = on_topic(Operation.WRITE, NamedIn.DEAD_LETTERS)
+CREATE_DEAD_LETTERS: Final = Need(Operation.CREATE, ResourceType.TOPIC, NamedIn.CREATED, or_on_cluster=Operation.CREATE)
 JOIN_GROUP: Final = (on_group(Operation.READ),)
-READ_IN_GROUP: Final = (*JOIN_GROUP, on_topic(Operation.READ, Place.BODY))
-READ_IN_NAMED_GROUP: Final = (on_group(Operation.READ, Place.BODY), on_topic(Operation.READ, Place.BODY))
+READ_IN_GROUP: Final = (*JOIN_GROUP, on_topic(Operation.READ, NamedIn.BODY))
+READ_IN_NAMED_GROUP: Final = (on_group(Operation.READ, NamedIn.BODY), on_topic(Operation.READ, NamedIn.BODY))
 
 DESCRIBE_CLUSTER: Final = (on_cluster(Operation.DESCRIBE),)
 ALTER_CLUSTER: Final = (on_cluster(Operation.ALTER),)

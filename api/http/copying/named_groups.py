@@ -6,7 +6,7 @@ The answers are empty, because the answers of the usual routes repeat the name f
 
 from aiohttp import web
 
-from api.http.access.needs import NAME_DEAD_LETTERS, READ_IN_NAMED_GROUP, Place, on_group
+from api.http.access.needs import NAME_DEAD_LETTERS, READ_IN_NAMED_GROUP, NamedIn, on_group
 from api.http.access.rights import client_rights
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator
 from api.http.groups import group_configs
@@ -94,7 +94,7 @@ async def post_restore(request: web.Request, context: Context) -> web.StreamResp
     "POST",
     CLUSTER + "/group-configs:alter",
     "updateKraftNamedGroupConfigs",
-    needs=(on_group(Operation.ALTER_CONFIGS, Place.BODY), NAME_DEAD_LETTERS),
+    needs=(on_group(Operation.ALTER_CONFIGS, NamedIn.BODY), NAME_DEAD_LETTERS),
     second_copy=SecondCopy.HARMLESS,
     example={"group_id": "billing", "data": [{"name": "consumer.session.timeout.ms", "value": "10000"}]},
 )

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
 
 from msgspec import Meta, Struct
 
-from api.http.access.needs import READ_IN_GROUP, SEE_OFFSETS, Place, on_group, on_topic
+from api.http.access.needs import READ_IN_GROUP, SEE_OFFSETS, NamedIn, on_group, on_topic
 from api.http.access.rights import client_rights
 from api.http.forwarding.coordinating import GroupRequest, at_coordinator, confirm_coordinator
 from api.http.groups.consumer_groups import find_group
@@ -308,7 +308,7 @@ def _members_count(received: GroupRequest) -> int:
     "POST",
     GROUP + "/offsets:delete",
     "deleteKafkaConsumerGroupOffsets",
-    needs=(on_group(Operation.DELETE), on_topic(Operation.READ, Place.BODY)),
+    needs=(on_group(Operation.DELETE), on_topic(Operation.READ, NamedIn.BODY)),
     second_copy=SecondCopy.FINDS_IT_DONE,
     via=at_coordinator,
     example={"partitions": [{"topic_name": "orders", "partition_id": 0}]},

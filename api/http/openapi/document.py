@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from api.http.access.needs import Need, Needs, Place
+from api.http.access.needs import NamedIn, Need, Needs
 from api.http.openapi.contents import alternatives_of, content_of
 from api.http.openapi.parameters import PART, parameters_of, parts_of_paths
 from api.http.openapi.responses import common_responses, responses_of
@@ -131,8 +131,8 @@ def _operation(route: Route, schemas: Schemas) -> dict[str, Any]:
 
 def needs_text(needs: Needs) -> str:
     """Return the sentences that say which rights a route with these needs requires, or "" if it requires none."""
-    required = [_required(need) for need in needs if need.place is not Place.ANSWER]
-    hidden = [_hidden(need) for need in needs if need.place is Place.ANSWER]
+    required = [_required(need) for need in needs if need.place is not NamedIn.ANSWER]
+    hidden = [_hidden(need) for need in needs if need.place is NamedIn.ANSWER]
     return " ".join([f"Needs {' and '.join(required)}."] * bool(required) + hidden)
 
 
@@ -141,13 +141,13 @@ def _required(need: Need) -> str:
         return f"a login, or `{need.operation.name}` on the cluster"
     kind = need.resource_type.name.lower()
     resources = {
-        Place.BODY: f"each {kind} that the request names",
-        Place.OFFSETS: f"each {kind} in `offsets`",
-        Place.CREATED: f"a {kind} that the request creates",
-        Place.DEAD_LETTERS: "a topic other than `dlq.GROUP` that the request names for dead letters",
-        Place.SUBJECT: "the topic of the subject",
-        Place.SCHEMA: "the topic of a subject that has the schema or refers to it",
-        Place.ANY: f"any {kind}",
+        NamedIn.BODY: f"each {kind} that the request names",
+        NamedIn.OFFSETS: f"each {kind} in `offsets`",
+        NamedIn.CREATED: f"a {kind} that the request creates",
+        NamedIn.DEAD_LETTERS: "a topic other than `dlq.GROUP` that the request names for dead letters",
+        NamedIn.SUBJECT: "the topic of the subject",
+        NamedIn.SCHEMA: "the topic of a subject that has the schema or refers to it",
+        NamedIn.ANY: f"any {kind}",
     }
     resource = resources.get(need.place, f"the {kind}")
     return f"`{need.operation.name}` on {resource}{_or_on_cluster(need)}"

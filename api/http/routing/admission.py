@@ -23,7 +23,7 @@ from api.http.routing.paths import path_text
 from api.http.routing.route import READING_METHODS, route_of
 from api.http.routing.without_metadata import check_metadata
 from broker.access.audit import REQUESTER
-from broker.schemas.turns import CONNECTION
+from broker.schemas.fair_lock import CONNECTION
 
 if TYPE_CHECKING:
     from aiohttp import web

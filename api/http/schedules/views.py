@@ -8,7 +8,7 @@ from aiohttp import web
 from msgspec import Meta
 from msgspec.structs import replace
 
-from api.http.access.needs import ALTER_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, SEE_TOPICS, WRITE_TOPIC, Place, on_topic
+from api.http.access.needs import ALTER_TOPIC, DESCRIBE_TOPIC, READ_TOPIC, SEE_TOPICS, WRITE_TOPIC, NamedIn, on_topic
 from api.http.access.quotas import READS, WRITES
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing, Resource
@@ -194,7 +194,7 @@ async def count_schedules(request: web.Request, context: Context) -> ListReply[S
     "GET",
     CLUSTER + "/schedules:export",
     "exportKraftSchedules",
-    needs=(on_topic(Operation.READ, Place.ANSWER),),
+    needs=(on_topic(Operation.READ, NamedIn.ANSWER),),
     answers={200: {STORE_FILE: bytes}},
     quota=READS,
 )

@@ -28,7 +28,7 @@ from api.http.shares.partition_calls import CALL_S
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.shares.calls import OPEN_WAIT_S, FindJob, JobListing, JobReport, ListJobs
-from broker.shares.job_reports import place_in_list
+from broker.shares.job_reports import position_in_list
 from broker.steps import sort
 from metadata.access.acls import Operation, ResourceType
 from metadata.group_configs import SHARE_UNFINISHED_MAX
@@ -155,7 +155,7 @@ async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList
         found = _with_letter(data_of(job), letter, is_certain=is_certain)
         return await list_reply(received.request, answer, [found], field="jobs")
     listings = await _ask_leaders(received, ListJobs(received.group_id, [*topics], query.state, query.limit))
-    jobs = await sort((job for listing in listings for job in listing.jobs), key=place_in_list)
+    jobs = await sort((job for listing in listings for job in listing.jobs), key=position_in_list)
     answer.total_count = sum(listing.total_count for listing in listings)
     answer.unanswered = sorted(f"{topics[one]}-{one.partition}" for listing in listings for one in listing.unanswered)
     return await list_reply(received.request, answer, map(data_of, jobs[: query.limit]), field="jobs")

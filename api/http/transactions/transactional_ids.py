@@ -8,7 +8,7 @@ from urllib.parse import quote
 from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
-from api.http.access.needs import Need, Place
+from api.http.access.needs import NamedIn, Need
 from api.http.access.rights import client_rights
 from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.protocol.errors import EXISTS, NOT_FOUND, RETRIABLE, ApiError, Outcome
@@ -107,7 +107,7 @@ def transaction_errors() -> Iterator[None]:
     "GET",
     CLUSTER + "/transactions",
     "listKraftTransactions",
-    needs=(Need(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, Place.ANSWER),),
+    needs=(Need(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, NamedIn.ANSWER),),
 )
 async def list_transactions(request: web.Request, context: Context, query: TransactionQuery) -> TransactionDataList:
     """List transactional ids with their states, in pages."""

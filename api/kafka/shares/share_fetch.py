@@ -30,7 +30,7 @@ from broker.fetches.partition_fetches import ISOLATED_WAIT_S
 from broker.groups.share.state import SharedPartition
 from broker.now_or_later import NowOrLater
 from broker.shares.budget import Budget
-from broker.shares.queue import Queue, in_turn
+from broker.shares.queue import Queue, in_rotation
 from broker.shares.sessions import CLOSE_EPOCH, ShareSession
 from metadata.access.acls import Operation
 from metadata.access.client_quotas import QuotaKey
@@ -177,7 +177,7 @@ class _ShareFetch:
         Return False if the client must not get records at the moment, because of its quota, its rights or the memory.
         """
         budget = None
-        for queue in in_turn(self._queues):
+        for queue in in_rotation(self._queues):
             if budget is None and (budget := self._budget()) is None:
                 return False
             if budget.records <= 0:

@@ -123,7 +123,7 @@ async def test_a_leader_sends_its_whole_state_to_a_coordinator_that_has_lost_wri
 @pytest.mark.ci
 async def test_large_states_are_written_and_loaded_in_turns_of_their_own(api, calls_by_turn, monkeypatch):
     monkeypatch.setattr(state_writer, "SAVED_BYTES_AT_ONCE", 500)
-    monkeypatch.setattr(queue_module, "RANGES_WITHOUT_TURN_MAX", 10)
+    monkeypatch.setattr(queue_module, "RANGES_WITHOUT_PAUSE_MAX", 10)
     monkeypatch.setattr(ShareContext, "has_version_8", False)
     queue = await HttpQueue(api).create(partitions=4)
     await fail_every_other_job(queue, 40)

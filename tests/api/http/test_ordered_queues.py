@@ -116,8 +116,10 @@ async def test_q9_the_order_can_be_switched_on_and_off_while_jobs_are_locked(nod
 
 async def test_q9_a_long_line_is_read_in_steps_and_a_job_behind_it_is_found(nodes, monkeypatch):
     queue = await ordered(nodes, *["a"] * 9_000, "b", share_partition_max_record_locks=10_000)
-    steps, wait_for_turn = [], ShareContext.wait_for_turn
-    monkeypatch.setattr(ShareContext, "wait_for_turn", lambda context: steps.append(1) or wait_for_turn(context))
+    steps, wait_for_own_iteration = [], ShareContext.wait_for_own_iteration
+    monkeypatch.setattr(
+        ShareContext, "wait_for_own_iteration", lambda context: steps.append(1) or wait_for_own_iteration(context)
+    )
     first = await queue.acquire(1, **WAIT)
     assert ["a"] == values(first)
     await queue.acknowledge("release", first, delay_ms=HOUR_MS)

@@ -28,16 +28,16 @@ async def test_the_loop_gets_the_result_of_each_file(queue, tmp_path):
         for handle in handles:
             os.write(handle, b"x")
         assert RUNNING_MAX == queue.begin(handles)
-        assert 0 == queue.free_places()
+        assert 0 == queue.free_slots()
         await until(lambda: len(results) == RUNNING_MAX)
     assert [(handle, 0) for handle in sorted(handles)] == sorted(results)
-    assert RUNNING_MAX == queue.free_places()
+    assert RUNNING_MAX == queue.free_slots()
 
 
 async def test_the_syncs_from_a_refused_one_on_are_not_counted(queue, tmp_path):
     with (tmp_path / "file").open("wb") as file, open(os.devnull, "wb") as device:  # noqa: ASYNC230, PTH123 - no wait
         assert 1 == queue.begin([file.fileno(), device.fileno(), file.fileno()])
-        assert RUNNING_MAX - 1 == queue.free_places()
+        assert RUNNING_MAX - 1 == queue.free_slots()
         assert [(file.fileno(), 0)] == queue.take_results(waits=True)
 
 
@@ -54,4 +54,4 @@ async def test_a_system_that_lacks_any_of_the_calls_leaves_all_syncs_to_threads(
     numbers[place] = -1  # no system call has this number
     monkeypatch.setitem(CALL_NUMBERS, os.uname().machine, tuple(numbers))
     with contextlib.closing(KernelSyncs(asyncio.get_running_loop())) as made, (tmp_path / "file").open("wb") as file:
-        assert (0, RUNNING_MAX) == (made.begin([file.fileno()]), made.free_places())
+        assert (0, RUNNING_MAX) == (made.begin([file.fileno()]), made.free_slots())

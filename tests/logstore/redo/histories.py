@@ -17,7 +17,7 @@ from logstore.inspection import iterate_folder
 from logstore.log_config import LogConfig
 from logstore.redo.frames import FRAME_HEAD_BYTES, NO_SALT, decode_entries
 from logstore.redo.ring_reader import read_ring
-from logstore.set_aside import permanent_place
+from logstore.set_aside import permanent_folder
 from logstore.storage import write_fully
 from logstore.unplaced import delete_run, list_runs
 from tests.logstore.cleaning_harness import append_keyed, clean
@@ -56,7 +56,7 @@ class Kernel:
         self._running = []
         self._ended = []
 
-    def free_places(self):
+    def free_slots(self):
         return 2 - len(self._running) - len(self._ended)
 
     def begin(self, handles):
@@ -250,7 +250,7 @@ class History:
         log, expected = self._pick()
         kept = self._required(expected) if log.partition != COMPACTED else {}
         expected.acknowledged = expected.deleted_to = 0
-        self._set_aside[self._owner.directory.set_log_aside(*log.key, permanent_place("unknown", self._count))] = kept
+        self._set_aside[self._owner.directory.set_log_aside(*log.key, permanent_folder("unknown", self._count))] = kept
         self._create_again(log.partition)
 
     def _checkpoint(self):

@@ -11,7 +11,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from broker.configuration.meta_properties import new_cluster_id
-from broker.place.node_place import Placement
+from broker.location.node_location import Placement
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.everything.advice import TRIES_MAX, UNSERVED_S, Advice
 from tests.simulation.everything.clients import BURST, Clients

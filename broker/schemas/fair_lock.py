@@ -91,7 +91,7 @@ class _User:
         return sum(turn_s > COSTLY_S for turn_s in self.last_turns_s) >= 2
 
 
-class Turns:
+class FairLock:
     """A lock that is fair between users. Call its methods on the node's loop."""
 
     def __init__(self, now_s: Callable[[], float] | None = None, *, limits_costly: bool = True) -> None:

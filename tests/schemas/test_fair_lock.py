@@ -7,8 +7,8 @@ import signal
 import pytest
 
 from broker.access.identity import ANONYMOUS, Identity
-from broker.schemas import turns
-from broker.schemas.turns import COSTLY_WAITING_MAX, Owner, Turns, user_of, working_for
+from broker.schemas import fair_lock
+from broker.schemas.fair_lock import COSTLY_WAITING_MAX, FairLock, Owner, user_of, working_for
 from tests.schemas.examples import ORDER, record, text_of
 from wire.errors import ErrorCode, RefusedError
 
@@ -20,20 +20,20 @@ class Worker:
 
     def __init__(self):
         self.now_s, self.done = 0.0, []
-        self.turns = Turns(lambda: self.now_s)
+        self.fair_lock = FairLock(lambda: self.now_s)
 
     async def run(self, owner, *jobs_s):
         """One request, which sends its jobs one after the other. Returns the code of its refusal."""
         with working_for(owner):
             for job_s in jobs_s:
                 try:
-                    await self.turns.acquire()
+                    await self.fair_lock.acquire()
                 except RefusedError as refused:
                     return refused.code
                 await asyncio.sleep(0)
                 self.now_s += job_s
                 self.done.append(owner.user + "!" * owner.is_urgent)
-                self.turns.release()
+                self.fair_lock.release()
                 await asyncio.sleep(0)
         return None
 
@@ -53,7 +53,7 @@ async def test_a_user_saves_no_time_by_pausing():
 
 
 async def test_only_the_user_with_too_many_jobs_is_refused_and_at_once(monkeypatch):
-    monkeypatch.setattr(turns, "WAITING_MAX", 30)
+    monkeypatch.setattr(fair_lock, "WAITING_MAX", 30)
     worker = Worker()
     requests = [*(worker.run(Owner("eve"), 1) for _ in range(40)), *(worker.run(Owner("bob"), 0) for _ in range(30))]
     served = 2 + COSTLY_WAITING_MAX
@@ -70,14 +70,14 @@ async def test_a_job_for_which_others_wait_goes_first():
 @pytest.mark.parametrize("has_its_turn", [False, True])
 async def test_a_cancelled_job_does_not_keep_the_turn(has_its_turn):
     worker = Worker()
-    await worker.turns.acquire()
+    await worker.fair_lock.acquire()
     cancelled, following = (asyncio.create_task(worker.run(Owner(user), 0)) for user in ("eve", "bob"))
     await asyncio.sleep(0)
-    steps = [cancelled.cancel, worker.turns.release]
+    steps = [cancelled.cancel, worker.fair_lock.release]
     for step in reversed(steps) if has_its_turn else steps:
         step()
     await following
-    assert (["bob"], False) == (worker.done, worker.turns._holder is not None)
+    assert (["bob"], False) == (worker.done, worker.fair_lock._holder is not None)
 
 
 async def test_clients_that_do_not_log_in_take_turns_by_address():
@@ -117,6 +117,6 @@ async def test_the_coordinator_knows_the_clients_of_all_nodes_and_drops_the_work
 
 
 async def test_slow_changes_do_not_shorten_the_queue_of_their_user(api, name, monkeypatch):
-    monkeypatch.setattr(turns, "COSTLY_S", 0.0)  # as with a slow disk, on which each commit takes long
+    monkeypatch.setattr(fair_lock, "COSTLY_S", 0.0)  # as with a slow disk, on which each commit takes long
     changes = (api("PUT", f"/config/{name}-{number}", json={"compatibility": "FULL"}) for number in range(30))
     assert {200} == {answer.status for answer in await asyncio.gather(*changes)}

@@ -7,8 +7,8 @@ import pytest
 
 from broker.configuration.config import load_config
 from broker.configuration.meta_properties import format_directory
-from broker.place.node_place import PLACE_PROPERTIES, NodePlace, Placement
-from broker.remote.places import cluster_placement
+from broker.location.node_location import LOCATION_PROPERTIES, NodeLocation, Placement
+from broker.remote.voter_locations import cluster_placement
 from tests.broker.remote.recipes import run_advice
 from tests.broker.remote.sites import TIERED, files_in, tiered_site
 from tests.cli.copying.sites import records
@@ -79,7 +79,7 @@ async def test_r6_one_running_voter_in_its_place_vouches_for_the_others(tmp_path
         assert [] == owners(site)
         await site.cluster.start_node(3)
         await until(lambda: owners(site) == [1, 2, 3])
-        assert [SAME] * 3 == [NodePlace(node.config).placement for node in site.cluster.running_nodes]
+        assert [SAME] * 3 == [NodeLocation(node.config).placement for node in site.cluster.running_nodes]
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_r6_an_empty_voter_does_not_turn_a_copy_into_the_original(answers, expec
 
 def place_in(directory, host="127.0.0.1"):
     settings = ["node.id=1", f"node.directory={directory}", f"controller.quorum.voters=1@{host}:9093"]
-    return NodePlace(load_config(None, {}, settings)[0])
+    return NodeLocation(load_config(None, {}, settings)[0])
 
 
 @pytest.fixture
@@ -112,7 +112,7 @@ def test_r6_another_path_is_another_place_at_every_start(directory, tmp_path):
     place_in(directory).adopt()
     moved = directory.rename(tmp_path / "moved")
     assert [MOVED, MOVED] == [place_in(moved).placement for _ in range(2)]
-    (moved / PLACE_PROPERTIES).unlink()
+    (moved / LOCATION_PROPERTIES).unlink()
     assert NEW is place_in(moved).placement
     place_in(moved).join_copy()
     assert MOVED is place_in(moved).placement

@@ -18,7 +18,7 @@ from typing import Final, Protocol
 from broker.configuration.meta_properties import META_PROPERTIES, read_properties, write_properties
 from broker.configuration.node_config import NodeConfig
 
-PLACE_PROPERTIES: Final = "place.properties"
+LOCATION_PROPERTIES: Final = "place.properties"
 _FS_IOC_GETVERSION: Final = 0x80087601
 _ELSEWHERE: Final = "elsewhere"
 """The recorded place of a node that has joined a copy. No directory has this place."""
@@ -33,7 +33,7 @@ class Placement(IntEnum):
     MOVED = 2
 
 
-class Place(Protocol):
+class Location(Protocol):
     """Knows whether one node's directory has moved, and records its place.
 
     If a change can't be written and raises OSError, it still holds until the process ends.
@@ -49,15 +49,15 @@ class Place(Protocol):
         """Record that this new node belongs to a moved cluster, so that it counts as MOVED too; raises OSError."""
 
 
-class NodePlace:
-    """The `Place` of a real directory. A directory without a record gets one, with its present place."""
+class NodeLocation:
+    """The `Location` of a real directory. A directory without a record gets one, with its present place."""
 
     def __init__(self, config: NodeConfig) -> None:
         """Read `place.properties`, and bring it up to date unless the directory looks like a copy.
 
         Raise ConfigError if the file can't be read.
         """
-        self._path = config.node_directory / PLACE_PROPERTIES
+        self._path = config.node_directory / LOCATION_PROPERTIES
         self._stored = read_properties(self._path) or {}
         self._present = {"place": _place_of(config), "address": "{}:{}".format(*config.advertised_peer)}
         self._record = {**self._present, "has.used.store": "false", **self._stored}

@@ -14,9 +14,9 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from broker.event_log import logger
+from broker.location.node_location import Placement
 from broker.node_context import NodeContext
 from broker.peer_questions import AskPlacement, PlacementReply, ask
-from broker.place.node_place import Placement
 from kraft.errors import OutcomeUnknown, PeerUnavailable
 from wire.errors import ErrorCode, RefusedError
 
@@ -41,7 +41,7 @@ def cluster_placement(answers: Collection[Placement], *, voters_count: int) -> P
     return Placement.SAME if 2 * len(answers) > voters_count else Placement.NEW
 
 
-class Places:
+class VoterLocations:
     """What one node knows about the places of the voters."""
 
     def __init__(self, node: NodeContext) -> None:
