@@ -23,7 +23,7 @@ from metadata.deciding.elections import next_leader
 from metadata.image import Broker, Image, Topic
 from wire.errors import RefusedError
 
-LOOK_S: Final = 0.25
+POLL_INTERVAL_S: Final = 0.25
 CONTROLLER_UNREACHABLE_MS: Final = 2_000
 """How long after the end of its session a node is out of touch. The election of a controller takes less time."""
 TURN_MS: Final = 2_000
@@ -58,7 +58,7 @@ class LostContact:
                         replica.end_waits()
                     self._send_waiting_on()
                 known = set(cut_off)
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_INTERVAL_S)
             self._is_silent.clear()
 
     def _overdue_ms(self) -> float:

@@ -41,10 +41,10 @@ from metadata.broker_settings import dynamic_topic_defaults
 from metadata.deciding.elections import next_leader
 from metadata.delta import Delta
 from metadata.directory_proofs import is_ended_by_recovery
+from metadata.directory_trust import DirectoryTrust
 from metadata.image import Image, Partition, Topic
 from metadata.remote.topic_rules import CLEANUP_POLICY
 from metadata.topic_names import INTERNAL_TOPICS
-from metadata.verdicts import Verdict
 from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
 
@@ -202,7 +202,7 @@ class Reconciler:
             if state is None or self._broker_id not in state.replicas:
                 self._log.info("folder of an unassigned replica removed", topic=log.topic_name, partition=log.partition)
                 self._delete(log.topic_id, log.partition)
-            elif self._proofs.verdict_on(log.key) is Verdict.UNPROVEN or not log.size_bytes:
+            elif self._proofs.verdict_on(log.key) is DirectoryTrust.UNPROVEN or not log.size_bytes:
                 self._proofs.settle(log.key)
         self._reconcile_all_soon()
 
@@ -457,7 +457,7 @@ class Reconciler:
         controller. The processed report makes them void (S3).
         """
         log = replica.log
-        is_doubted = self._proofs.verdict_on(replica.key) is not Verdict.FITS
+        is_doubted = self._proofs.verdict_on(replica.key) is not DirectoryTrust.FITS
         if log.damaged_from is None:
             return not (is_doubted or self._doubts_leader(replica, topic)) or self._is_compared(replica, state)
         is_reported = self._on_damage(replica)
@@ -575,7 +575,7 @@ class Reconciler:
         self._due.pop((topic_id, partition), None)
         self._end_replica((topic_id, partition))
         try:
-            if self._proofs.verdict_on((topic_id, partition)) is Verdict.FITS:
+            if self._proofs.verdict_on((topic_id, partition)) is DirectoryTrust.FITS:
                 self._directories.delete(topic_id, partition)
             else:
                 self._directories.set_unknown_aside(topic_id, partition)

@@ -14,8 +14,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from metadata import bounds
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
+from metadata.directory_trust import DirectoryTrust
 from metadata.integers import MAX_INT64
-from metadata.verdicts import Verdict
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -52,7 +52,7 @@ class DirectoriesJudged(Struct, frozen=True, kw_only=True, tag="directories_judg
     """
 
     index: bounds.LogIndexField
-    verdicts: Annotated[tuple[Verdict, ...], Meta(max_length=bounds.MAX_DIRECTORIES)]
+    verdicts: Annotated[tuple[DirectoryTrust, ...], Meta(max_length=bounds.MAX_DIRECTORIES)]
 
 
 class HeartbeatAnswer(Struct, frozen=True, kw_only=True, tag="heard"):

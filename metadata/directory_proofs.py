@@ -15,8 +15,8 @@ from uuid import UUID
 from msgspec import Meta, Struct
 
 from metadata import bounds
+from metadata.directory_trust import DirectoryTrust
 from metadata.image import METADATA_V4, TIMELINES_MAX, Broker, Image
-from metadata.verdicts import Verdict
 
 RECOVERING_INCARNATION: Final = UUID(int=1 << 127)
 """The incarnation id of every broker during `kraft quorum recover`. If that is interrupted, the cluster stays held."""
@@ -52,7 +52,7 @@ class DirectoryProof(Struct, frozen=True, kw_only=True, array_like=True):
     broker_epoch: bounds.EpochField = -1
     """The broker epoch of the last registration that is known to be committed, or -1."""
     position: Position = Position()
-    verdict: Verdict = Verdict.FITS
+    verdict: DirectoryTrust = DirectoryTrust.FITS
     """The controller's verdict, kept until the broker has finished acting on it, even beyond the registration."""
     is_given_up: bool = False
     """Whether the node has given up the quorum that these logs belong to (V14).
@@ -104,26 +104,26 @@ def is_ended_by_recovery(broker: Broker) -> bool:
     return broker.incarnation_id in (RECOVERING_INCARNATION, RECOVERED_INCARNATION)
 
 
-def judge(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProof) -> Verdict:
+def judge(image: Image, broker: Broker, directory_id: UUID, proof: DirectoryProof) -> DirectoryTrust:
     """Return the verdict on one log directory of a starting broker.
 
     Trust the verdict AHEAD only if `image` is the latest committed image, because any older image may seem behind.
     """
     if is_ended_by_recovery(broker):
-        return Verdict.RECOVERED if broker.incarnation_id == RECOVERED_INCARNATION else Verdict.AHEAD
+        return DirectoryTrust.RECOVERED if broker.incarnation_id == RECOVERED_INCARNATION else DirectoryTrust.AHEAD
     if not has_passed(image, proof.position) or broker.epoch < proof.broker_epoch:
-        return Verdict.AHEAD
+        return DirectoryTrust.AHEAD
     if broker.incarnation_id in proof.incarnation_ids:
-        return Verdict.FITS
+        return DirectoryTrust.FITS
     if broker.epoch == proof.broker_epoch:
-        return Verdict.AHEAD  # another history has given this epoch to another start
+        return DirectoryTrust.AHEAD  # another history has given this epoch to another start
     # The last registration had this directory and ran a release that writes proofs. The proof lacks that registration,
     # so the directory is an older copy.
     if directory_id in broker.directory_ids and broker.metadata_version_max >= METADATA_V4:
-        return Verdict.STALE
+        return DirectoryTrust.STALE
     # A timeline that the image has forgotten looks like one of another quorum.
     is_known = any(timeline.timeline_id == proof.position.timeline_id for timeline in image.timelines)
-    return Verdict.FITS if is_known else Verdict.UNPROVEN
+    return DirectoryTrust.FITS if is_known else DirectoryTrust.UNPROVEN
 
 
 def is_of_removed_broker(image: Image, proofs: Sequence[DirectoryProof]) -> bool:

@@ -25,7 +25,7 @@ from wire.errors import ErrorCode, RefusedError
 ATTEMPTS_MAX: Final = 5
 PAUSE_S: Final = 0.5
 
-Verdict = Literal["same", "different", "unknown"]
+ComparisonResult = Literal["same", "different", "unknown"]
 WAIT_S: Final = 2.0
 ABANDONED_S: Final = 30.0
 """Work is cancelled, and its result is dropped, when no caller has asked for it for this long."""
@@ -100,7 +100,7 @@ class DigestLog(BrokerCall[Digest | None], frozen=True):
 class Comparison(NamedTuple):
     """The result of a comparison. `problem` says why some or all of the replicas were not compared."""
 
-    verdict: Verdict
+    verdict: ComparisonResult
     offsets: OffsetRange | None = None
     digests: tuple[tuple[int, Digest], ...] = ()
     """(broker id, digest) of each replica that was compared."""
@@ -149,7 +149,7 @@ class ReplicaComparison:
         offsets = _common_range(await gather(self._calls.call(broker_id, question) for broker_id in broker_ids))
         call = DigestLog(topic_id, partition, offsets)
         digests = await gather(self._await_digest(broker_id, call) for broker_id in broker_ids)
-        verdict: Verdict = "same"
+        verdict: ComparisonResult = "same"
         if len(set(digests)) > 1:
             extents = await gather(self._calls.call(broker_id, question) for broker_id in broker_ids)
             # A replica that has compacted beyond the range lacks values that the others still count as the last ones.

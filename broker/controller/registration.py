@@ -18,9 +18,9 @@ from broker.formation import second_quorum
 from broker.node_context import NodeContext
 from kraft.errors import OtherHistoryError
 from metadata.answers import DirectoriesJudged, RegistrationAnswer
+from metadata.directory_trust import DirectoryTrust
 from metadata.image import Broker
 from metadata.requests import RegistrationRequest
-from metadata.verdicts import Verdict
 from wire.errors import ErrorCode, RefusedError
 
 TIMEOUT_S: Final = 5.0
@@ -90,7 +90,7 @@ class Registration:
             if not isinstance(answer, DirectoriesJudged):
                 assert isinstance(answer, RegistrationAnswer), answer
                 return answer
-            if request.has_foreign_journal and Verdict.RECOVERED in answer.verdicts:
+            if request.has_foreign_journal and DirectoryTrust.RECOVERED in answer.verdicts:
                 raise OtherHistoryError("the cluster was recovered from other metadata", gives_up_journal=True)
             self._start_again_if_served("the cluster was recovered, or no longer counts on this broker's directories")
             self.proofs.on_verdicts(answer.verdicts)

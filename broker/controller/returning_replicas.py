@@ -22,9 +22,9 @@ from broker.replication.log_comparison import Key
 from broker.steps import runs
 from logstore.partition_log import PartitionLog
 from metadata.delta import Delta
+from metadata.directory_trust import DirectoryTrust
 from metadata.image import Image, SyncedEnd
 from metadata.requests import ReturnedReplicasRequest
-from metadata.verdicts import Verdict
 from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 from wire.identifiers import NO_EPOCH
@@ -107,7 +107,7 @@ class ReturningReplicas:
             heartbeats.has_reported("DAMAGED", key) and heartbeats.has_reported("MISSING", key)
         ):
             return False
-        is_current = self._directories.proofs.verdict_on(key) is Verdict.FITS
+        is_current = self._directories.proofs.verdict_on(key) is DirectoryTrust.FITS
         if end.broker_id != self._node.broker_id or not is_current or not reaches(log, end):
             return False
         if log.damaged_from is not None and log.damaged_from < log.log_end_offset:

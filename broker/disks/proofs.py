@@ -21,8 +21,8 @@ from msgspec import structs
 from broker.event_log import logger
 from logstore.log_directory import LogDirectory
 from metadata.directory_proofs import INCARNATIONS_MAX, DirectoryProof, position_of
+from metadata.directory_trust import DirectoryTrust
 from metadata.image import Image
-from metadata.verdicts import Verdict
 from wire.errors import RefusedError
 
 Key = tuple[UUID, int]
@@ -50,7 +50,7 @@ class Proofs:
 
     def open(self, directory: LogDirectory) -> None:
         """Read a directory's proof, add this process's incarnation id, and sync it. Raise OSError or RefusedError."""
-        proof = DirectoryProof(verdict=Verdict.UNPROVEN if directory.logs else Verdict.FITS)
+        proof = DirectoryProof(verdict=DirectoryTrust.UNPROVEN if directory.logs else DirectoryTrust.FITS)
         if (content := directory.open_proof()) is not None:
             with contextlib.suppress(msgspec.MsgspecError):
                 proof = _decoder.decode(content)
@@ -82,21 +82,21 @@ class Proofs:
         """Return the broker epoch of the last registration that the directory is known to have been in, or -1."""
         return self._proofs[directory].broker_epoch
 
-    def on_verdicts(self, verdicts: Sequence[Verdict]) -> None:
+    def on_verdicts(self, verdicts: Sequence[DirectoryTrust]) -> None:
         """Store and sync the controller's verdict for each directory, if it is worse than the stored verdict."""
         for (directory, proof), verdict in zip(self._proofs.items(), verdicts, strict=False):
             if verdict > proof.verdict:
-                if verdict is Verdict.STALE:
+                if verdict is DirectoryTrust.STALE:
                     logger().error("log directory is older than its last use, replicas lost", path=directory.path)
                 self._store(directory, structs.replace(proof, verdict=verdict), syncs=True)
 
     @property
     def has_stale(self) -> bool:
         """Whether the controller has judged some directory to be an older copy, such as a backup."""
-        return any(proof.verdict is Verdict.STALE for proof in self._proofs.values())
+        return any(proof.verdict is DirectoryTrust.STALE for proof in self._proofs.values())
 
     def stale_logs(self) -> list[Key]:
-        return [key for one, proof in self._proofs.items() if proof.verdict is Verdict.STALE for key in one.logs]
+        return [key for one, proof in self._proofs.items() if proof.verdict is DirectoryTrust.STALE for key in one.logs]
 
     def on_registered(self, broker_epoch: int, image: Image) -> None:
         """Store this process's registration in each directory's proof. `image` must contain that registration.
@@ -106,10 +106,10 @@ class Proofs:
         """
         self.has_registered = True
         for directory, proof in self._proofs.items():
-            if proof.verdict is not Verdict.FITS:
+            if proof.verdict is not DirectoryTrust.FITS:
                 self.once_doubted.add(directory)
-            verdict = min(proof.verdict, Verdict.RECOVERED) if directory.logs else Verdict.FITS
-            if verdict is not Verdict.FITS:
+            verdict = min(proof.verdict, DirectoryTrust.RECOVERED) if directory.logs else DirectoryTrust.FITS
+            if verdict is not DirectoryTrust.FITS:
                 self._doubted.setdefault(directory, set(directory.logs))
             registered = DirectoryProof(
                 incarnation_ids=(self.incarnation_id,),
@@ -117,7 +117,7 @@ class Proofs:
                 position=position_of(image),
                 verdict=verdict,
             )
-            self._store(directory, registered, syncs=verdict is not Verdict.FITS)
+            self._store(directory, registered, syncs=verdict is not DirectoryTrust.FITS)
 
     def on_image(self, image: Image) -> None:
         """Store the position of a new image in each directory's proof, once this process has registered."""
@@ -126,9 +126,11 @@ class Proofs:
             for directory, proof in self._proofs.items():
                 self._store(directory, structs.replace(proof, position=position), syncs=False)
 
-    def verdict_on(self, key: Key) -> Verdict:
+    def verdict_on(self, key: Key) -> DirectoryTrust:
         """Return the verdict on this log's directory, or FITS if `settle` has been called for the log."""
-        return next((self._proofs[one].verdict for one, keys in self._doubted.items() if key in keys), Verdict.FITS)
+        return next(
+            (self._proofs[one].verdict for one, keys in self._doubted.items() if key in keys), DirectoryTrust.FITS
+        )
 
     def settle(self, key: Key) -> None:
         """Note that a log which was in doubt agrees with the cluster or is gone.
@@ -139,7 +141,9 @@ class Proofs:
             self._doubted[directory].remove(key)
             if not self._doubted[directory]:
                 del self._doubted[directory]
-                self._store(directory, structs.replace(self._proofs[directory], verdict=Verdict.FITS), syncs=False)
+                self._store(
+                    directory, structs.replace(self._proofs[directory], verdict=DirectoryTrust.FITS), syncs=False
+                )
 
     def _store(self, directory: LogDirectory, proof: DirectoryProof, *, syncs: bool) -> None:
         self._proofs[directory] = proof

@@ -25,7 +25,7 @@ from metadata.remote.remote_state import CheckpointToken
 from runtime.background.backoff import Backoff, wait_for_event
 from wire.errors import RefusedError
 
-LOOK_S: Final = 10.0
+POLL_INTERVAL_S: Final = 10.0
 RETRY_FIRST_S: Final = 0.1
 RETRY_MAX_S: Final = 3.0
 LOOK_TIMEOUT_S: Final = 20.0
@@ -134,7 +134,7 @@ class Ownership:
                 self._doubted_since_s = self._context.now_s
             self._log_change()
             if await self._report() and self.is_owner:
-                await wait_for_event(self._is_due, LOOK_S)
+                await wait_for_event(self._is_due, POLL_INTERVAL_S)
             else:
                 await wait_for_event(self._is_due, backoff.take_s())
 

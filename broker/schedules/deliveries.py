@@ -60,7 +60,7 @@ ROUND_RECORDS: Final = 500
 ROUND_BYTES: Final = 1 << 20
 ROUND_WAIT_S: Final = 0.5
 """How long the next round waits for a partition of the last round, before it goes on with the other partitions."""
-LOOK_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 """The longest sleep. Timers follow the monotonic clock, so they would not notice that the wall clock was set."""
 PROBE_PAUSE_MS: Final = 5_000
 """The pause between two retries at an obstacle that lasts."""
@@ -104,7 +104,7 @@ class Deliveries:
         self._busy: set[tuple[UUID, int]] = set()
         """The partitions with a delivery under way. Each has only one at a time, as its intents share a key."""
         self._turns = itertools.count(shard.replica.partition)
-        self._counted_obstacles = (-LOOK_S, 0)
+        self._counted_obstacles = (-POLL_INTERVAL_S, 0)
         """When the obstacles of all topics were counted last, and their number."""
 
     def start(self) -> None:
@@ -127,7 +127,7 @@ class Deliveries:
     async def _run(self) -> None:
         shard, wake_times = self._shard, self._core.wake_times
         while shard.leads:
-            pause_s = LOOK_S
+            pause_s = POLL_INTERVAL_S
             if (present := present_at(self._node)) is not None:
                 while (topic_id := wake_times.pop_due(present.earliest_ms)) is not None:
                     if topic_id not in self._served:
@@ -158,7 +158,7 @@ class Deliveries:
                 )
                 # A change of the topic ends the wait. It grows with the number of topics, so that all cost little.
                 changed = self._shard.topic_changes[topic_id] = asyncio.Event()
-                await wait_for_event(changed, LOOK_S * len(self._served))
+                await wait_for_event(changed, POLL_INTERVAL_S * len(self._served))
                 del self._shard.topic_changes[topic_id]
             else:
                 await self._round(topic, digests, present.earliest_ms)
@@ -251,7 +251,7 @@ class Deliveries:
     def _probe_pause_ms(self, cause: Cause) -> int:
         """Return the longest pause between retries at one obstacle, so that all obstacles together cost little."""
         counted_s, count = self._counted_obstacles
-        if (now_s := self._node.loop.time()) >= counted_s + LOOK_S:
+        if (now_s := self._node.loop.time()) >= counted_s + POLL_INTERVAL_S:
             count = sum(timetable.obstacles_count for timetable in self._core.timetables.values())
             self._counted_obstacles = now_s, count
         return max(PROBE_PAUSE_MS, count * PROBE_GAPS_MS[cause])
@@ -315,7 +315,7 @@ class Deliveries:
     async def _was_written(self, intent: Intent) -> bool:
         """Have the intent's ticket revoked, and return whether its batch is committed. This waits for a leader."""
         topic_id, partition = intent.topic_id, intent.partition
-        backoff, offset = Backoff(0.02, LOOK_S, alarm=self._node.leader_changes), intent.ticket.end_offset
+        backoff, offset = Backoff(0.02, POLL_INTERVAL_S, alarm=self._node.leader_changes), intent.ticket.end_offset
         while topic_id in self._node.image.topics:
             try:
                 use = await self._ask_leader(
@@ -354,7 +354,7 @@ class Deliveries:
 
     async def _write_surely(self, records: list[LogRecord]) -> None:
         """Write the records, and try again until they are committed or the end of this coordinator cancels the task."""
-        backoff = Backoff(0.02, LOOK_S)
+        backoff = Backoff(0.02, POLL_INTERVAL_S)
         while True:
             with suppress(*_FAILURES):
                 return await self._shard.write(records)

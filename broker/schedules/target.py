@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 TICKET_MS: Final = 60_000
 """How long an unused ticket is kept at least."""
-LOOK_S: Final = 0.02
+POLL_INTERVAL_S: Final = 0.02
 SEARCH_BYTES: Final = 1 << 20
 SEARCH_READS_MAX: Final = 64
 
@@ -135,7 +135,7 @@ class Target:
             if loop.time() >= deadline_s:
                 reason = f"writes to {replica.name} are not committed: start its brokers, or look at their disks"
                 raise RefusedError(ErrorCode.NOT_ENOUGH_REPLICAS, reason)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
         raise _not_leader(replica)
 
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from cli.jobs.error_output import STDERR
 from cli.terminal.failure import Failure
-from kraft_log.core.handlers import GIVE_BACK, Handler, Verdict, job_name
+from kraft_log.core.handlers import GIVE_BACK, Handler, JobOutcome, job_name
 from kraft_log.records import Job
 
 STDOUT: Final = 1
@@ -27,11 +27,11 @@ class OutputCheck:
         self._on_failure = on_failure
         self.flush = handler.flush
 
-    def start(self, job: Job, on_end: Callable[[Verdict], None]) -> Callable[[], object]:
+    def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], object]:
         """Begin the job, as the wrapped handler does."""
         return self._handler.start(job, lambda verdict: on_end(self._checked(job, verdict)))
 
-    def _checked(self, job: Job, verdict: Verdict) -> Verdict:
+    def _checked(self, job: Job, verdict: JobOutcome) -> JobOutcome:
         if verdict.name in ("accept", "give_back"):
             return verdict
         # Only a function writes to the worker's standard error itself, and the worker's log does so without an error.

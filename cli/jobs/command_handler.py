@@ -18,7 +18,7 @@ from cli.jobs.guarded_processes import GuardedProcess, exit_text
 from cli.jobs.worker_pool import WorkerPool
 from cli.records.record_format import json_headers
 from cli.terminal.rendering import json_text
-from kraft_log.core.handlers import ACCEPT, GIVE_BACK, Verdict, fate_after_failure, job_name, log
+from kraft_log.core.handlers import ACCEPT, GIVE_BACK, JobOutcome, fate_after_failure, job_name, log
 from kraft_log.core.worker import WATCH_S
 from kraft_log.errors import DELAY_S_MAX
 from kraft_log.records import Job
@@ -47,7 +47,7 @@ class CommandHandler:
         self._processes = pool.processes
         self._arguments = arguments
 
-    def start(self, job: Job, on_end: Callable[[Verdict], None]) -> Callable[[], object]:
+    def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], object]:
         """Begin the job, and return a function that ends its processes."""
         execution = _Execution()
 
@@ -57,7 +57,7 @@ class CommandHandler:
             except Exception as error:  # noqa: BLE001 - the main thread raises it
                 # The delivery counts, because the record may be the cause, and would then stop every worker for ever.
                 self._pool.fail(error)
-                verdict = Verdict("release", f"the worker could not run the command: {error}", 0)
+                verdict = JobOutcome("release", f"the worker could not run the command: {error}", 0)
             on_end(verdict)
 
         def interrupt() -> None:
@@ -71,7 +71,7 @@ class CommandHandler:
     def flush(self) -> None:
         """Do nothing, because `start` has begun each job."""
 
-    def _run(self, job: Job, execution: _Execution) -> Verdict:
+    def _run(self, job: Job, execution: _Execution) -> JobOutcome:
         with _input_file() as value:
             value.write(job.value or b"")
             value.seek(0)
@@ -87,7 +87,7 @@ class CommandHandler:
             code, (last_line, delay) = process.wait(), errors.conclude()
             # A command may answer SIGTERM with the exit code 0, although it has not done its job.
             if execution.is_interrupted:
-                return Verdict("release", "its command was ended")
+                return JobOutcome("release", "its command was ended")
             has_succeeded = code == 0
         finally:
             if not has_succeeded:
@@ -95,7 +95,7 @@ class CommandHandler:
             self._processes.forget(process)
         return ACCEPT if has_succeeded else self._verdict_on_failure(job, code, last_line, delay)
 
-    def _verdict_on_failure(self, job: Job, code: int, last_line: str, delay: str | None) -> Verdict:
+    def _verdict_on_failure(self, job: Job, code: int, last_line: str, delay: str | None) -> JobOutcome:
         # A service manager such as systemd sends SIGTERM to the worker and its commands at once. The worker may notice
         # its own signal a moment later.
         if code in TERMINATED_CODES and self._pool.has_signal.wait(2 * WATCH_S):
@@ -105,10 +105,10 @@ class CommandHandler:
         fate = "given up" if code == REJECT_CODE else fate_after_failure(job)
         log.warning("%s: %s, %s", job_name(job), exit_text(code), fate)
         if code == REJECT_CODE:
-            return Verdict("reject", reason)
+            return JobOutcome("reject", reason)
         # A signal may mean that the job has used up the memory, which the other jobs need too.
         is_killed = code < 0 or code - 128 in signal.valid_signals()
-        return Verdict("release", reason, _delay_ms(job, delay), is_ordinary_failure=not is_killed)
+        return JobOutcome("release", reason, _delay_ms(job, delay), is_ordinary_failure=not is_killed)
 
 
 def _delay_ms(job: Job, text: str | None) -> int | None:

@@ -35,7 +35,7 @@ import msgspec
 from msgspec import Struct
 
 from kraft_log.core.blocking_runtime import JobThreads
-from kraft_log.core.handlers import Verdict, await_function, call_function, check_function, enable_log, job_name, log
+from kraft_log.core.handlers import JobOutcome, await_function, call_function, check_function, enable_log, job_name, log
 from kraft_log.records import Job
 
 SIZE_BYTES: Final = 4
@@ -76,7 +76,7 @@ class Unusable(Message):
 
 class JobEnded(Message):
     number: int
-    verdict: Verdict
+    verdict: JobOutcome
 
 
 class Signalled(Message):
@@ -225,19 +225,19 @@ class _Host:
 
     def _call(self, running: _RunningJob) -> None:
         result = call_function(self._function, running.job)
-        if isinstance(result, Verdict):
+        if isinstance(result, JobOutcome):
             self._end(running, result)
         else:  # a plain decorator has hidden that the function is async
             self._on_loop(self._await, running, result)
 
-    def _await(self, running: _RunningJob, result: Verdict | Awaitable[object]) -> None:
+    def _await(self, running: _RunningJob, result: JobOutcome | Awaitable[object]) -> None:
         # Python 3.11 would make a system call to look up the running loop.
         running.task = asyncio.Task(self._finish(running, result), loop=self._loop)
         if running.is_interrupted:
             self._interrupt(running)
 
-    async def _finish(self, running: _RunningJob, result: Verdict | Awaitable[object]) -> None:
-        if not isinstance(result, Verdict):
+    async def _finish(self, running: _RunningJob, result: JobOutcome | Awaitable[object]) -> None:
+        if not isinstance(result, JobOutcome):
             result = await await_function(result, running.job, lambda: running.is_interrupted)
         if running.job.is_overdue:
             await self._await_leftovers()
@@ -263,7 +263,7 @@ class _Host:
                 "%s: its function runs in a thread, which can't be stopped, and keeps running", job_name(running.job)
             )
 
-    def _end(self, running: _RunningJob, verdict: Verdict) -> None:
+    def _end(self, running: _RunningJob, verdict: JobOutcome) -> None:
         # What the job has printed would be lost if the process is killed later because of another job.
         with contextlib.suppress(Exception):
             sys.stdout.flush()

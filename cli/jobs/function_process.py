@@ -23,7 +23,7 @@ from cli.jobs.function_host import InterruptJob, JobEnded, Message, Ready, Signa
 from cli.jobs.guarded_processes import GRACE_S, GuardedProcess, exit_text
 from cli.jobs.worker_pool import WorkerPool
 from cli.terminal.failure import ExitCode, Failure
-from kraft_log.core.handlers import GIVE_BACK, UnusableHandlerError, Verdict, fate_after_failure, job_name, log
+from kraft_log.core.handlers import GIVE_BACK, JobOutcome, UnusableHandlerError, fate_after_failure, job_name, log
 from kraft_log.core.worker import WATCH_S
 from kraft_log.records import Job
 from runtime.system import IS_LINUX
@@ -137,7 +137,7 @@ class FunctionProcess:
         """Whether the process was retired because of a job that hangs, or because of its number of jobs."""
         self._lock = threading.Lock()
         self._numbers = itertools.count()
-        self._jobs: dict[int, tuple[Job, Callable[[Verdict], None]]] = {}
+        self._jobs: dict[int, tuple[Job, Callable[[JobOutcome], None]]] = {}
         self._stuck_numbers: set[int] = set()
         """The jobs that have gone on for `GRACE_S` after their time limit."""
         self._is_ending = False
@@ -174,7 +174,7 @@ class FunctionProcess:
         """Whether the process is only finishing some jobs, so that its replacement should start beside it."""
         return self._is_worn_out and not self._is_ending and 0 < self.running_count < self._call.slots_count
 
-    def start(self, job: Job, on_end: Callable[[Verdict], None]) -> Callable[[], object]:
+    def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], object]:
         """Prepare the job for the process, and return a function that interrupts the job."""
         with self._lock:
             number, is_ending = next(self._numbers), self._is_ending
@@ -279,7 +279,7 @@ class FunctionProcess:
         for job, on_end in self._jobs.values():
             if not was_wanted:
                 log.warning("%s: its process has ended (%s), %s", job_name(job), how, fate_after_failure(job))
-            on_end(Verdict("release", f"its process has ended ({how})"))
+            on_end(JobOutcome("release", f"its process has ended ({how})"))
         self._has_reported.set()
         self._is_over.set()
 

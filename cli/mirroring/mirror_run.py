@@ -40,7 +40,7 @@ GROUPS_S: Final = 1.0
 LEADERS_S: Final = 0.2
 """The least time between two requests for the source's leaders."""
 SHOW_S: Final = 0.5
-LOOK_S: Final = 0.02
+POLL_INTERVAL_S: Final = 0.02
 METADATA: Final = "the leaders"
 TOPICS: Final = "the topics"
 SCHEMAS: Final = "the schemas"
@@ -236,7 +236,7 @@ class MirrorRun:
                 self._totals.topics_are_stale.clear()
                 await self._complete(TOPICS, still_wanted)
                 topics_due_s = self._now_s() + GROUPS_S
-            await asyncio.sleep(LOOK_S * (1 + len(self.feeds) / 200))
+            await asyncio.sleep(POLL_INTERVAL_S * (1 + len(self.feeds) / 200))
 
     def _has_ended(self, feed: PartitionFeed) -> bool:
         """Whether the feed has nothing more to do. A feed with a lasting trouble is stopped by this call."""

@@ -39,7 +39,7 @@ OVERLOADED: Final = b"this node is overloaded"
 """The start of the message with which a node refuses a request for lack of CPU time, since release 0.7.0."""
 CONFIRMED_S: Final = 60.0
 """For how long the client relies on an address's answer about its cluster."""
-LOOK_S: Final = 1.0
+CHECK_TIMEOUT_S: Final = 1.0
 """The longest wait for an address that the request itself does not need, and that may have been down for long."""
 
 _Place = tuple[str, int, str]
@@ -185,7 +185,7 @@ class ClusterCheck(Generic[S]):
         server = servers[self._looks_count % len(servers)]
         self._looks_count += 1
         with contextlib.suppress(NoAnswerError, QuestionThrottledError):
-            answer = await ask(server, LOOK_S)
+            answer = await ask(server, CHECK_TIMEOUT_S)
             self.note_answer(server, answer)
             if former != UNKNOWN and (found := _identity_in(answer)) is not None and _differ(found, former):
                 await self._follow(server, ask, former=former, found=found)
@@ -200,7 +200,7 @@ class ClusterCheck(Generic[S]):
         for other in self._given.values():
             if _place(other) != _place(server):
                 with contextlib.suppress(NoAnswerError):
-                    if _proves(await ask(other, LOOK_S), former):
+                    if _proves(await ask(other, CHECK_TIMEOUT_S), former):
                         return False
         other_cluster = "another cluster" if found == UNKNOWN else f"cluster {_cluster_id(found)}"
         if _cluster_id(found) == _cluster_id(former):

@@ -29,7 +29,7 @@ REASON_LENGTH_MAX: Final = 2**16
 log: Final = logging.getLogger("kraft_log")
 
 
-class Verdict(Struct, frozen=True, array_like=True):
+class JobOutcome(Struct, frozen=True, array_like=True):
     """What is to become of a job. `name` is the list of `records:acknowledge` that gets the job's receipt."""
 
     name: Literal["accept", "release", "reject", "give_back"]
@@ -43,8 +43,8 @@ class Verdict(Struct, frozen=True, array_like=True):
     """The traceback of a function whose job becomes a dead letter. It has no local variables."""
 
 
-ACCEPT: Final = Verdict("accept")
-GIVE_BACK: Final = Verdict("give_back")
+ACCEPT: Final = JobOutcome("accept")
+GIVE_BACK: Final = JobOutcome("give_back")
 
 
 class UnusableHandlerError(TypeError):
@@ -54,7 +54,7 @@ class UnusableHandlerError(TypeError):
 class Handler(Protocol):
     """Runs the jobs of one worker."""
 
-    def start(self, job: Job, on_end: Callable[[Verdict], None]) -> Callable[[], object]:
+    def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], object]:
         """Begin the job without waiting for it, and return a function that interrupts the job, also without waiting.
 
         `on_end` must be called once, when nothing of the job runs any more. Before the worker interrupts a job that has
@@ -77,7 +77,7 @@ class FunctionHandler:
         self._runtime = runtime
         self._has_blocked_loop = False
 
-    def start(self, job: Job, on_end: Callable[[Verdict], None]) -> Callable[[], object]:
+    def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], object]:
         """Begin the job. The returned function cancels a task, but can only report that a thread goes on."""
         is_interrupted = False
 
@@ -96,9 +96,9 @@ class FunctionHandler:
     def flush(self) -> None:
         """Do nothing, because `start` has begun each job."""
 
-    async def _run(self, job: Job, on_end: Callable[[Verdict], None], is_interrupted: Callable[[], bool]) -> None:
+    async def _run(self, job: Job, on_end: Callable[[JobOutcome], None], is_interrupted: Callable[[], bool]) -> None:
         result = call_function(self._function, job)
-        if isinstance(result, Verdict):
+        if isinstance(result, JobOutcome):
             if result is ACCEPT and self._runtime.can_await and not self._has_blocked_loop:
                 self._has_blocked_loop = True
                 log.warning("the handler is not async, so no lock is renewed while it runs: use Client")
@@ -116,7 +116,7 @@ def check_function(function: object) -> None:
         raise TypeError(f"the handler must be a function that takes a job and does not yield, not {function!r}")
 
 
-def call_function(function: Callable[[Job], object], job: Job) -> Verdict | Awaitable[object]:
+def call_function(function: Callable[[Job], object], job: Job) -> JobOutcome | Awaitable[object]:
     """Call the function and return the verdict. If the function returns an awaitable, return that for `await_function`.
 
     Only the result shows whether a function is async, because a plain decorator hides that.
@@ -128,7 +128,7 @@ def call_function(function: Callable[[Job], object], job: Job) -> Verdict | Awai
     return result if result is not None and inspect.isawaitable(result) else _verdict_for(result)
 
 
-async def await_function(awaitable: Awaitable[object], job: Job, is_interrupted: Callable[[], bool]) -> Verdict:
+async def await_function(awaitable: Awaitable[object], job: Job, is_interrupted: Callable[[], bool]) -> JobOutcome:
     """Await what a function has returned, and return the verdict."""
     try:
         result = await awaitable
@@ -136,23 +136,23 @@ async def await_function(awaitable: Awaitable[object], job: Job, is_interrupted:
             result = await result
     except BaseException as error:  # noqa: BLE001 - as in `call_function`
         if is_interrupted() and not isinstance(error, Exception):
-            return Verdict("release", "it was cancelled")  # the worker has logged why, and chooses the real verdict
+            return JobOutcome("release", "it was cancelled")  # the worker has logged why, and chooses the real verdict
         return _verdict_after(error, job)
     return _verdict_for(result)
 
 
-def _verdict_for(result: object) -> Verdict:
+def _verdict_for(result: object) -> JobOutcome:
     if result is not None and (inspect.isgenerator(result) or inspect.isasyncgen(result)):
         return _unusable("the handler has returned a generator, whose code has not run: a handler must not yield")
     return ACCEPT
 
 
-def _unusable(reason: str) -> Verdict:
+def _unusable(reason: str) -> JobOutcome:
     # The delivery counts. If only this job leads to the faulty code, it would otherwise stop every worker for ever.
-    return Verdict("release", reason, 0, stops_worker=True)
+    return JobOutcome("release", reason, 0, stops_worker=True)
 
 
-def _verdict_after(error: BaseException, job: Job) -> Verdict:
+def _verdict_after(error: BaseException, job: Job) -> JobOutcome:
     """Return the verdict on a job whose function has raised `error`, and log it unless it is a planned retry."""
     text = ""
     with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case
@@ -161,17 +161,17 @@ def _verdict_after(error: BaseException, job: Job) -> Verdict:
     enable_log()
     if isinstance(error, Reject):
         log.warning("%s: rejected: %s", job_name(job), escaped(text))
-        return Verdict("reject", text or "rejected", traceback=traceback)
+        return JobOutcome("reject", text or "rejected", traceback=traceback)
     if isinstance(error, Retry):
         if job.is_last_delivery:
             log.warning("%s: given up, because it has no delivery left for a retry: %s", job_name(job), escaped(text))
         delay_s = in_seconds(getattr(error, "delay_s", None))  # a subclass may not have called `Retry.__init__`
         delay_ms = None if delay_s is None else round(delay_s * 1000)
         reason = text or "its handler asked for a retry"
-        return Verdict("release", reason, delay_ms, is_ordinary_failure=True, traceback=traceback)
+        return JobOutcome("release", reason, delay_ms, is_ordinary_failure=True, traceback=traceback)
     log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=error)
     reason = f"{type(error).__name__}: {text}".removesuffix(": ")
-    return Verdict("release", reason, is_ordinary_failure=not isinstance(error, MemoryError), traceback=traceback)
+    return JobOutcome("release", reason, is_ordinary_failure=not isinstance(error, MemoryError), traceback=traceback)
 
 
 def _traceback_of(error: BaseException) -> str | None:

@@ -20,7 +20,7 @@ from msgspec import Struct
 from kraft_log._clock import monotonic
 from kraft_log.core.error_codes import RETRIABLE
 from kraft_log.core.foreign_answers import is_from_node
-from kraft_log.core.handlers import ACCEPT, GIVE_BACK, Verdict, job_name, log
+from kraft_log.core.handlers import ACCEPT, GIVE_BACK, JobOutcome, job_name, log
 from kraft_log.core.runtime import Background
 from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, Refused
@@ -43,7 +43,7 @@ ACCEPT_WAIT_S: Final = 0.05
 """The longest time for which an accept waits to share a request with the first renewals of the next jobs."""
 OLD_NODE_S: Final = 60.0
 """For how long the worker leaves out a field that a node has refused. That node may be upgraded meanwhile."""
-_RELEASE_AT_STOP: Final = Verdict("release", "the worker was stopped", 0)
+_RELEASE_AT_STOP: Final = JobOutcome("release", "the worker was stopped", 0)
 
 
 class _Failure(Struct, gc=False):
@@ -73,7 +73,7 @@ class HeldJob(Struct, eq=False):
     """The time at which the lock must next be renewed. It is 0 until the cluster has confirmed the first renewal."""
     started_s: float | None = None
     interrupt: Callable[[], object] | None = None
-    verdict: Verdict | None = None
+    verdict: JobOutcome | None = None
     verdict_due_s: float = math.inf
     is_troubled: bool = False
     """Whether the last request for this job has failed temporarily, so that its partition has requests of its own."""
@@ -132,7 +132,7 @@ class JobLocks:
             self._jobs.update({held.receipt: held for held in jobs})
         self.wake()
 
-    def settle(self, held: HeldJob, verdict: Verdict, now_s: float) -> None:
+    def settle(self, held: HeldJob, verdict: JobOutcome, now_s: float) -> None:
         """Have the verdict sent. The job's lock is renewed until then."""
         held.verdict_due_s = now_s + (ACCEPT_WAIT_S if verdict is ACCEPT else 0.0)
         held.verdict = verdict
@@ -307,7 +307,7 @@ def _next_request(
     request: AcknowledgeRequest = {}
     receipts: dict[str, list[str]] = {"accept": [], "renew": [], "other": []}
     named: list[HeldJob] = []
-    other: Verdict | None = None
+    other: JobOutcome | None = None
     for held in jobs:
         verdict = held.verdict  # read once, because a handler may set it meanwhile
         if verdict is ACCEPT:

@@ -52,7 +52,7 @@ another member gets its partitions.
 """
 POLL_S: Final = 1.0
 POLL_RECORDS: Final = 2_000
-LOOK_S: Final = 0.2
+POLL_INTERVAL_S: Final = 0.2
 """How often a wait checks whether the member was stopped. A signal handler may only set a flag, and can't wake it."""
 HURRY_S: Final = 1.0
 """How long a member that was stopped, or whose block has raised, tries to leave a cluster that does not answer."""
@@ -179,11 +179,11 @@ class Member:
         self._left.set()
         leaving, began_s = Background(self.runtime, self._leave()), monotonic()
         probe: Background[None] | None = None
-        await leaving.ended.wait(LOOK_S)
+        await leaving.ended.wait(POLL_INTERVAL_S)
         while not leaving.ended.is_set() and not self._has_waited_enough(began_s):
             if self._is_hurried and (probe is None or probe.ended.is_set()):
                 probe = Background(self.runtime, self._instance.probe())  # its failure only means more silence
-            await leaving.ended.wait(LOOK_S)
+            await leaving.ended.wait(POLL_INTERVAL_S)
         try:
             if leaving.ended.is_set():
                 await leaving.result()
@@ -251,7 +251,7 @@ class Member:
         """Start the background work for the next records unless it runs, wait briefly, and raise its error."""
         step = self._step = self._step or Background(self.runtime, self._refill(until_s))
         left_s = until_s - monotonic()
-        await step.ended.wait(min(LOOK_S, left_s) if left_s > 0 else LOOK_S if may_wait else 0)
+        await step.ended.wait(min(POLL_INTERVAL_S, left_s) if left_s > 0 else POLL_INTERVAL_S if may_wait else 0)
         if step.ended.is_set() and not self.is_stopped:
             self._step = None
             await step.result()

@@ -25,8 +25,8 @@ from kraft_log.core.handlers import (
     ACCEPT,
     GIVE_BACK,
     FunctionHandler,
+    JobOutcome,
     UnusableHandlerError,
-    Verdict,
     escaped,
     fate_after_failure,
     job_name,
@@ -474,7 +474,7 @@ class Worker:
         if self._is_cancelled or not held.job.has_lock:  # another thread has found nothing to interrupt yet
             held.interrupt()
 
-    def _on_end(self, held: HeldJob, verdict: Verdict) -> None:
+    def _on_end(self, held: HeldJob, verdict: JobOutcome) -> None:
         """Choose the verdict on a job that has ended. The handler's `verdict` counts unless the job was interrupted."""
         assert held.started_s is not None
         if verdict.stops_worker:
@@ -483,7 +483,7 @@ class Worker:
         run_s = now_s - held.started_s
         if run_s >= self._time_limit_s and not (self._order.accept_late and verdict.name == "accept"):
             self._mark_overdue(held.job)  # `_watch` misses a job that has blocked the event loop
-            verdict = Verdict("release", self._overdue_reason)
+            verdict = JobOutcome("release", self._overdue_reason)
         elif verdict.name == "accept":
             verdict, self._last_run_s = ACCEPT, run_s
         elif verdict.name == "give_back" or (verdict.name == "release" and self._is_cancelled):

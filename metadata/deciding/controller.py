@@ -50,6 +50,7 @@ from metadata.deciding.fitness import Fitness
 from metadata.deciding.hold import StaleMetadataHold
 from metadata.deciding.leader_balance import ColdStart, preferred_elections
 from metadata.directory_proofs import is_of_another_quorum, is_of_removed_broker, judge
+from metadata.directory_trust import DirectoryTrust
 from metadata.image import (
     EARLIER_SESSION_TIMEOUT_MS,
     FIRST_METADATA_VERSION,
@@ -72,7 +73,6 @@ from metadata.requests import (
     ReassignPartitionsRequest,
     RegistrationRequest,
 )
-from metadata.verdicts import Verdict
 from metadata.versions import check_command, raise_version, supported_version
 from wire.errors import ErrorCode, RefusedError
 
@@ -269,7 +269,7 @@ class Controller:
         It is False for a broker that holds the cluster already.
         """
         is_holding = request.broker_id in self.hold.broker_ids(now_ms)
-        return not is_holding and Verdict.AHEAD in _verdicts(image, request)
+        return not is_holding and DirectoryTrust.AHEAD in _verdicts(image, request)
 
     def _judge(self, image: Image, request: RegistrationRequest, now_ms: int) -> DirectoriesJudged | None:
         """Judge the broker's log directories, and begin or end the broker's hold on the cluster accordingly.
@@ -280,7 +280,7 @@ class Controller:
         """
         by_directory = _verdicts(image, request)
         verdicts = tuple(verdict for verdict in by_directory if verdict is not None)
-        if Verdict.AHEAD in verdicts:
+        if DirectoryTrust.AHEAD in verdicts:
             self.hold.add(request.broker_id, now_ms)
         else:
             self.hold.remove(request.broker_id)
@@ -292,7 +292,7 @@ class Controller:
                 "another cluster with the same id, which was formed separately. Stop the node, move that directory "
                 "away, and start the node: it then copies its partitions from the other nodes",
             )
-        if request.has_foreign_journal and Verdict.RECOVERED not in verdicts:
+        if request.has_foreign_journal and DirectoryTrust.RECOVERED not in verdicts:
             raise RefusedError(
                 ErrorCode.INCONSISTENT_CLUSTER_ID,
                 f"the metadata of node {request.broker_id} is of another history than that of the other voters: stop "
@@ -607,14 +607,14 @@ class Controller:
         return session if session and now_ms - session.heartbeat_ms <= self._session_timeout_ms else None
 
 
-def _verdicts(image: Image, request: RegistrationRequest) -> tuple[Verdict | None, ...]:
+def _verdicts(image: Image, request: RegistrationRequest) -> tuple[DirectoryTrust | None, ...]:
     """Return a verdict for each log directory of a registering broker, or no verdicts if the broker is new.
 
     None in place of a verdict means that the directory comes from a quorum that was formed separately (V14).
     """
     if (broker := image.brokers.get(request.broker_id)) is None:
         is_back = request.has_partitions and is_of_removed_broker(image, request.proofs)
-        return (Verdict.UNPROVEN,) * len(request.proofs) if is_back else ()
+        return (DirectoryTrust.UNPROVEN,) * len(request.proofs) if is_back else ()
     return tuple(
         None if is_of_another_quorum(image, broker, directory_id, proof) else judge(image, broker, directory_id, proof)
         for directory_id, proof in zip(request.directory_ids, request.proofs, strict=False)

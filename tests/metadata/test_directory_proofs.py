@@ -9,9 +9,9 @@ from metadata.codec import decode_snapshot, encode_snapshot
 from metadata.commands import BeginTimeline, Proposal
 from metadata.deciding.recovery_plan import PRODUCER_ID_STEP, LogEnd, NodeLogs, next_generation, plan_recovery
 from metadata.directory_proofs import DirectoryProof, has_passed, judge, position_of
+from metadata.directory_trust import DirectoryTrust
 from metadata.image import EPOCH_STEP, TIMELINES_MAX
 from metadata.requests import CreateTopicRequest, ElectLeadersRequest, RegistrationRequest
-from metadata.verdicts import Verdict
 from tests.metadata.world import CLUSTER_ID, SESSION_MS, World, an_id
 from wire.errors import RefusedError
 
@@ -55,27 +55,34 @@ def register(world, broker_id, proof):
 
 def test_s22_a_copy_from_before_the_last_start_is_stale_and_must_store_that_before_it_registers(world):
     copy = proof_of(world, 1)
-    assert Verdict.FITS is verdict(world, copy)
+    assert DirectoryTrust.FITS is verdict(world, copy)
     world.start(1, incarnation=2)
-    assert (Verdict.STALE, Verdict.STALE) == (verdict(world, copy), verdict(world, DirectoryProof()))
-    assert DirectoriesJudged(index=world.image.applied_index, verdicts=(Verdict.STALE,)) == register(world, 1, copy)
-    assert isinstance(register(world, 1, structs.replace(copy, verdict=Verdict.STALE)), Proposal)
+    assert (DirectoryTrust.STALE, DirectoryTrust.STALE) == (verdict(world, copy), verdict(world, DirectoryProof()))
+    assert DirectoriesJudged(index=world.image.applied_index, verdicts=(DirectoryTrust.STALE,)) == register(
+        world, 1, copy
+    )
+    assert isinstance(register(world, 1, structs.replace(copy, verdict=DirectoryTrust.STALE)), Proposal)
 
 
 def test_a_start_that_died_before_it_learnt_of_its_registration_fits(world):
     proof = proof_of(world, 1)
     world.start(1, incarnation=2)
-    assert Verdict.FITS is verdict(world, structs.replace(proof, incarnation_ids=(an_id(1001), an_id(1002), an_id(7))))
+    assert DirectoryTrust.FITS is verdict(
+        world, structs.replace(proof, incarnation_ids=(an_id(1001), an_id(1002), an_id(7)))
+    )
 
 
 def test_a_directory_that_missed_a_start_or_that_an_older_release_ran_is_not_stale():
     world = World(brokers=1)
     proof = proof_of(world, 1)
     world.start(1, incarnation=2)
-    assert Verdict.UNPROVEN is verdict(world, proof, directory=999)
+    assert DirectoryTrust.UNPROVEN is verdict(world, proof, directory=999)
     world.releases = {1: 3}
     world.start(1, incarnation=3)
-    assert (Verdict.UNPROVEN, Verdict.UNPROVEN) == (verdict(world, proof), verdict(world, DirectoryProof()))
+    assert (DirectoryTrust.UNPROVEN, DirectoryTrust.UNPROVEN) == (
+        verdict(world, proof),
+        verdict(world, DirectoryProof()),
+    )
 
 
 def test_s22_metadata_from_before_a_registration_or_a_command_is_older(world):
@@ -85,7 +92,7 @@ def test_s22_metadata_from_before_a_registration_or_a_command_is_older(world):
     world.start(1, incarnation=2)
     later_start = proof_of(world, 1)
     world.image = backup
-    assert (Verdict.AHEAD, Verdict.AHEAD) == (verdict(world, same_start), verdict(world, later_start))
+    assert (DirectoryTrust.AHEAD, DirectoryTrust.AHEAD) == (verdict(world, same_start), verdict(world, later_start))
 
 
 def test_s22_metadata_that_went_on_beyond_the_lost_indexes_is_still_older():
@@ -98,7 +105,7 @@ def test_s22_metadata_that_went_on_beyond_the_lost_indexes_is_still_older():
     for number in range(5):
         world.propose(BeginTimeline(timeline_id=an_id(number)))
     world.restore()
-    assert (Verdict.FITS, Verdict.AHEAD) == (verdict(world, seen_before), verdict(world, seen_later))
+    assert (DirectoryTrust.FITS, DirectoryTrust.AHEAD) == (verdict(world, seen_before), verdict(world, seen_later))
 
 
 def test_a_position_from_before_all_remembered_timelines_has_passed():
@@ -169,7 +176,7 @@ def test_s21_an_unknown_directory_is_not_emptied_when_the_first_timelines_are_fo
     for number in range(TIMELINES_MAX + 30):
         world.propose(BeginTimeline(timeline_id=an_id(50_000 + number)))
     world.start(1, incarnation=2)
-    assert Verdict.UNPROVEN is verdict(world, proof, directory=999)
+    assert DirectoryTrust.UNPROVEN is verdict(world, proof, directory=999)
 
 
 def plan_for(world, proof, ends):
@@ -199,14 +206,14 @@ def test_s22_a_recovery_lets_the_longest_log_lead_and_gives_no_epoch_or_id_twice
     proof = structs.replace(proof, position=structs.replace(proof.position, next_producer_id=1 << 50))
     plan, quorum_id = plan_for(world, proof, ends), world.image.quorum_id
     for command in plan.commands:
-        assert Verdict.AHEAD is verdict(world, proof)  # an interrupted recovery leaves the cluster held
+        assert DirectoryTrust.AHEAD is verdict(world, proof)  # an interrupted recovery leaves the cluster held
         world.propose(command)
     world.restore()
     state = world.partition("pay")
     assert (replicas, (), (leader,)) == (state.replicas, state.in_sync_replicas, state.eligible_leader_replicas)
     assert state.leader_epoch >= 7 + EPOCH_STEP
     assert world.image.next_producer_id >= (1 << 50) + PRODUCER_ID_STEP
-    assert Verdict.RECOVERED is verdict(world, proof)
+    assert DirectoryTrust.RECOVERED is verdict(world, proof)
     assert (2 if world.image.timelines else 0) == len({quorum_id, world.image.quorum_id} - {None})
     assert ["late"] == [topic.topic_name for topic in plan.report.unknown_topics]
     for broker_id in replicas:

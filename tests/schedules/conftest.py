@@ -11,7 +11,7 @@ __all__ = ["folder", "kraft", "source", "target"]
 
 @pytest.fixture(autouse=True)
 def quickly(monkeypatch):
-    monkeypatch.setattr(deliveries, "LOOK_S", 0.05)
+    monkeypatch.setattr(deliveries, "POLL_INTERVAL_S", 0.05)
     monkeypatch.setattr(deliveries, "PROBE_PAUSE_MS", 100)
     monkeypatch.setattr(views, "OVERDUE_MS", 50)
 

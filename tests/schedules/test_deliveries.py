@@ -182,7 +182,7 @@ async def test_a_schema_is_checked_when_the_record_is_scheduled_and_when_it_is_d
 )
 async def test_refused_records_do_not_wait_for_a_retry_when_their_topic_changes(site, monkeypatch, obstacle, remedy):
     monkeypatch.setattr(timetable, "PAUSE_MS_MIN", 1000 * HOUR_S)
-    monkeypatch.setattr(deliveries, "LOOK_S", HOUR_S)
+    monkeypatch.setattr(deliveries, "POLL_INTERVAL_S", HOUR_S)
     if "mirror_source" in obstacle:  # only a new topic can get this setting
         await site.http("DELETE", "/topics/t")
         await site.create("t", **obstacle)

@@ -8,7 +8,7 @@ from tests.broker.replication.model_checkers import ViolationError
 if TYPE_CHECKING:
     from tests.simulation.cluster import SimulatedCluster
 
-LOOK_S: Final = 0.1
+POLL_INTERVAL_S: Final = 0.1
 NAME: Final = "memory"
 """The name of this promise, `queued.max.request.bytes`, which is no invariant of data."""
 
@@ -22,7 +22,7 @@ class MemoryChecker:
 
     def _look(self) -> None:
         self._cluster.watch.check(self._all_is_counted)
-        self._cluster.loop.call_later(LOOK_S, self._look, context=Context())
+        self._cluster.loop.call_later(POLL_INTERVAL_S, self._look, context=Context())
 
     def _all_is_counted(self) -> None:
         buffered = self._cluster.network.unsent_bytes()

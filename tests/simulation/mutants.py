@@ -37,7 +37,7 @@ from logstore.producers.producer_table import NEVER, ProducerTable
 from logstore.storage import Bytes, Storage, parent_directory, write_fully
 from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.deciding.fitness import Impairment
-from metadata.directory_proofs import Verdict, judge
+from metadata.directory_proofs import DirectoryTrust, judge
 from metadata.image import Image, Partition, Topic
 from runtime.background import work_queue
 from tests.broker.replication import model_mutants
@@ -359,19 +359,19 @@ def unknown_folders_are_deleted() -> Iterator[None]:
 
 @mutant("an older copy of a directory counts because its id is right", "S22", kind=OPERATOR)
 def old_directories_are_believed() -> Iterator[None]:
-    with _never_judged(Verdict.STALE):
+    with _never_judged(DirectoryTrust.STALE):
         yield
 
 
 @mutant("metadata that is older than the directories serves", "S1", "S6", "S21", "S22", "L1", kind=OPERATOR)
 def old_metadata_is_believed() -> Iterator[None]:
-    with _never_judged(Verdict.AHEAD):
+    with _never_judged(DirectoryTrust.AHEAD):
         yield
 
 
-def _never_judged(verdict: Verdict) -> AbstractContextManager[Any]:
-    def believe(*of: Any) -> Verdict:
-        return Verdict.FITS if judge(*of) is verdict else judge(*of)
+def _never_judged(verdict: DirectoryTrust) -> AbstractContextManager[Any]:
+    def believe(*of: Any) -> DirectoryTrust:
+        return DirectoryTrust.FITS if judge(*of) is verdict else judge(*of)
 
     return patch("metadata.deciding.controller.judge", believe)
 

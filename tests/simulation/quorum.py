@@ -29,7 +29,7 @@ from wire.errors import ErrorCode, RefusedError
 
 ELECTION_S = (0.3, 0.8)
 STALE_LEADER_S = 1.5
-LOOK_S = 0.05
+POLL_INTERVAL_S = 0.05
 SNAPSHOTS = 0.02
 """The share of applied entries that are followed by a snapshot."""
 BEHIND_S = (0.0, 0.0, 0.05, 0.3, 1.0)
@@ -76,7 +76,7 @@ class MetadataLog:
         """The links (source, target) on which the target's port refuses although it may live. The two nodes have no
         link then, and the source sees a false sign of death."""
         self._leaderless_s = 0.0
-        loop.call_later(LOOK_S, self._look)
+        loop.call_later(POLL_INTERVAL_S, self._look)
 
     @property
     def leader_id(self) -> int | None:
@@ -97,13 +97,13 @@ class MetadataLog:
     def _look(self) -> None:
         """Elect another leader if the current one seems dead, or was disconnected for an election timeout."""
         leads = self._leads()
-        self._leaderless_s = 0.0 if leads else self._leaderless_s + LOOK_S
+        self._leaderless_s = 0.0 if leads else self._leaderless_s + POLL_INTERVAL_S
         if self._leaderless_s > self.rng.uniform(*ELECTION_S) or (not leads and self._seems_dead()):
             self.elect()
         if leads:
             self._replicate()
             self._announce_leader()
-        self.loop.call_later(LOOK_S, self._look)
+        self.loop.call_later(POLL_INTERVAL_S, self._look)
 
     def _seems_dead(self) -> bool:
         """Whether a majority of the voters has seen the leader's sign of death."""
@@ -184,7 +184,7 @@ class MetadataLog:
     def _commit(self, node: "SimulatedQuorum", pending: PendingProposal) -> None:
         still_leads = self.leader is node and self.term == pending.term
         if still_leads and not self._leads():
-            self.loop.call_later(LOOK_S, self._commit, node, pending, context=no_process())
+            self.loop.call_later(POLL_INTERVAL_S, self._commit, node, pending, context=no_process())
             return  # no majority is reachable: it waits, perhaps until the next election
         may_survive = pending.command is not None and self._leads() and continues(self.entries, node.journal.entries)
         if not still_leads and (not may_survive or self.rng.random() < 0.5):
@@ -249,7 +249,7 @@ class SimulatedQuorum:
 
     @property
     def is_followed(self) -> bool:
-        return self.is_leader and self._log.loop.time() - self._leader_contact_s <= 2 * LOOK_S
+        return self.is_leader and self._log.loop.time() - self._leader_contact_s <= 2 * POLL_INTERVAL_S
 
     @property
     def shares_history(self) -> bool:
@@ -291,7 +291,7 @@ class SimulatedQuorum:
             if self.is_leader:
                 self._become(self.term, None)
         self._look_at_links()
-        loop.call_later(LOOK_S, self._check_lease)
+        loop.call_later(POLL_INTERVAL_S, self._check_lease)
 
     def _look_at_links(self) -> None:
         """Report to `deaths` what a transport would see. The link to a silent process or machine stays open."""

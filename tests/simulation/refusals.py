@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from tests.simulation.cluster import SimulatedCluster
 
 CLIENT_NUMBER: Final = 900
-LOOK_S: Final = 0.05
+POLL_INTERVAL_S: Final = 0.05
 FINAL: Final = frozenset(
     {ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.INVALID_PRODUCER_ID_MAPPING}
 )
@@ -79,7 +79,7 @@ class StubbornClient(Client):
 
     async def _look(self) -> None:
         while self.cluster.metadata.rejected:
-            await asyncio.sleep(LOOK_S)  # sleeps: virtual time
+            await asyncio.sleep(POLL_INTERVAL_S)  # sleeps: virtual time
             for node_id, former, successor in list(self._replaced_leaders()):
                 for question in self._questions(former, successor):
                     self.run(self._ask_former(node_id, former, former.leader_epoch, question), "stubborn question")

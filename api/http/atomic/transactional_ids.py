@@ -33,7 +33,7 @@ POOL_SIZE: Final = 64
 The pool is larger than `AT_ONCE`, so that ids whose markers wait for an offline partition do not stop the batches for
 other partitions.
 """
-START_LOOK_S: Final = 0.1
+START_POLL_INTERVAL_S: Final = 0.1
 CLOSE_WAIT_S: Final = 0.5
 
 
@@ -158,7 +158,7 @@ class TransactionalIds:
     async def _recover(self) -> None:
         """Abort the transactions that the node's previous run has left open in the pool's ids."""
         while not self._node.is_in_service:  # noqa: ASYNC110 - the node has no event for it
-            await asyncio.sleep(START_LOOK_S)
+            await asyncio.sleep(START_POLL_INTERVAL_S)
         if self._node.transactions.has_topic:
             await asyncio.gather(*map(self._abort_leftover, range(POOL_SIZE)))
 

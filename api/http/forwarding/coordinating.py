@@ -49,7 +49,7 @@ WORK_S: Final = 8.0
 
 The coordinator needs this time to write to its log with acks=all, and to ask the leaders of partitions.
 """
-LOOK_S: Final = 0.25
+POLL_INTERVAL_S: Final = 0.25
 """How often to check whether the client is still connected."""
 GROUP_ID_LENGTH_MAX: Final = MAX_GROUP_ID_CHARACTERS
 _FORWARDED_HEADERS: Final = ("Accept", "Content-Type")
@@ -122,12 +122,13 @@ def client_host() -> str:
 async def while_connected(request: web.Request, work: Coroutine[Any, Any, T]) -> T:
     """Run `work` and return its result, but cancel it and raise ConnectionResetError if the client disconnects.
 
-    The disconnection is noticed within `LOOK_S`. This keeps records from being handed to a client that is gone.
+    The disconnection is noticed within `POLL_INTERVAL_S`. This keeps records from being handed to a client that is
+    gone.
     """
     task = asyncio.ensure_future(work)
     try:
         while True:
-            done, _ = await asyncio.wait((task,), timeout=LOOK_S)
+            done, _ = await asyncio.wait((task,), timeout=POLL_INTERVAL_S)
             if request.transport is None or request.transport.is_closing():
                 raise ConnectionResetError("the client has disconnected: its records are left for the next request")
             if done:

@@ -47,7 +47,7 @@ Leader = tuple[int, int] | None
 """A partition's leader as (broker id, broker epoch), or None. The epoch differs after the broker has restarted."""
 
 DISK_REFUSED: Final = 507
-LOOK_S: Final = 0.25
+POLL_INTERVAL_S: Final = 0.25
 """How often a request that waits for a leader's answer checks whether that broker still leads the partition."""
 
 
@@ -183,11 +183,11 @@ async def while_it_leads(target: Target, leader: Broker, *, longer_s: float) -> 
 
         def look() -> None:
             if _current_leader(target, WriteKind.PLAIN) == leads:
-                timer.set_after(LOOK_S, look)
+                timer.set_after(POLL_INTERVAL_S, look)
             else:
                 until.reschedule(loop.time() + longer_s)
 
-        timer.set_after(LOOK_S, look)
+        timer.set_after(POLL_INTERVAL_S, look)
         try:
             yield
         finally:

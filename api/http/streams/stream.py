@@ -51,7 +51,7 @@ HEARTBEAT_S: Final = 15.0
 PROGRESS_S: Final = 1.0
 END_S: Final = 1.0
 """How long a stream waits for a slow client to take its last event."""
-QUOTA_LOOK_S: Final = 1.0
+QUOTA_POLL_INTERVAL_S: Final = 1.0
 RECORDS_AT_ONCE: Final = 200
 FINISHED: Final = "finished"
 DRAINING: Final = "node stops"
@@ -439,7 +439,7 @@ class RecordStream:
     async def _wait_for_quota(self) -> None:
         while pause_ms := self._quota.charge_read(0):
             self._on_wait()
-            await self._context.poll(asyncio.sleep(min(pause_ms / 1000, QUOTA_LOOK_S)))
+            await self._context.poll(asyncio.sleep(min(pause_ms / 1000, QUOTA_POLL_INTERVAL_S)))
             self._check_draining()
             check_connected(self._request)
             if self._now_s() - self._sent_s >= HEARTBEAT_S:

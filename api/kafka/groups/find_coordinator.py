@@ -16,7 +16,7 @@ from api.kafka.context import Caller, is_librdkafka
 from api.kafka.declaration import kafka_api
 from api.kafka.leaders import after_failover
 from api.kafka.lists.in_parts import InParts
-from api.kafka.rights.needs import Verdict, divide, without
+from api.kafka.rights.needs import AuthorizationResult, divide, without
 from api.kafka.rights.rights import Rights
 from broker.groups.host import GroupHost
 from broker.now_or_later import NowOrLater
@@ -41,7 +41,7 @@ Host = GroupHost | TransactionHost
 COORDINATED: Final = {GROUP: ResourceType.GROUP, TRANSACTION: ResourceType.TRANSACTIONAL_ID}
 
 
-def _needs(rights: Rights, version: int, request: FindCoordinatorRequest) -> Verdict:
+def _needs(rights: Rights, version: int, request: FindCoordinatorRequest) -> AuthorizationResult:
     """Require DESCRIBE on each group or transactional id. Other keys, as for share groups, need CLUSTER_ACTION."""
 
     def refusal(key: str) -> RefusedError | None:

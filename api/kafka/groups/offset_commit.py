@@ -15,7 +15,7 @@ from api.kafka.declaration import kafka_api
 from api.kafka.leaders import topic_by_id, topic_by_name
 from api.kafka.lists.in_parts import InParts
 from api.kafka.order.request_scope import one_group
-from api.kafka.rights.needs import Verdict, divide, without
+from api.kafka.rights.needs import AuthorizationResult, divide, without
 from api.kafka.rights.rights import Rights
 from broker.groups.offsets import ChangeResult, CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.now_or_later import NowOrLater, then
@@ -36,7 +36,7 @@ NOT_FOUND_SINCE: Final = 9
 IDS_SINCE: Final = 10
 
 
-def _needs(rights: Rights, _: int, request: OffsetCommitRequest) -> Verdict:
+def _needs(rights: Rights, _: int, request: OffsetCommitRequest) -> AuthorizationResult:
     """Require READ on the group and on each topic. A refused topic does not prevent the commits of the others."""
     group_refused = rights.refusal(Operation.READ, ResourceType.GROUP, request.group_id)
     if group_refused is not None:

@@ -23,7 +23,7 @@ from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
 from api.kafka.lists.in_parts import InParts
 from api.kafka.order.request_scope import Scope, State
-from api.kafka.rights.needs import Remainder, Verdict, divide
+from api.kafka.rights.needs import AuthorizationResult, Remainder, divide
 from api.kafka.rights.rights import Rights
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
 from broker.groups.shard import GroupShard
@@ -60,7 +60,7 @@ class _TopicQuery(NamedTuple):
     error: ErrorCode = ErrorCode.NONE
 
 
-def _needs(rights: Rights, version: int, request: OffsetFetchRequest) -> Verdict:
+def _needs(rights: Rights, version: int, request: OffsetFetchRequest) -> AuthorizationResult:
     """Require DESCRIBE on each group and on each topic.
 
     If the request asks for all topics of a group, the response leaves out the topics that the client may not describe.
@@ -230,7 +230,7 @@ def _no_offsets(topic: OffsetFetchRequestTopics, refused: RefusedError) -> Offse
     return OffsetFetchResponseTopics(topic.name, topic.topic_id, partitions)
 
 
-def _check_one_group(rights: Rights, version: int, request: OffsetFetchRequest) -> Verdict:
+def _check_one_group(rights: Rights, version: int, request: OffsetFetchRequest) -> AuthorizationResult:
     """Check a request of version 7 or older, which names a single group.
 
     Version 1 has no error code for the whole request, so a refusal of the group is reported for each partition.

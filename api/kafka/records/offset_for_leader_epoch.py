@@ -10,7 +10,7 @@ from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
 from api.kafka.leaders import code_by_name, led_replica, topic_by_name
 from api.kafka.lists.in_parts import InParts
-from api.kafka.rights.needs import Verdict, for_topics
+from api.kafka.rights.needs import AuthorizationResult, for_topics
 from api.kafka.rights.rights import Rights
 from broker.now_or_later import NowOrLater, then
 from metadata.access.acls import Operation, ResourceType
@@ -27,7 +27,7 @@ from wire.messages.offset_for_leader_epoch import (
 )
 
 
-def _needs(rights: Rights, version: int, request: OffsetForLeaderEpochRequest) -> Verdict:
+def _needs(rights: Rights, version: int, request: OffsetForLeaderEpochRequest) -> AuthorizationResult:
     """Require DESCRIBE on each topic, unless the client has CLUSTER_ACTION on the cluster, as followers do."""
     if rights.may_see(Operation.CLUSTER_ACTION, ResourceType.CLUSTER):
         return None

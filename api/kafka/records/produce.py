@@ -26,7 +26,7 @@ from api.kafka.lists.in_parts import InParts
 from api.kafka.order.request_scope import Scope, State
 from api.kafka.records.produced_transaction import ProducedTransaction
 from api.kafka.records.returning_producers import invite_retry
-from api.kafka.rights.needs import Remainder, Verdict, divide, without
+from api.kafka.rights.needs import AuthorizationResult, Remainder, divide, without
 from api.kafka.rights.rights import Rights
 from api.kafka.settings import KafkaSettings
 from broker.access.allowed_topics import TopicKey
@@ -84,7 +84,7 @@ class NoAnswerError(Exception):
     """Raised when a Produce with acks=0 fails. It has no answer, so the connection is closed to report the failure."""
 
 
-def _needs(rights: Rights, _: int, request: ProduceRequest) -> Verdict:
+def _needs(rights: Rights, _: int, request: ProduceRequest) -> AuthorizationResult:
     """Require WRITE on each topic, and on the transactional id if the request has one."""
     if request.transactional_id is not None:
         refused = rights.refusal(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)

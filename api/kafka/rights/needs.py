@@ -42,8 +42,8 @@ class LongCheck(NamedTuple):
     """Does a part of the check for each item, and raises RefusedError to refuse the whole request."""
 
 
-Verdict = Message | Remainder | LongCheck | None
-Needs = Callable[[Rights, int, Any], Verdict]
+AuthorizationResult = Message | Remainder | LongCheck | None
+Needs = Callable[[Rights, int, Any], AuthorizationResult]
 """The check of one API's rights. It is called with the client's rights, the version of the API, and the request."""
 
 
@@ -90,7 +90,7 @@ def for_topics(
     answer's field `answers`. `group` is an operation that is required first, on the group that the request names.
     """
 
-    def needs(rights: Rights, _: int, request: Any) -> Verdict:
+    def needs(rights: Rights, _: int, request: Any) -> AuthorizationResult:
         if group is not None:
             rights.require(group, ResourceType.GROUP, request.group_id)
         allowed, refused = divide(

@@ -13,7 +13,7 @@ from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
 from api.kafka.lists.list_rule import CHANGES_MAX, AtMost
 from api.kafka.order.request_scope import Scope, State
-from api.kafka.rights.needs import Verdict, divide
+from api.kafka.rights.needs import AuthorizationResult, divide
 from api.kafka.rights.rights import Rights
 from api.kafka.transactions.client_checks import check_usable, known_code, partition_error
 from broker.producer import Producer
@@ -41,7 +41,7 @@ BROKERS_SINCE: Final = 4
 Results = list[AddPartitionsToTxnTopicResult]
 
 
-def _needs(rights: Rights, version: int, request: AddPartitionsToTxnRequest) -> Verdict:
+def _needs(rights: Rights, version: int, request: AddPartitionsToTxnRequest) -> AuthorizationResult:
     """Require WRITE on the transactional id and on every topic. If one right is missing, no partition is added.
 
     The versions that are meant for brokers require CLUSTER_ACTION on the cluster instead.

@@ -15,7 +15,7 @@ from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
 from api.kafka.lists.in_parts import InParts
 from api.kafka.order.request_scope import Scope, State
-from api.kafka.rights.needs import Verdict, divide, without
+from api.kafka.rights.needs import AuthorizationResult, divide, without
 from api.kafka.rights.rights import Rights
 from api.kafka.transactions.client_checks import check_usable, has_partition
 from broker.groups.offsets import Codes, CommittedOffset, OffsetsToCommit, TopicPartition
@@ -39,7 +39,7 @@ ADDS_SINCE: Final = 5
 IDS_SINCE: Final = 6
 
 
-def _needs(rights: Rights, _: int, request: TxnOffsetCommitRequest) -> Verdict:
+def _needs(rights: Rights, _: int, request: TxnOffsetCommitRequest) -> AuthorizationResult:
     """Require WRITE on the transactional id, and READ on the group and on each topic."""
     try:
         rights.require(Operation.WRITE, ResourceType.TRANSACTIONAL_ID, request.transactional_id)

@@ -61,7 +61,7 @@ async def test_a_reader_above_its_limit_is_refused_on_each_way_to_read(api, cloc
 
 async def test_a_stream_above_its_limit_pauses(api, clock, monkeypatch):
     """Also if the quota is younger than the stream."""
-    monkeypatch.setattr(stream, "QUOTA_LOOK_S", 0.01)
+    monkeypatch.setattr(stream, "QUOTA_POLL_INTERVAL_S", 0.01)
     await api.topic()
     url = api.cluster.url("/v3/clusters/-/topics/t/records:stream")
     async with api.cluster.client.get(url, headers={"Accept": "application/x-ndjson"}) as response:
@@ -78,7 +78,7 @@ async def test_a_stream_above_its_limit_pauses(api, clock, monkeypatch):
 
 
 async def test_a_search_counts_what_it_reads(api, clock, monkeypatch):
-    monkeypatch.setattr(stream, "QUOTA_LOOK_S", 0.01)
+    monkeypatch.setattr(stream, "QUOTA_POLL_INTERVAL_S", 0.01)
     await api.topic()
     for _ in range(2):
         await write(api, 15 * KIB)

@@ -22,7 +22,7 @@ async def quickly(monkeypatch, small_objects):
         (commits, "URGENT_PAUSE_S", 0.002),
         (checkpoints, "TICK_S", 0.02),
         (checkpoints, "RETRY_MAX_S", 0.05),
-        (ownership, "LOOK_S", 0.2),
+        (ownership, "POLL_INTERVAL_S", 0.2),
         (ownership, "RETRY_FIRST_S", 0.01),
         (ownership, "RETRY_MAX_S", 0.05),
         (ownership, "DOUBT_S", 0.1),

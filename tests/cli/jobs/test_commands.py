@@ -14,7 +14,7 @@ from cli.jobs import guarded_processes
 from cli.jobs.command_handler import CommandHandler
 from cli.jobs.guarded_processes import GuardedProcesses
 from kraft_log import Job
-from kraft_log.core.handlers import Verdict
+from kraft_log.core.handlers import JobOutcome
 from tests.cli.jobs.workers import is_running
 
 STUBBORN = "sh -c 'trap \"\" TERM; echo $$ >> pids; exec sleep 60'"
@@ -74,7 +74,7 @@ def test_ending_a_job_ends_all_its_processes_and_no_others(start, number):
 
 def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
-    assert Verdict("release", "exit code 3: the value", is_ordinary_failure=True) == run_job("cat >&2; exit 3")
+    assert JobOutcome("release", "exit code 3: the value", is_ordinary_failure=True) == run_job("cat >&2; exit 3")
 
 
 @pytest.mark.sampled(3)
@@ -89,7 +89,7 @@ def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
 )
 def test_a_command_names_its_delay_on_any_line_which_is_not_its_reason(text, delay_ms, warning, caplog):
     script = f"echo KRAFT_DELAY_S=7 >&2; echo busy >&2; printf KRAFT_DELAY_S={text} >&2; exit 1"
-    assert Verdict("release", "exit code 1: busy", delay_ms, is_ordinary_failure=True) == run_job(script)
+    assert JobOutcome("release", "exit code 1: busy", delay_ms, is_ordinary_failure=True) == run_job(script)
     assert (warning in caplog.text, bool(warning)) == (True, "KRAFT_DELAY_S" in caplog.text)
 
 

@@ -23,7 +23,7 @@ from tests.faults.operator.advice import MOVES_METADATA, PATIENCE_S, Operator, r
 from tests.faults.operator.backups import stop
 
 WAIT_S = 120.0
-LOOK_S = 1.0
+POLL_INTERVAL_S = 1.0
 EFFECT_S = 12.0
 """How long health may go on advising a command that has run; a node looks at the store every 10 s."""
 RUNS_MAX = 3
@@ -170,7 +170,7 @@ class Advisor(Operator):
             if time.monotonic() > deadline_s:
                 return False
             self._follow_advice(postpones)
-            time.sleep(LOOK_S)  # sleeps: the state of other processes
+            time.sleep(POLL_INTERVAL_S)  # sleeps: the state of other processes
 
     def _look(self) -> None:
         for node in self.running:
@@ -223,7 +223,7 @@ class Advisor(Operator):
         """A take-over refuses to give anything up unasked. It helps all the same if the way out that it names does."""
         deadline_s = time.monotonic() + WAIT_S
         while OPEN_TRANSACTION in refusal.errors and time.monotonic() < deadline_s:
-            time.sleep(LOOK_S)  # sleeps: the transaction's timeout
+            time.sleep(POLL_INTERVAL_S)  # sleeps: the transaction's timeout
             refusal = self.run(*words, at=at)
         deleted = set()
         while (deletion := DELETION.search(refusal.errors)) and deletion[1] not in deleted:

@@ -17,7 +17,7 @@ from tests.faults.racks import rack_of
 
 FROZEN_S = 3.0
 """Longer than a reader needs for a record, and shorter than a broker's session, so the frozen node stays in sync."""
-LOOK_S = 0.2
+POLL_INTERVAL_S = 0.2
 
 
 def frozen_follower(world: World) -> None:
@@ -74,7 +74,7 @@ def _watch(leader: Node, names: Iterable[str]) -> list[tuple[float, str, Any]]:
     looks, end_s = [], time.monotonic() + FROZEN_S
     while (began_s := time.monotonic()) < end_s:
         looks += [(began_s, name, row) for name, row in _led_by(leader, names).items()]
-        time.sleep(LOOK_S)  # sleeps: the time between two looks
+        time.sleep(POLL_INTERVAL_S)  # sleeps: the time between two looks
     return looks
 
 

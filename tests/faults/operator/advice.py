@@ -16,7 +16,7 @@ from tests.faults.harness import KRAFT, OPERATION_S, Cluster, Node
 from tests.faults.operator.backups import stop
 
 WELL_S = 120.0
-LOOK_S = 0.5
+POLL_INTERVAL_S = 0.5
 PATIENCE_S = 3.0
 """Advice is followed when it has stood for so long."""
 COMMAND = re.compile(r"kraft (quorum recover|partition transfer-leader (?:[\w.-]+ )?--unclean)")
@@ -60,7 +60,7 @@ class Operator:
             assert time.monotonic() < deadline_s, f"not well after {dict(self.steps)}, and no advice helps: {said}"
             for node, found in reasons.items():
                 self._follow(node, " ".join(found))
-            time.sleep(LOOK_S)  # sleeps: the state of other processes
+            time.sleep(POLL_INTERVAL_S)  # sleeps: the state of other processes
 
     def _start_as_advised(self, node: Node) -> None:
         last_words = node.log_tail().rpartition("\n")[2]

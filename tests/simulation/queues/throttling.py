@@ -20,7 +20,7 @@ from tests.simulation.transactions.topics import data_partitions, key_of
 
 RATES_PER_S: Final = (3, 5, 10)
 BACKLOG_S: Final = 4
-LOOK_S: Final = 0.05
+POLL_INTERVAL_S: Final = 0.05
 FAILOVER_S: Final = 1.0
 """How long after a change of the coordinator the permits of the former coordinator may still be used."""
 
@@ -104,8 +104,8 @@ class ThrottledCourse(QueueCourse):
         epoch = 0
         while True:
             former, epoch = epoch, self._cluster.watch.image.topic(OFFSETS_TOPIC).partitions[0].leader_epoch
-            self._failovers_s += [self._cluster.loop.time() - LOOK_S] * (epoch - former)
-            await asyncio.sleep(LOOK_S)  # sleeps: virtual time
+            self._failovers_s += [self._cluster.loop.time() - POLL_INTERVAL_S] * (epoch - former)
+            await asyncio.sleep(POLL_INTERVAL_S)  # sleeps: virtual time
 
     async def _pause_once(self) -> None:
         await asyncio.sleep(self._rng.uniform(0, 3))  # sleeps: virtual time
@@ -128,4 +128,4 @@ class ThrottledCourse(QueueCourse):
                 return
             if nodes:
                 cluster.ask(self._rng.choice([*nodes]), AlterGroupConfigsRequest(group_id=GROUP, changes=(change,)))
-            await asyncio.sleep(4 * LOOK_S)  # sleeps: virtual time
+            await asyncio.sleep(4 * POLL_INTERVAL_S)  # sleeps: virtual time

@@ -3,7 +3,7 @@
 from enum import IntEnum
 
 
-class Verdict(IntEnum):
+class DirectoryTrust(IntEnum):
     """How far a log directory can be trusted. A verdict up to STALE also has the consequences of all lower verdicts."""
 
     FITS = 0
