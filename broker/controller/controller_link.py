@@ -51,7 +51,7 @@ class ControllerLink:
         quorum.on_role_change(self._on_role_change)
 
     async def ask(
-        self, request: AdminRequest, *, timeout_s: float, command_id: CommandId | None = None, is_patient: bool = True
+        self, request: AdminRequest, *, timeout_s: float, command_id: CommandId | None = None, fail_fast: bool = False
     ) -> AdminAnswer:
         """Send a request to the active controller, retrying for up to `timeout_s`, and return the answer.
 
@@ -60,11 +60,11 @@ class ControllerLink:
         request, and the first copy may still arrive and take effect (S2).
 
         Without a `command_id`, the request must be safe to repeat. The answer may be ahead of this node's image, so
-        wait for its `index` before answering a client. Without `is_patient`, the retries also end with a `RetryBudget`.
+        wait for its `index` before answering a client. With `fail_fast`, the retries also end with a `RetryBudget`.
         """
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
-        budget = None if is_patient else RetryBudget(self._node, timeout_s)
+        budget = RetryBudget(self._node, timeout_s) if fail_fast else None
         envelope = Envelope(request=request, command_id=command_id)
         patient_until_s: float | None = None
         in_doubt = False

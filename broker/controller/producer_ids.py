@@ -108,7 +108,7 @@ class ProducerIds:
             raise _try_again_error(f"node {self._node.broker_id} is starting")
         asked = AllocateProducerIdsRequest(broker_id=self._node.broker_id, broker_epoch=broker_epoch)
         try:
-            answer = await self._node.admin(asked, timeout_s=TIMEOUT_S, is_patient=False)
+            answer = await self._node.admin(asked, timeout_s=TIMEOUT_S, fail_fast=True)
         except (OutcomeUnknownError, RefusedError) as error:
             raise _try_again_error(error.message) from error
         assert isinstance(answer, ProducerIdsAllocated), answer

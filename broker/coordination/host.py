@@ -139,7 +139,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
 
     async def _create(self) -> None:
         try:
-            await self._node.admin(self._topic, timeout_s=CREATE_TIMEOUT_S, is_patient=False)
+            await self._node.admin(self._topic, timeout_s=CREATE_TIMEOUT_S, fail_fast=True)
         except RefusedError as refused:
             if refused.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise self._creation_error(f"cannot be created yet: {refused.message}") from refused

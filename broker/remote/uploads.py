@@ -314,7 +314,7 @@ class Uploads:
         parts: list[bytes | memoryview] = []
         while offset < end_offset and max_bytes > 0:
             read = partial(log.read, offset, max_bytes=min(BLOCK_BYTES, max_bytes), upper_offset=end_offset)
-            found = await led.replica.read_when_cached(read, is_patient=True)
+            found = await led.replica.read_when_cached(read, fail_fast=False)
             led.check_current()
             if found.next_offset <= offset:
                 break

@@ -379,11 +379,11 @@ class Replica(ReplicaRole):
         """Have a thread load bytes of this log for which a read would have to wait (see `PageLoader.load`)."""
         return self._context.load_pages(self.log.disk.storage, missing)
 
-    async def read_when_cached(self, read: Callable[..., Result], *, is_patient: bool = False) -> Result:
+    async def read_when_cached(self, read: Callable[..., Result], *, fail_fast: bool = True) -> Result:
         """Return the result of a read of this log, while a thread and not the loop waits for the disk.
 
         `read` takes the keyword `cached_only`, and is called again after each load. The replica's role may have changed
-        by then. Raise KAFKA_STORAGE_ERROR if a load takes too long for a client, unless `is_patient`.
+        by then. With `fail_fast`, raise KAFKA_STORAGE_ERROR if a load takes too long for a client.
         """
         while True:
             try:
@@ -392,10 +392,10 @@ class Replica(ReplicaRole):
                 loading = self.load_pages(missing)
             if loading is None:
                 return read(cached_only=False)
-            if is_patient:
-                await asyncio.wait([loading])
-            else:
+            if fail_fast:
                 await self._wait_for_load(loading)
+            else:
+                await asyncio.wait([loading])
             self._check_open()
 
     async def _wait_for_load(self, loading: Load) -> None:

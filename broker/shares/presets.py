@@ -63,7 +63,7 @@ async def make_dead_letter_topic(node: NodeContext, group_id: str) -> None:
     if creation is None or node.image.topic(creation.name) is not None:
         return
     try:
-        await node.admin(creation, timeout_s=CREATE_TIMEOUT_S, is_patient=False)
+        await node.admin(creation, timeout_s=CREATE_TIMEOUT_S, fail_fast=True)
     except (RefusedError, OutcomeUnknownError) as error:
         if isinstance(error, OutcomeUnknownError) or error.code in _WITHOUT_CONTROLLER:
             reason = f"topic {creation.name} can't be created yet: {error.message}"

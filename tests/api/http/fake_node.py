@@ -313,7 +313,7 @@ class FakeNode:
     def fail(self, error: BaseException) -> None:
         self.failure = error
 
-    async def admin(self, request, *, timeout_s: float, is_patient=True):
+    async def admin(self, request, *, timeout_s: float, fail_fast=False):
         assert timeout_s > 0
         await asyncio.sleep(0)
         if self.admin_failures:

@@ -205,4 +205,4 @@ async def test_l6_only_a_request_in_doubt_waits_for_a_slow_election(monkeypatch,
     config = SimpleNamespace(quorum_election_timeout_ms=election_timeout_ms)
     node = stand_in_node(broker_id=2, quorum=quorum, config=config, is_controller_unreachable=True)
     with pytest.raises(error) if error else contextlib.nullcontext():
-        assert DONE == await ControllerLink(node, None).ask(REQUEST, timeout_s=5, is_patient=False)
+        assert DONE == await ControllerLink(node, None).ask(REQUEST, timeout_s=5, fail_fast=True)

@@ -27,7 +27,7 @@ class Quorum:
         self.gate = asyncio.Event()
         self.gate.set()
 
-    async def admin(self, request, *, timeout_s, is_patient):
+    async def admin(self, request, *, timeout_s, fail_fast):
         self.asked += 1
         await self.gate.wait()
         if self.failures:
