@@ -31,12 +31,12 @@ from kraft.raft_messages import RaftMessage
 from kraft.voter_set import VoterSet, VoterSets
 from kraft.voters import Voter
 
-PATIENT_ROUNDS = 3
+WAITING_ROUNDS = 3
 """The number of pre-votes after a start that wait for all connected voters, not only for a majority (S22)."""
 OBSERVER_HEARTBEAT_S = 1.0
 OBSERVER_TIMEOUT_S = 3.0
 """An observer forgets a leader that is silent for this long."""
-TURN_S = 0.05
+CAMPAIGN_STAGGER_S = 0.05
 """After the death of a leader the voters campaign in the order of their ids, this far apart, so that no vote splits."""
 REPEAT_S = 0.1
 """After the death of a leader a voter repeats its pre-vote this soon, because the others may see the sign later."""
@@ -60,8 +60,8 @@ class Elections(PinnedSyncObj):
         self._pre_votes: set[int] | None = None
         """The ids of the voters that have granted this node's current pre-vote; None if no pre-vote is under way."""
         self._awaited: set[Voter] = set()
-        """The voters whose answers the current pre-vote waits for, even if it has a majority (`PATIENT_ROUNDS`)."""
-        self._patient_rounds = PATIENT_ROUNDS
+        """The voters whose answers the current pre-vote waits for, even if it has a majority (`WAITING_ROUNDS`)."""
+        self._waiting_rounds_left = WAITING_ROUNDS
         self._has_won_pre_vote = False
         self._votes: tuple[int, set[int]] = (0, set())
         self._resigned_term = -1
@@ -96,18 +96,18 @@ class Elections(PinnedSyncObj):
         now = self.now()
         if self.state == LEADER or now < self.campaign_at or self._has_won_pre_vote:
             return
-        self.campaign_at = now + (REPEAT_S if now < self._hurries_until else self._patience_s())
+        self.campaign_at = now + (REPEAT_S if now < self._hurries_until else self._leader_timeout_s())
         self.leader = None
         if not (self.has_committed_directory and self.may_campaign):
             return
         self._pre_votes = {self.config.node_id}
-        self._awaited = self.connected & self.others if self._patient_rounds > 0 else set()
-        self._patient_rounds -= 1
+        self._awaited = self.connected & self.others if self._waiting_rounds_left > 0 else set()
+        self._waiting_rounds_left -= 1
         for voter in self.others:
             self.links.send(voter, self._candidacy("pre_vote", self.current_term + 1))
         self._campaign_if_winnable()
 
-    def _patience_s(self) -> float:
+    def _leader_timeout_s(self) -> float:
         """Return how long this node waits for the leader's next message before it gives the leader up."""
         return self.election_timeout_s() if self.is_voter else OBSERVER_TIMEOUT_S
 
@@ -122,8 +122,8 @@ class Elections(PinnedSyncObj):
             return
         self.leader = None
         if self.is_voter and not self._has_won_pre_vote:
-            turn = sum(node_id < self.config.node_id and node_id not in dead_ids for node_id in self.voters.members)
-            self.campaign_at = min(self.campaign_at, self.now() + turn * TURN_S)
+            rank = sum(node_id < self.config.node_id and node_id not in dead_ids for node_id in self.voters.members)
+            self.campaign_at = min(self.campaign_at, self.now() + rank * CAMPAIGN_STAGGER_S)
             self._hurries_until = self.now() + self.config.election_timeout_max_s
 
     def hasten_first_election(self) -> None:
@@ -143,7 +143,7 @@ class Elections(PinnedSyncObj):
     def _campaign_if_winnable(self) -> None:
         if self._pre_votes is not None and self.is_majority(len(self._pre_votes)) and not self._awaited:
             self._pre_votes = None
-            self._patient_rounds = 0
+            self._waiting_rounds_left = 0
             self._has_won_pre_vote = True
             self.campaign_at = -math.inf
 
@@ -200,10 +200,10 @@ class Elections(PinnedSyncObj):
         if self.state != FOLLOWER:
             self.become_follower()
         self.leader = voter
-        self._patient_rounds = 0
+        self._waiting_rounds_left = 0
         self._hurries_until = -math.inf
         self.leader_contact_at = self.now()
-        self.campaign_at = self.leader_contact_at + self._patience_s()
+        self.campaign_at = self.leader_contact_at + self._leader_timeout_s()
         self._pre_votes = None
         self._has_won_pre_vote = False
 
@@ -231,7 +231,7 @@ class Elections(PinnedSyncObj):
     def _end_leadership(self) -> None:
         self._resigned_term = self.current_term
         self.leader = None
-        self.campaign_at = self.now() + self._patience_s()
+        self.campaign_at = self.now() + self._leader_timeout_s()
 
     def _announce_resignation(self, successor_id: int) -> None:
         for node in self.connected:
@@ -258,7 +258,7 @@ class Elections(PinnedSyncObj):
 
         If both nodes have a pre-vote under way, the node with the larger id withdraws, so that the vote does not split.
         """
-        self.campaign_at = max(self.campaign_at, self.now() + REPEAT_S + TURN_S)
+        self.campaign_at = max(self.campaign_at, self.now() + REPEAT_S + CAMPAIGN_STAGGER_S)
         if candidate.id < self.config.node_id:
             self._pre_votes = None
 
@@ -275,7 +275,7 @@ class Elections(PinnedSyncObj):
         # pre-vote, because that majority may have been put back from a backup (S22).
         if message.get("commit_index", 0) > journal.last_index and message.get("last_log_term", 0) >= journal.last_term:
             self._pre_votes = None
-            self._patient_rounds = PATIENT_ROUNDS
+            self._waiting_rounds_left = WAITING_ROUNDS
             return
         self._awaited.discard(voter)
         if message["granted"] and self.is_from_committed_directory(voter, message):

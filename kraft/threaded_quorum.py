@@ -347,7 +347,7 @@ class ThreadedQuorum:
         if self.last_applied < index:
             await self._wait_for_member(index, timeout_s)
         # The member raises `last_applied` on its own thread, so the calls that it has posted to this loop for that
-        # entry may not have run yet. One turn of the loop lets them run.
+        # entry may not have run yet. One iteration of the loop lets them run.
         await asyncio.sleep(0)
 
     async def _wait_for_member(self, index: int, timeout_s: float) -> None:

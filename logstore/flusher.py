@@ -230,7 +230,7 @@ class Flusher:
     def wait_for(self, log: SyncedLog) -> OSError | None:
         """Block until the log's running sync has ended, if it has one, and return the failure of that sync.
 
-        No result is applied before a later turn of the node's loop, so the caller may be in the middle of a change.
+        No result is applied before a later iteration of the loop, so the caller may be in the middle of a change.
         """
         sync = self._running.get(log)
         if sync is None:
@@ -304,12 +304,12 @@ class Flusher:
         job.pending = self.submit(job.run)
 
     def _fill_queue(self) -> None:
-        """Begin as many small syncs as the queue has places for, and leave the other syncs to the threads."""
+        """Begin as many small syncs as the queue has slots for, and leave the other syncs to the threads."""
         queue, waiting = self._queue, self._waiting_for_queue
         assert queue is not None
         syncs: list[Sync] = []
-        while waiting and (places_count := queue.free_slots() - len(syncs)) > 0:
-            for log in list(islice(waiting, places_count)):
+        while waiting and (slots_count := queue.free_slots() - len(syncs)) > 0:
+            for log in list(islice(waiting, slots_count)):
                 if log not in waiting:
                     continue  # the directory has failed
                 del waiting[log]

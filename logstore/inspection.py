@@ -1,8 +1,8 @@
 """Inspect log directories for `kraft log dirs|verify|dump|export`.
 
-The functions change nothing and take no lock, so they work whether or not a node is running. Each finding has a place,
-a message and a severity. If a node is writing, its unfinished last batch may be reported as a torn write, which is only
-a note and not damage. Give them a `RedoneStorage`, or they miss the records that a power cut has left in the redo log.
+The functions change nothing and take no lock, so they work whether or not a node is running. Each finding has a
+location, a message and a severity. If a node is writing, its unfinished last batch may be reported as a torn write,
+which is only a note. Give them a `RedoneStorage`, or they miss records that a power failure has left in the redo log.
 """
 
 from __future__ import annotations

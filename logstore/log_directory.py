@@ -465,8 +465,8 @@ class LogDirectory:
             self._disk.attempt(partial(self._hide, log))
         return True
 
-    def set_log_aside(self, topic_id: UUID, partition: int, place: str) -> str:
-        """Close a log, move its folder durably into `place` (see `set_aside.py`), and return the new path (S21).
+    def set_log_aside(self, topic_id: UUID, partition: int, destination: str) -> str:
+        """Close a log, move its folder durably into `destination` (see `set_aside.py`), and return the new path (S21).
 
         Raise KAFKA_STORAGE_ERROR if the disk is full or offline, and OSError for any other failure.
         """
@@ -474,9 +474,9 @@ class LogDirectory:
         if self._disk.failure is not None:
             self._disk.refuse_offline()
         log.finish_deletion()
-        self._disk.void_redo(log.key)  # this syncs the log, which no replay will complete in its new place
+        self._disk.void_redo(log.key)  # this syncs the log, which no replay will complete in its new folder
         try:
-            path = free_path(self.storage, self.path, place, log.folder.rpartition("/")[2])
+            path = free_path(self.storage, self.path, destination, log.folder.rpartition("/")[2])
             self.storage.rename(log.folder, path)
         except OSError as error:
             self._disk.refuse_or_fail(error, f"no space to set {log.name} aside")
@@ -509,7 +509,7 @@ class LogDirectory:
     def _remove_hidden(self, folder: str) -> None:
         """Delete a partition folder that was renamed to `.deleted`. Any thread may call this.
 
-        The rename is synced first. Otherwise a power cut could bring the folder back under its old name with only a
+        The rename is synced first. Otherwise a power failure could bring the folder back under its old name with only a
         part of its files, which would look like a damaged log (S18).
         """
         try:

@@ -387,12 +387,12 @@ class PartitionLog(LogState):
             for producer_id, start in transactions.open.items()
         ]
 
-    # ---- cutting at either end
+    # ---- truncation at either end
 
     def truncate_to(self, offset: int, *, place: str | None = None) -> None:
         """Remove everything from `offset` on, durably, including the whole batch that holds `offset` (S5).
 
-        The removed records are kept in `place` (see `set_aside.py`), or deleted if `place` is None. If the disk has no
+        The removed records are kept in `place` (see `set_aside.py`), or deleted if it is None. If the disk has no
         space to keep them, raise KAFKA_STORAGE_ERROR and leave the log unchanged.
         """
         truncate_to(self, offset, place)
@@ -400,7 +400,7 @@ class PartitionLog(LogState):
     def truncate_fully_and_start_at(self, offset: int, *, place: str | None = None) -> str | None:
         """Remove all records durably, and let the empty log continue at `offset`.
 
-        The records are kept in `place`, or deleted if `place` is None. Return the folder that keeps them, if any.
+        The records are kept in `place`, or deleted if it is None. Return the folder that keeps them, if any.
         """
         return truncate_fully_and_start_at(self, offset, place)
 

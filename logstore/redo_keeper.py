@@ -120,7 +120,7 @@ class RedoKeeper:
         self.has_doubtful_frame = False
         """Whether a replay since the last `forget_doubt` has found a doubtful frame (`ring_reader.py`)."""
         self.on_replaced: Callable[[], object] = bool
-        """Called when the file was deleted or cut under the running node, and a new one is in its place."""
+        """Called when the file was deleted or truncated under the running node, and a new one has replaced it."""
         self._needed_bytes = 0
         self._has_holes = self._is_lost = False
         self._disk = disk
@@ -255,7 +255,7 @@ class RedoKeeper:
             self._prepare_if_worthwhile()
 
     def _notices_loss(self) -> bool:
-        """Return whether the file was deleted or cut. Writes to it still succeed, but no replay would find them."""
+        """Return whether the file was deleted or truncated. Writes to it still succeed, but no replay finds them."""
         if self._size_bytes and self._preparation is None and not self._is_lost:
             try:
                 status = self._disk.storage.status(self.path)

@@ -1,6 +1,6 @@
 """Shows the segments of a stopped node as they will be after the replay of its redo log, without writing anything.
 
-The offline commands read through this storage, because after a power cut the files alone may lack acknowledged records.
+The offline commands read through this storage, because after a power failure the files may lack acknowledged records.
 The files of a running node are complete in the page cache, and are shown as they are.
 """
 

@@ -4,7 +4,7 @@
 `cut-tails/<time>/` holds the truncated ends of logs that were not known to be committed, for `TAILS_KEPT_MS`.
 `unplaced/<run>/` holds records of the redo log until the broker sets them aside or deletes them (`unplaced.py`).
 
-Such a folder is called a place. It has partition folders with their usual names and no checkpoints, so it can be read
+Such a folder is a *destination*. It has partition folders with their usual names and no checkpoints, so it can be read
 like a log directory.
 """
 
@@ -110,12 +110,12 @@ def count_records(storage: Storage, file: SegmentFile) -> Iterator[int]:
         yield records_count
 
 
-def free_path(storage: Storage, directory: str, place: str, folder_name: str) -> str:
-    """Create the folder `place` durably, and return an unused path in it for the partition folder `folder_name`.
+def free_path(storage: Storage, directory: str, destination: str, folder_name: str) -> str:
+    """Create the folder `destination` durably, and return an unused path in it for the partition folder `folder_name`.
 
-    If `place` already contains a folder of that name, `place-2`, `place-3` and so on are tried instead.
+    If `destination` already contains a folder of that name, the suffixes `-2`, `-3` and so on are tried.
     """
-    candidates = (f"{directory}/{place}{'' if number == 1 else f'-{number}'}" for number in count(1))
+    candidates = (f"{directory}/{destination}{'' if number == 1 else f'-{number}'}" for number in count(1))
     path = next(path for path in candidates if storage.status(f"{path}/{folder_name}") is None)
     parent = path.rpartition("/")[0]
     for folder, above in ((parent, directory), (path, parent)):

@@ -73,7 +73,7 @@ def find_shortening_point(log: PartitionLog, now_ms: int) -> ShorteningPoint | N
     expired = find_expired_point(log, log.config.own_retention, now_ms, upper_offset=log.high_watermark)
     if expired is not None and expired.offset >= log.log_start_offset:
         return expired
-    return _cut_first_segment(log, lambda _: log.log_start_offset)
+    return _find_point(log, lambda _: log.log_start_offset)
 
 
 def find_expired_point(
@@ -81,19 +81,19 @@ def find_expired_point(
 ) -> ShorteningPoint | None:
     """Return where `retention` lets the log's first segment be shortened, at most at `upper_offset`.
 
-    Return None if there is no such place, or if the copy would be too large for the bytes that it frees. Raises as
+    Return None if there is no such point, or if the copy would be too large for the bytes that it frees. Raises as
     `find_shortening_point`.
     """
-    cut = _cut_first_segment(log, lambda first: min(_retained_offset(log, first, retention, now_ms), upper_offset))
-    return None if cut is None or cut.kept_bytes > COPIED_PER_FREED_MAX * cut.freed_bytes else cut
+    point = _find_point(log, lambda first: min(_retained_offset(log, first, retention, now_ms), upper_offset))
+    return None if point is None or point.kept_bytes > COPIED_PER_FREED_MAX * point.freed_bytes else point
 
 
-def _cut_first_segment(log: PartitionLog, offset_in: Callable[[Segment], int]) -> ShorteningPoint | None:
+def _find_point(log: PartitionLog, offset_in: Callable[[Segment], int]) -> ShorteningPoint | None:
     if not _is_usable(log) or not len(log.segments) or not log.segments[0].size_bytes:
         return None
     segment = log.segments[0]
     try:
-        return _cut_at(segment, offset_in(segment))
+        return _point_at(segment, offset_in(segment))
     except BrokenBatchError as broken:
         note_damage(log, segment, broken)
         return None
@@ -103,8 +103,8 @@ def _is_usable(log: PartitionLog) -> bool:
     return not log.is_closed and log.damaged_from is None and log.disk.failure is None and not log.is_deleting
 
 
-def _cut_at(segment: Segment, offset: int) -> ShorteningPoint | None:
-    """Return the cut before the batch that holds `offset`, or before the next batch if `offset` is in a hole.
+def _point_at(segment: Segment, offset: int) -> ShorteningPoint | None:
+    """Return the point before the batch that holds `offset`, or before the next batch if `offset` is in a hole.
 
     Return None if no batch of the segment would go, or if no batch would stay.
     """
@@ -159,16 +159,18 @@ class Shortening:
     after such an error.
     """
 
-    def __init__(self, log: PartitionLog, cut: ShorteningPoint) -> None:
-        segment = cut.segment
+    def __init__(self, log: PartitionLog, point: ShorteningPoint) -> None:
+        segment = point.segment
         if segment is log.segments.active:
             log.roll()
             log.sync_again()
         self._log = log
-        self._cut = cut
+        self._point = point
         self._planned = log.generation, log.log_start_offset, log.config
         self._storage = log.disk.storage
-        self._replay = iter(()) if log.producers.is_unused else log.producers.replay_in_steps(log.segments, cut.offset)
+        self._replay = (
+            iter(()) if log.producers.is_unused else log.producers.replay_in_steps(log.segments, point.offset)
+        )
         self._producers: ProducerState | None = None
         self._broken: BrokenBatchError | None = None
         self._file: CleanedFile | None = None
@@ -177,13 +179,13 @@ class Shortening:
 
     @property
     def is_current(self) -> bool:
-        """Whether the cut is still right: the log was not truncated, trimmed or cleaned, and has the same settings."""
+        """Whether the point still holds: the log was not truncated, trimmed or cleaned, and has the same settings."""
         log = self._log
         is_same = self._planned == (log.generation, log.log_start_offset, log.config)
-        return is_same and _is_usable(log) and log.segments.holds([self._cut.segment])
+        return is_same and _is_usable(log) and log.segments.holds([self._point.segment])
 
     def prepare(self) -> bool:
-        """Do one step of rebuilding the producer state at the cut, and return whether to call again.
+        """Do one step of rebuilding the producer state at the shortening point, and return whether to call again.
 
         The state is saved as a snapshot, because the batches that it comes from will be deleted (S13, T1).
         """
@@ -202,7 +204,7 @@ class Shortening:
         except BrokenHeadersError as found:
             note_damage(self._log, found.segment, found.broken)
         except BrokenBatchError as broken:
-            note_damage(self._log, self._cut.segment, broken)
+            note_damage(self._log, self._point.segment, broken)
 
     def copy(self) -> bool:
         """Copy about `STEP_BYTES` more of the part that stays, and return whether to call again."""
@@ -214,49 +216,49 @@ class Shortening:
             return False
 
     def _copy_in_steps(self, path: str, end_offset: int, *, may_have_holes: bool) -> Generator[bool, None, None]:
-        storage, cut, log = self._storage, self._cut, self._log
-        self._check_space(cut.kept_bytes)
+        storage, point, log = self._storage, self._point, self._log
+        self._check_space(point.kept_bytes)
         handle = storage.open_read_only(path)
         try:
-            interval_bytes = cut.segment.index_interval_bytes
-            file = self._file = CleanedFile(storage, log.folder, cut.offset, index_interval_bytes=interval_bytes)
-            start, end, paused_at = cut.freed_bytes, cut.freed_bytes + cut.kept_bytes, 0
+            interval_bytes = point.segment.index_interval_bytes
+            file = self._file = CleanedFile(storage, log.folder, point.offset, index_interval_bytes=interval_bytes)
+            start, end, paused_at = point.freed_bytes, point.freed_bytes + point.kept_bytes, 0
             read_at = partial(storage.pread, handle)
             for _, batch in scan_batches(
-                read_at, start, end, cut.offset, end_offset=end_offset, may_have_holes=may_have_holes
+                read_at, start, end, point.offset, end_offset=end_offset, may_have_holes=may_have_holes
             ):
                 file.append(batch.buffer, batch.last_offset, batch.max_timestamp)
                 if file.size_bytes - paused_at >= STEP_BYTES:
                     paused_at = file.size_bytes
                     yield True
-                    self._check_space(cut.kept_bytes - file.size_bytes)
-            file.finish(modified_ms=cut.segment.modified_ms)
+                    self._check_space(point.kept_bytes - file.size_bytes)
+            file.finish(modified_ms=point.segment.modified_ms)
             self._is_copied = True
         finally:
             storage.close(handle)
 
     def _check_space(self, size_bytes: int) -> None:
-        free_bytes, left_bytes = self._storage.free_bytes(self._log.folder), _left_bytes(self._cut.segment)
+        free_bytes, left_bytes = self._storage.free_bytes(self._log.folder), _left_bytes(self._point.segment)
         if free_bytes - size_bytes < left_bytes:
             raise storage_refusal(f"{free_bytes} bytes are free, and a copy of {size_bytes} must leave {left_bytes}")
 
     def replace(self) -> bool:
         """Put the copy in the segment's place. Return False if the log has changed or is damaged (S18)."""
-        log, cut = self._log, self._cut
+        log, point = self._log, self._point
         if self._broken is not None and self.is_current:
-            note_damage(log, cut.segment, self._broken)
+            note_damage(log, point.segment, self._broken)
         if not self._is_copied or not self.is_current:
             return False
-        aborts = find_aborts(log, cut.offset, cut.segment.next_offset)
+        aborts = find_aborts(log, point.offset, point.segment.next_offset)
         if not self.is_current:
             return False  # the search for aborts has found damage
         if self._producers is not None:
-            log.producers.add_snapshot(cut.offset, self._producers)
-        log.delete_records_before(cut.offset)
+            log.producers.add_snapshot(point.offset, self._producers)
+        log.delete_records_before(point.offset)
         log.disk.write_checkpoints(must_succeed=True)
-        rest = rest_path(log.folder, cut.segment.base_offset, cut.offset)
+        rest = rest_path(log.folder, point.segment.base_offset, point.offset)
         try:
-            self._storage.rename(stem(log.folder, cut.offset) + LOG_SUFFIX + CLEANED_SUFFIX, rest)
+            self._storage.rename(stem(log.folder, point.offset) + LOG_SUFFIX + CLEANED_SUFFIX, rest)
         except FileNotFoundError:
             # Recovery deletes leftover `.cleaned` files in the background, and has deleted this copy as one of them.
             return False
@@ -267,15 +269,15 @@ class Shortening:
         return True
 
     def _swap(self, path: str, aborts: list[Abort]) -> None:
-        log, old = self._log, self._cut.segment
+        log, old = self._log, self._point.segment
         log.forget_unsynced([old])
         discard_segments(log.disk, [old])
-        rename_to_final(self._storage, log.folder, path, self._cut.offset)
+        rename_to_final(self._storage, log.folder, path, self._point.offset)
         rest = Segment(
             log.disk,
             log.folder,
-            self._cut.offset,
-            size_bytes=self._cut.kept_bytes,
+            self._point.offset,
+            size_bytes=self._point.kept_bytes,
             next_offset=old.next_offset,
             config=log.config,
             may_have_holes=old.may_have_holes,

@@ -40,8 +40,8 @@ def retained_offset(log: PartitionLog, retention: Retention, now_ms: int, *, upp
     offset = log.log_start_offset
     if count := segments_beyond(log, retention, now_ms, upper_offset=upper_offset):
         return max(offset, log.segments[count - 1].next_offset)
-    cut = find_expired_point(log, retention, now_ms, upper_offset=upper_offset) if is_full else None
-    return offset if cut is None else max(offset, cut.offset)
+    point = find_expired_point(log, retention, now_ms, upper_offset=upper_offset) if is_full else None
+    return offset if point is None else max(offset, point.offset)
 
 
 def newest_ms_below(log: PartitionLog, offset: int) -> int:

@@ -54,9 +54,9 @@ def list_runs(storage: Storage, directory: str) -> list[Run]:
     """Return the runs of a log directory."""
     return [
         Run(name, folder, f"{folder}/{file}")
-        for place in folders_in(storage, f"{directory}/{UNPLACED}")
-        for folder in folders_in(storage, place)
-        if (name := read_partition_name(storage, place, folder.rpartition("/")[2])) is not None
+        for parent in folders_in(storage, f"{directory}/{UNPLACED}")
+        for folder in folders_in(storage, parent)
+        if (name := read_partition_name(storage, parent, folder.rpartition("/")[2])) is not None
         for file in filter(is_segment_name, storage.list_directory(folder))
     ]
 
@@ -78,7 +78,7 @@ def is_in_log(storage: Storage, run: Run, log: PartitionLog) -> bool:
 
 
 def set_run_aside(storage: Storage, directory: str, run: Run, *, place: str, topic_name: str) -> str:
-    """Move a run durably into `place` (see `set_aside.py`) under its topic's name, and return its new folder."""
+    """Move a run durably into `place` (see `set_aside.py`) under its topic's name; return its new folder."""
     name = run.name._replace(topic_name=topic_name)
     write_metadata(storage, run.folder, name)
     folder = free_path(storage, directory, place, folder_name(*name))
@@ -98,7 +98,7 @@ def delete_run(storage: Storage, run: Run) -> None:
 
 
 def _remove_if_empty(storage: Storage, run: Run) -> None:
-    place = parent_directory(run.folder)
-    for folder in (place, parent_directory(place)):
+    parent = parent_directory(run.folder)
+    for folder in (parent, parent_directory(parent)):
         if not storage.list_directory(folder):
             storage.remove_directory(folder)

@@ -270,7 +270,7 @@ class _Planner:
         if self._brokers[donor].location.rack != self._brokers[receiver].location.rack:
             drafts = [draft for draft in drafts if donor not in draft.rack_reads]
         for neighbours in self._neighbours:
-            # The spread stays if the partition is new to the receiver's place, or keeps a replica in the donor's.
+            # The spread stays if the partition is new to the receiver's location, or keeps a replica in the donor's.
             there, here = neighbours[receiver] - {donor}, neighbours[donor] - {donor}
             if there and receiver not in here:
                 drafts = [one for one in drafts if there.isdisjoint(one.replicas) or not here.isdisjoint(one.replicas)]

@@ -289,7 +289,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     """The controller's summary of all brokers' reports."""
 
     cut_links: Links = ()
-    """Pairs of running nodes that do not reach each other, the smaller id first."""
+    """The blocked links: pairs of running nodes that do not reach each other, the smaller id first."""
     hanging: Brokers = ()
     """Brokers that are connected to the controller, but have sent no heartbeat for a session timeout.
 
@@ -368,13 +368,13 @@ def troubles_of(
     """Summarize the brokers' reports for the whole cluster.
 
     `reports` has the last report of each broker with a session, and `silent` are the brokers without a session. To find
-    cut links, a broker counts as running only if some peer link to it is up. Its session would not show that, because
-    the session of a broker that has just stopped is still alive.
+    blocked links, a broker counts as running only if some peer link to it is up. Its session would not show that,
+    because the session of a broker that has just stopped is still alive.
     """
     linked = reports.get(controller_id, NO_REPORT).linked
     current = {by: report for by, report in reports.items() if by == controller_id or by in linked}
     running = {controller_id}.union(*(report.linked for report in current.values()))
-    cut = {
+    blocked = {
         (min(by, other), max(by, other))
         for by, report in current.items()
         for other in report.unreached
@@ -395,7 +395,7 @@ def troubles_of(
     return structs.replace(
         impairments,
         unreached_ports=tuple(ports) or UNSET,
-        cut_links=tuple(sorted(cut)[:NAMED_MAX]),
+        cut_links=tuple(sorted(blocked)[:NAMED_MAX]),
         hanging=tuple(sorted({*silent} & {*linked})[:NAMED_MAX]),
         overwhelmed=tuple(sorted(overwhelmed)[:NAMED_MAX]),
         queues=tuple(one for by in sorted(reports) for one in reports[by].queues or ())[:QUEUES_NAMED_MAX] or UNSET,

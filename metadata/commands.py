@@ -205,7 +205,7 @@ class ChangePartitions(_Command, frozen=True, kw_only=True):
     given and any partition changes, it becomes the cluster's throttle.
 
     `automatic` gives the cause if the cluster itself starts or cancels these moves (from metadata version 4 on).
-    `is_cut` says that the logs of these partitions have become shorter (G4, from metadata version 5 on).
+    `is_cut` marks a log loss: the logs of these partitions have become shorter (G4, from metadata version 5 on).
     """
 
     cause: Annotated[str, Meta(max_length=128)]

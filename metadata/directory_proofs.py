@@ -1,4 +1,4 @@
-"""What a log directory can prove about its place in the cluster's history, and the verdict on that proof (pure, S22).
+"""What a log directory can prove about its position in the cluster's history, and the verdict on the proof (pure, S22).
 
 A log directory keeps its id when it is put back from a backup, and so does the metadata. So each directory stores a
 *proof*: the registrations that it took part in, and the position of the last metadata that its broker has seen.

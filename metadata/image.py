@@ -210,16 +210,16 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     automatic_moves: Mapping[bounds.CountField, MoveCause] | UnsetType = UNSET
     """By partition, why the cluster itself has begun the partition's reassignment (from metadata version 4 on)."""
     cut_epochs: Mapping[bounds.CountField, tuple[bounds.EpochField, ...]] | UnsetType = UNSET
-    """By partition, the leader epochs before which its log may have lost committed records, oldest first.
+    """By partition, its log losses: the leader epochs before which it may have lost committed records, oldest first.
 
     From metadata version 5 on; `metadata/applying/log_loss_entries.py` says which events count (G4).
     """
 
     forks: Mapping[bounds.CountField, tuple[tuple[bounds.EpochField, bounds.LogIndexField], ...]] | UnsetType = UNSET
-    """By partition, the cuts at which a take-over has replaced records by the store's records, oldest first.
+    """By partition, the log losses at which a take-over has replaced records by the store's records, oldest first.
 
-    Each entry is the first leader epoch after the cut, and the first offset whose record was replaced. The log does not
-    show that offset, because it starts again at the store's end. From metadata version 5 on.
+    Each entry is the first leader epoch after the loss, and the first offset whose record was replaced. The log does
+    not show that offset, because it starts again at the store's end. From metadata version 5 on.
     """
 
     usual_min_in_sync: bounds.ConfigValueField | UnsetType = UNSET
@@ -260,7 +260,7 @@ class Topic(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         `offset` is a reader's position from that leader epoch. It stays the same if no record below it was replaced.
         """
         forks = () if isinstance(self.forks, UnsetType) else self.forks.get(partition, ())
-        return min([offset, *(fork_offset for cut_epoch, fork_offset in forks if cut_epoch > leader_epoch)])
+        return min([offset, *(fork_offset for loss_epoch, fork_offset in forks if loss_epoch > leader_epoch)])
 
     def unclean_epoch(self, partition: int) -> int:
         """Return the leader epoch of the partition's last unclean election after a recovery, or -1 if it had none."""

@@ -291,5 +291,5 @@ def _improve(draft: _Draft, leads: Counter[int], brokers: Sequence[int]) -> None
     if leader == before[0] and {*draft.replicas} == {*before}:
         draft.replicas = [*before]  # the order of followers alone is worth no change
         return
-    place = brokers.index(leader)
-    draft.replicas.sort(key=lambda replica: (brokers.index(replica) - place) % len(brokers))
+    leader_position = brokers.index(leader)
+    draft.replicas.sort(key=lambda replica: (brokers.index(replica) - leader_position) % len(brokers))

@@ -217,7 +217,7 @@ class LostReplicasRequest(_Request, frozen=True, kw_only=True):
       is the partition's only replica.
     - `MISSING`: the replica's directory is gone or offline. The replica stops being in sync or eligible.
     - `SHORTENED`, from metadata version 5 on: the log may end earlier than before the broker's start. The replica stays
-      in sync or eligible, and the partition gets a cut if this replica may lead next (G4).
+      in sync or eligible, and a log loss is noted for the partition if this replica may lead next (G4).
     """
 
     broker_id: bounds.BrokerIdField

@@ -128,7 +128,7 @@ class Frames:
         if lent is None:
             return self.receive(buffers.shared[:count])
         self._end += count
-        frames, self._start, size_bytes = self._cut(lent, self._start, self._end)
+        frames, self._start, size_bytes = self._split(lent, self._start, self._end)
         rest_bytes = self._end - self._start
         # The connection holds on to the lent buffer only while a large frame that fits into it is arriving.
         if rest_bytes < LENGTH_BYTES or size_bytes < KEPT_BYTES_MIN or self._start + size_bytes > len(lent):
@@ -147,7 +147,7 @@ class Frames:
         assert self._lent is None, "call received after space"
         self._received += data
         received = self._received
-        frames, start, _ = self._cut(received, 0, len(received))
+        frames, start, _ = self._split(received, 0, len(received))
         if frames:
             self._received = received[start:]  # a copy: the frames are views of the old buffer
             if self._buffers is not None and len(received) >= KEPT_BYTES_MIN:
@@ -163,8 +163,8 @@ class Frames:
         self._start = self._end = 0
         self.pending_bytes = len(self._received)
 
-    def _cut(self, buffer: bytearray, start: int, end: int) -> tuple[list[memoryview], int, int]:
-        """Cut the complete frames out of `buffer[start:end]`, as views.
+    def _split(self, buffer: bytearray, start: int, end: int) -> tuple[list[memoryview], int, int]:
+        """Split `buffer[start:end]` into its complete frames, as views.
 
         Return these frames, the position of the next frame, and the size of that frame with its length prefix. The size
         is 0 if the prefix is incomplete.

@@ -4,7 +4,7 @@ A `RecordBatch` is a view of a buffer, not a copy. Its attributes are read from 
 not change them. Brokers parse the records in a batch only where they need them, as for HTTP and compaction.
 
 An invalid batch raises RefusedError. A partial batch at the end of a buffer is an error if a producer has sent it. For
-a reader it is no error, because a fetch may cut off the last batch.
+a reader it is no error, because a fetch may truncate the last batch.
 
 The CRC does not cover `base_offset` and `partition_leader_epoch`, so a leader can stamp them in place (KIP-98).
 """

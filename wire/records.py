@@ -59,7 +59,7 @@ RUN_HEADERS_MAX: Final = 1 << 15
 A record's headers can't be parsed in steps, and a compressed batch of a few KiB can hold millions of headers.
 """
 WHOLE_BYTES_MAX: Final = 2 * RUN_HEADERS_MAX
-"""The most bytes of records that are parsed in one step without being cut into runs.
+"""The most bytes of records that are parsed in one step without being split into runs.
 
 More could take too long, because a header may have only two bytes.
 """
@@ -213,7 +213,7 @@ def parse_records(
 
 
 def record_runs(data: bytes, *, count: int, skipped: int) -> Iterator[tuple[bytes, int]]:
-    """Cut `count` encoded records into runs of about `RUN_BYTES`, and yield each run with its number of records.
+    """Split `count` encoded records into runs of about `RUN_BYTES`, and yield each run with its number of records.
 
     The caller parses each run with `parse_records`. A run is left out if all its offset deltas are below `skipped`. The
     last run has all remaining bytes, even malformed ones, so that `parse_records` reports them. For a record with too

@@ -54,7 +54,7 @@ class LogFollower:
         self._chunks_index = 0
         self._must_fetch_snapshot = False
         self._last_command = (0, 0)
-        self._turn = core.config.node_id  # so that observers start with different voters
+        self._rotation = core.config.node_id  # so that observers start with different voters
         self._avoid_until_s: dict[int, float] = {}
         self._leader_seen_at_s = 0.0
         self.task = Tasks(reports.failed).start(self._follow(), "log follower")
@@ -80,8 +80,8 @@ class LogFollower:
         if self.leader_id in answering:
             return self.leader_id
         candidates = answering or linked
-        self._turn += 1
-        return candidates[self._turn % len(candidates)] if candidates else None
+        self._rotation += 1
+        return candidates[self._rotation % len(candidates)] if candidates else None
 
     async def _ask(self, voter_id: int) -> bool:
         """Fetch from a voter once, and apply the answer. Return False if the next fetch should wait."""

@@ -3,7 +3,7 @@
 The file has a header and frames. Each `sync` writes one frame: the entries from `first_index` on, which replace earlier
 entries with these indexes, and the commit index. The next frame is written after the sync has returned, so a valid
 frame proves that all frames before it were synced. An invalid frame before a valid one is damage, and the voter does
-not start. An invalid frame at the end was torn by a crash and never acknowledged; it is cut off.
+not start. An invalid frame at the end was torn by a crash and never acknowledged; recovery truncates it.
 
 Invariants: the log is contiguous and never empty; its first entry is covered by the snapshot, or is the empty entry 1;
 `durable_index` is the last entry known to be on disk (S16); the file is replaced atomically, never rewritten in place.
@@ -93,7 +93,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # pysyncobj has no type hi
     """The Raft log in memory and on disk, as a pysyncobj Journal. New entries are durable only after `sync`."""
 
     def __init__(self, disk: Disk, term_and_vote: TermAndVote) -> None:
-        """Read the file and cut off a torn tail; raises DamagedError for any other damage."""
+        """Read the file and truncate a torn tail; raises DamagedError for any other damage."""
         self._disk = disk
         self._term_and_vote = term_and_vote
         self._entries: list[Entry] = []

@@ -133,7 +133,7 @@ class PeerConnection(asyncio.Protocol):
         self._transport.write(frame)
         if self.queued_bytes > MAX_QUEUED_BYTES:
             _log.warning("peer connection closed: peer reads too slowly", peer=self.address, queued=self.queued_bytes)
-            # Close in the next turn, because `close` calls the owner, which may be in the middle of a change.
+            # Close in the next loop iteration, because `close` calls the owner, which may be in the middle of a change.
             asyncio.get_running_loop().call_soon(self.close)
 
     def close(self) -> None:

@@ -271,12 +271,12 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
     async def _keep_connected(self, node_id: int) -> None:
         """Dial a node whenever it has no link, trying its addresses in turn, until this task is cancelled."""
         loop, backoff = asyncio.get_running_loop(), Backoff(FIRST_RETRY_S, LAST_RETRY_S)
-        turns = itertools.count()
+        attempts = itertools.count()
         if self._config.node_id < node_id:
             await asyncio.sleep(SECOND_DIAL_AT_START_S)
         while True:
             begun_s, addresses = loop.time(), self._addresses.to_dial(node_id)
-            address = addresses[next(turns) % len(addresses)]
+            address = addresses[next(attempts) % len(addresses)]
             connection = self._connections.get(node_id) or await self._dial(node_id, *address)
             if connection is not None:
                 await asyncio.shield(connection.finished)
@@ -284,7 +284,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj carries no ty
                 # Back off if the link did not last: two processes with one node id replace each other's links.
                 if loop.time() - begun_s > SETTLED_S:
                     backoff.reset()
-                turns = itertools.count()
+                attempts = itertools.count()
                 await asyncio.sleep(0 if self._config.node_id > node_id else SECOND_DIAL_S)
             elif node_id not in self._connections:
                 self._note_unreached(node_id, address, connection)

@@ -59,7 +59,7 @@ if TYPE_CHECKING:
 STEP_BYTES: Final = 512 << 10
 """The bytes that one step of a cleaning reads and writes. The caller throttles the cleaner between steps."""
 MERGED_SEGMENTS_MAX: Final = 64
-"""The most segments that one cleaning merges into one, because the node's loop renames all their files in one turn."""
+"""The most segments that one cleaning merges into one, because one iteration of the loop renames all their files."""
 HORIZON_MAX_MS: Final = 1 << 53
 """The latest delete horizon that is written (the year 287396), however large `delete.retention.ms` is."""
 

@@ -38,7 +38,7 @@ class CheckpointError(ValueError):
 
 
 class RecoveryPoint(NamedTuple):
-    """The point up to which a log is synced, as an offset and as a place in a file.
+    """The point up to which a log is synced, as an offset and as a position in a file.
 
     Everything below `offset` is synced. The synced bytes end at `position` in the segment that begins at
     `segment_base_offset`.

@@ -13,7 +13,7 @@ from wire.identifiers import uuid_from_text, uuid_to_text
 
 METADATA_FILE: Final = "partition.metadata"
 NAME_BYTES_MAX: Final = 255
-CUT_MARK: Final = "~"
+SHORTENED_MARK: Final = "~"
 
 
 class PartitionName(NamedTuple):
@@ -27,7 +27,7 @@ def folder_name(topic_id: UUID, topic_name: str, partition: int) -> str:
     assert partition >= 0
     suffix = f"-{partition}.{uuid_to_text(topic_id)}"
     if len(topic_name.encode()) + len(suffix) > NAME_BYTES_MAX:
-        topic_name = topic_name[: NAME_BYTES_MAX - len(suffix) - len(CUT_MARK)] + CUT_MARK
+        topic_name = topic_name[: NAME_BYTES_MAX - len(suffix) - len(SHORTENED_MARK)] + SHORTENED_MARK
     return topic_name + suffix
 
 
@@ -50,7 +50,7 @@ def read_partition_name(storage: Storage, directory: str, folder: str) -> Partit
     is returned if that file can't be read.
     """
     name = parse_folder_name(folder)
-    if name is None or not name.topic_name.endswith(CUT_MARK):
+    if name is None or not name.topic_name.endswith(SHORTENED_MARK):
         return name
     try:
         text = read_whole_file(storage, f"{directory}/{folder}/{METADATA_FILE}").decode()

@@ -1,7 +1,7 @@
 """The file `registration`, in which a log directory stores its proof of how recent it is (S22).
 
 The content has a few hundred bytes, and the broker replaces it often. The file has two slots of one sector each, which
-are overwritten in turns. So a write needs no new space and no rename, and a torn write leaves the other slot intact. A
+are overwritten in turn. So a write needs no new space and no rename, and a torn write leaves the other slot intact. A
 slot has a CRC, a sequence number, the length of the content and the content.
 """
 
@@ -50,7 +50,7 @@ class ProofFile:
         return content
 
     def write(self, content: bytes) -> None:
-        """Replace the content. It survives a crash of the process at once, but a power cut only after a sync."""
+        """Replace the content. It survives a crash of the process at once, but a power failure only after a sync."""
         assert len(content) <= CONTENT_BYTES_MAX, len(content)
         sequence = self._sequence + 1
         checked = (_HEADER.pack(sequence, len(content)) + content).ljust(SLOT_BYTES - _CRC.size, b"\0")

@@ -26,14 +26,14 @@ LEFT_FREE_BYTES: Final = 16 << 20
 """The free space that the copy of a tail must leave. The copy may use the rest of the disk's reserve."""
 
 
-def make_tail_folder(log: LogState, place: str) -> str:
-    """Create a partition folder in `place` for the records that a truncation removes, durably, and return its path.
+def make_tail_folder(log: LogState, destination: str) -> str:
+    """Create a partition folder in `destination` for the records that a truncation removes, durably; return its path.
 
     Raise KAFKA_STORAGE_ERROR if space or descriptors are lacking, and OSError for any other failure.
     """
     storage = log.disk.storage
     try:
-        folder = free_path(storage, log.disk.path, place, log.folder.rpartition("/")[2])
+        folder = free_path(storage, log.disk.path, destination, log.folder.rpartition("/")[2])
         storage.make_directory(folder)
         write_metadata(storage, folder, PartitionName(log.topic_id, log.topic_name, log.partition))
         storage.fsync_directory(parent_directory(folder))
@@ -42,8 +42,8 @@ def make_tail_folder(log: LogState, place: str) -> str:
     return folder
 
 
-def copy_tail(log: LogState, place: str, segment: Segment, *, position: int, offset: int) -> str:
-    """Copy the segment from `position` on into a new folder in `place`, and return the folder's path.
+def copy_tail(log: LogState, destination: str, segment: Segment, *, position: int, offset: int) -> str:
+    """Copy the segment from `position` on into a new folder in `destination`, and return the folder's path.
 
     `offset` is the first offset of the copy. Raise KAFKA_STORAGE_ERROR if space or descriptors are lacking, and OSError
     for any other failure. The log itself is never changed.
@@ -54,7 +54,7 @@ def copy_tail(log: LogState, place: str, segment: Segment, *, position: int, off
             f"log directory {log.disk.path} has no space to keep the {size_bytes} bytes that must be cut from "
             f"{log.name}: free space"
         )
-    folder = make_tail_folder(log, place)
+    folder = make_tail_folder(log, destination)
     path = f"{folder}/{offset:020d}{LOG_SUFFIX}"
     try:
         if size_bytes:

@@ -353,7 +353,7 @@ def newest_timestamp(log: LogState, *, cached_only: bool) -> int:
 def _timed_segments(log: LogState, *, cached_only: bool) -> Iterator[Segment]:
     """Yield the log's segments, each with its greatest timestamp loaded.
 
-    Loading thousands of segments takes too long for one turn of the loop even from the page cache. So `cached_only`
+    Loading thousands of segments takes too long for one loop iteration even from the page cache. So `cached_only`
     raises NotCachedError after `LOADS_MAX` of them, and the caller should then use `load_next_timestamp`.
     """
     loads = 0

@@ -181,13 +181,13 @@ class LogState:
 
     @property
     def safe_point(self) -> RecoveryPoint:
-        """The point below which all records survive a power cut, in the segments or in the redo log."""
+        """The point below which all records survive a power failure, in the segments or in the redo log."""
         synced, redone = self.recovery_point, self.redone_point
         return redone if redone.offset > synced.offset else synced
 
     @property
     def is_safe(self) -> bool:
-        """Whether all records of the log survive a power cut."""
+        """Whether all records of the log survive a power failure."""
         return self.safe_point.offset >= self.log_end_offset
 
     @property

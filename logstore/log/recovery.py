@@ -135,7 +135,7 @@ class Recovery:
         """Delete the segments below the stored start, which a crash during retention or a trim has left (S28).
 
         The snapshot of their producers is durable, because a checkpoint writes snapshots before starts. The
-        exception is a segment that was cut back to the start and then closed after the last checkpoint. That segment
+        exception is a segment that was truncated to the start and then closed after the last checkpoint. That segment
         stays until retention has written a snapshot, because only its batches name the producers (S13).
         """
         count = sum(following.base_offset <= log_start_offset for following in self.segments[1:])
@@ -214,7 +214,7 @@ class Recovery:
                 if (
                     segment.base_offset > offset
                     and not self._may_have_holes
-                    and self._cut_early_end(index - 1, offset, segment.base_offset)
+                    and self._handle_early_end(index - 1, offset, segment.base_offset)
                 ):
                     break
                 offset = max(offset, segment.base_offset)
@@ -274,7 +274,7 @@ class Recovery:
                 except BrokenBatchError:
                     found = next_intact(segment.read_at, position, segment.size_bytes, offset)
                     if found is None and self._is_torn_tail(index, offset):
-                        self._cut_tail(index, position, offset)
+                        self._truncate_tail(index, position, offset)
                         return offset
                     end_position, next_offset = found or (segment.size_bytes, next_base or offset)
                     add_gaps([segment], [Gap(segment.base_offset, position, end_position, offset, next_offset)])
@@ -294,7 +294,7 @@ class Recovery:
         return self.segments[index + 1].base_offset if index + 1 < len(self.segments) else None
 
     def _is_torn_tail(self, index: int, offset: int) -> bool:
-        """Return whether a fault at `offset` in the segment `index` is a torn write, which recovery may cut off (S18).
+        """Return whether a fault at `offset` in the segment `index` is a torn write, which may be truncated (S18).
 
         The caller has found no intact batch after the fault in that segment. The fault must also be at or beyond the
         recovery point, and no later segment may have an intact batch.
@@ -306,14 +306,14 @@ class Recovery:
             for segment in self.segments[index + 1 :]
         )
 
-    def _cut_tail(self, index: int, position: int, offset: int) -> None:
+    def _truncate_tail(self, index: int, position: int, offset: int) -> None:
         later = self.segments[index + 1 :]
         segment = self.segments[index]
         discard_segments(self._disk, reversed(later))
         del self.segments[index + 1 :]
         segment.truncate_at(position, offset)
 
-    def _cut_early_end(self, index: int, offset: int, next_base: int) -> bool:
+    def _handle_early_end(self, index: int, offset: int, next_base: int) -> bool:
         """Handle a segment that ends at `offset`, although the next segment begins only at `next_base`.
 
         If that is a torn write, delete the later segments and return True. Otherwise record the missing offsets as a
@@ -321,7 +321,7 @@ class Recovery:
         """
         segment = self.segments[index]
         if self._is_torn_tail(index, offset):
-            self._cut_tail(index, segment.size_bytes, offset)
+            self._truncate_tail(index, segment.size_bytes, offset)
             return True
         add_gaps([segment], [Gap(segment.base_offset, segment.size_bytes, segment.size_bytes, offset, next_base)])
         return False

@@ -47,7 +47,7 @@ def segments_beyond(log: LogState, retention: Retention, now_ms: int, *, upper_o
 
 
 def _walk_beyond(log: LogState, retention: Retention, now_ms: int, upper_offset: int) -> Iterator[None]:
-    """Yield once for each segment that `segments_beyond` counts. The first look at a segment's age reads its files."""
+    """Yield once for each segment that `segments_beyond` counts. The first check of a segment's age reads its files."""
     age_ms, size_bytes = retention
     excess_bytes = log.size_bytes - size_bytes if size_bytes >= 0 else -1
     for segment in log.segments:

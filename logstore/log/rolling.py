@@ -3,8 +3,8 @@
 A segment is full when it reaches its size, its age by the records' timestamps, the size of its index, or 2^31 offsets,
 as in Kafka's LogSegment.shouldRoll.
 
-The old segment is synced before the new segment gets a byte. Otherwise a power cut could tear the old segment and keep
-the new one, which recovery would take for damage (S18) although no acknowledged record was lost.
+The old segment is synced before the new segment gets a byte. Otherwise a power failure could tear the old segment and
+keep the new one, which recovery would take for damage (S18) although no acknowledged record was lost.
 """
 
 from __future__ import annotations

@@ -29,21 +29,21 @@ if TYPE_CHECKING:
     from logstore.segments.segment import Segment
 
 
-def truncate_to(log: LogState, offset: int, place: str | None) -> None:
+def truncate_to(log: LogState, offset: int, destination: str | None) -> None:
     """Remove everything from `offset` on, durably. If `offset` is in the middle of a batch, the whole batch goes.
 
-    The removed records are kept in `place` (see `set_aside.py`), or deleted if `place` is None. If `offset` is below
-    the end of the log's basis, the rest lacks records, so a replica must empty the log instead (S25).
+    The removed records are kept in `destination` (see `set_aside.py`), or deleted if it is None. If `offset` is
+    below the end of the log's basis, the rest lacks records, so a replica must empty the log instead (S25).
     """
     if offset >= log.log_end_offset:
         return
     if offset <= log.log_start_offset:
-        truncate_fully_and_start_at(log, offset, place)
+        truncate_fully_and_start_at(log, offset, destination)
         return
     segment = next(iter(log.segments.from_offset(offset)))
     head = _locate(log, segment, offset)
     if head is not None and head.base_offset < log.log_start_offset:
-        truncate_fully_and_start_at(log, log.log_start_offset, place)
+        truncate_fully_and_start_at(log, log.log_start_offset, destination)
         return
     position, end_offset = (segment.size_bytes if head is None else head.position), offset
     if head is not None and head.base_offset < offset:
@@ -53,7 +53,9 @@ def truncate_to(log: LogState, offset: int, place: str | None) -> None:
             position, end_offset = gap.position, gap.offset
     log.finish_deletion()
     log.disk.void_redo(log.key)
-    kept_in = None if place is None else copy_tail(log, place, segment, position=position, offset=end_offset)
+    kept_in = (
+        None if destination is None else copy_tail(log, destination, segment, position=position, offset=end_offset)
+    )
     _sync_names(log)
     log.compaction.clean_end_offset = min(log.compaction.clean_end_offset, end_offset)
     _lower_recovery_point(log, RecoveryPoint(end_offset, segment.base_offset, position))
@@ -75,15 +77,15 @@ def _locate(log: LogState, segment: Segment, offset: int) -> BatchHead | None:
             note_damage(log, segment, broken)
 
 
-def truncate_fully_and_start_at(log: LogState, offset: int, place: str | None) -> str | None:
+def truncate_fully_and_start_at(log: LogState, offset: int, destination: str | None) -> str | None:
     """Remove all records durably, and let the empty log continue at `offset`.
 
-    The records are kept in `place` (see `set_aside.py`), or deleted if `place` is None. Return the folder that keeps
-    them, or None if nothing is kept.
+    The records are kept in `destination` (see `set_aside.py`), or deleted if it is None. Return the folder that
+    keeps them, or None if nothing is kept.
     """
     log.finish_deletion()
     log.disk.void_redo(log.key)
-    kept_in = None if place is None or not log.size_bytes else make_tail_folder(log, place)
+    kept_in = None if destination is None or not log.size_bytes else make_tail_folder(log, destination)
     first = log.segments[0].base_offset if len(log.segments) else log.log_start_offset
     _sync_names(log)
     if log.compaction.basis.end_offset and log.compaction.stored_basis is None:

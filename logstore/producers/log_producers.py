@@ -47,7 +47,7 @@ SNAPSHOT_ENTRIES_PER_BATCH: Final = 32
 SNAPSHOTS_KEPT: Final = 2
 """How many of the newest snapshots up to the synced end are kept, besides the snapshots at segment starts.
 
-Snapshots beyond the synced end do not count, because a power cut may take their batches and so make them useless.
+Snapshots beyond the synced end do not count, because a power failure may take their batches and so make them useless.
 """
 NOTHING: Final[Mapping[int, ProducerSnapshot]] = MappingProxyType({})
 """An empty mapping of snapshots, which the many logs that have no snapshot to write share in order to save memory."""
@@ -214,8 +214,8 @@ class LogProducers:
             # This is the first producer of a log whose first segments are deleted. Without a snapshot, a restart would
             # have to assume that those segments had producers, and would accept any sequence from unknown producers.
             self.take_snapshot(segments, placed[0].base_offset)
-        for batch, place in zip(batches, placed, strict=True):
-            base_offset, last_offset, timestamp_ms = place.base_offset, place.last_offset, place.max_timestamp_ms
+        for batch, in_log in zip(batches, placed, strict=True):
+            base_offset, last_offset, timestamp_ms = in_log.base_offset, in_log.last_offset, in_log.max_timestamp_ms
             if batch.producer_id >= 0:
                 abort = note_batch(
                     state, batch, base_offset, last_offset, timestamp_ms, now_ms=now_ms, is_young=is_young
@@ -296,10 +296,10 @@ class LogProducers:
         if self._snapshots and self._snapshots[-1] > log_end_offset:
             remove_snapshots_beyond(self._disk.storage, self._folder, log_end_offset)
             self._snapshots = tuple(known for known in self._snapshots if known <= log_end_offset)
-        # The checkpointed `end_offset` may include batches that were lost in a power cut.
+        # The checkpointed `end_offset` may include batches that were lost in a power failure.
         self.truncate_to(log_end_offset)
 
-    # ---- cutting
+    # ---- truncation
 
     def discard_snapshots(self, offset: int) -> None:
         """Durably delete the snapshots beyond `offset`. Call this before the log is truncated there. Raises OSError."""

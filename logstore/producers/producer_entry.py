@@ -1,7 +1,7 @@
 """What a log remembers of one producer, packed into the same bytes that a snapshot file has for that producer.
 
 Packed entries take half the memory of objects, and the garbage collector does not visit them. Writing a snapshot only
-joins them, and loading a snapshot only cuts them apart, so both are quick enough for the node's loop.
+joins them, and loading a snapshot only splits them apart, so both are quick enough for the node's loop.
 
 An entry consists of a head, the batches, oldest first, and the coordinators' writes if there were any.
 """

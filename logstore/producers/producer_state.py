@@ -187,7 +187,7 @@ class ProducerState:
     # ---- before an append
 
     def check(self, batches: Sequence[RecordBatch]) -> list[ProducedBatch] | None:
-        """Return None if `batches` may be appended, or their places in the log if all of them are duplicates.
+        """Return None if `batches` may be appended, or their offsets in the log if all of them are duplicates.
 
         Otherwise raise a RefusedError, and nothing may be written:
         - OUT_OF_ORDER_SEQUENCE_NUMBER if sequences are missing, or if duplicates come together with new batches.
@@ -349,7 +349,7 @@ class ProducerState:
         return duplicates
 
     def _duplicate(self, batch: RecordBatch, known: ProducerEntry | None) -> ProducedBatch | None:
-        """Return the place of `batch` in the log if it is a duplicate, or None if it may be appended.
+        """Return the offsets of `batch` in the log if it is a duplicate, or None if it may be appended.
 
         `known` is the entry of its producer. Raise the errors that `check` describes for a wrong sequence or epoch.
         """

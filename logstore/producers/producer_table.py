@@ -31,7 +31,7 @@ This bounds the time for copying, writing and loading a snapshot. It is above `Y
 is young at the leader survives a restart or a reassignment, even if the next leader admits as many again.
 """
 OVERHEAD_BYTES: Final = 200
-"""The memory of an entry besides its packed bytes: the object's header, the id, and its places in the dictionaries."""
+"""The memory of an entry besides its packed bytes: the object's header, the id, and its slots in the dictionaries."""
 NEVER: Final = 2**62
 NO_TIME: Final = -1
 
@@ -201,7 +201,7 @@ class ProducerTable:
         return len(producer_ids)
 
     def compact(self) -> int:
-        """Copy the dictionaries if most of their places are unused, because a deletion frees no place in Python.
+        """Copy the dictionaries if most of their slots are unused, because a deletion frees no slot in Python.
 
         Return the number of entries that were copied.
         """

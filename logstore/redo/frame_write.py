@@ -51,7 +51,7 @@ class FrameWrite:
     def is_given_up(self) -> bool:
         """Whether the write has stopped for lack of descriptors or space. That is no failure of the disk.
 
-        Space can be lacking although the file does not grow, on a file system that writes each change to a new place.
+        Space can be lacking although the file does not grow, on a file system that writes each change to a new block.
         """
         return self.error is not None and self.error.errno in TRANSIENT_ERRORS
 

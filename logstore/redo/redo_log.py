@@ -65,7 +65,7 @@ class RedoLog:
         self._has_stray_frame = False
         """Whether a write was given up. The next frame must overwrite it, since it has the same sequence number.
 
-        So no entries are written until an empty frame or a void, which have one block, has taken its place.
+        So no entries are written until an empty frame or a void, which have one block, has overwritten it.
         """
         self._last_entry_sequence = NO_FRAME
         self._needs_successor = False
@@ -279,7 +279,7 @@ class RedoLog:
         self._flusher.apply_results(results)
 
     def _finish_writing(self) -> None:
-        """Block until no frame is being written. Its logs acknowledge their records in a later turn of the loop."""
+        """Block until no frame is being written. Its logs acknowledge their records in a later loop iteration."""
         write = self._writing
         if write is None:
             return
@@ -350,7 +350,7 @@ class RedoLog:
         """Drop the requests and the hold of a log that is closed because its folder is being deleted or moved.
 
         The entries need no void, because a replay creates no folder for a partition. But the ring must keep them until
-        the folder is gone for certain, or a power cut could bring it back with holes in its files.
+        the folder is gone for certain, or a power failure could bring it back with holes in its files.
         """
         coverage = self._coverages.pop(log, None)
         if coverage is None:

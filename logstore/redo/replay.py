@@ -1,6 +1,6 @@
-"""Write the entries of the redo log into their segments, and keep those that have no place there (S26, S27).
+"""Write the entries of the redo log into their segments, and keep those that do not fit there (S26, S27).
 
-A replay does not depend on the metadata. It can be cut off and repeated.
+A replay does not depend on the metadata. It can be interrupted and repeated.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Plan(NamedTuple):
     patches: dict[str, list[Patch]]
     """The patches of each segment file. A file without any is only synced."""
     runs: list[tuple[PartitionName, bytes]]
-    """The batches that have no place (`unplaced.py`)."""
+    """The batches that fit into no segment (`unplaced.py`)."""
     lacking: set[PartitionKey]
     """The partitions whose folders lack records even after the replay."""
 
@@ -56,7 +56,7 @@ class Plan(NamedTuple):
 
 
 def plan_replay(storage: Storage, directory: str, ring: Ring, start_offsets: Mapping[PartitionKey, int]) -> Plan:
-    """Find the place of each entry, without writing. `start_offsets` has the stored log starts. Raises OSError."""
+    """Find where each entry belongs, without writing. `start_offsets` has the stored log starts. Raises OSError."""
     plan = Plan({}, [], set())
     names = {f"{directory}/{text}": parse_folder_name(text) for text in storage.list_directory(directory)}
     folders = {(name.topic_id, name.partition): (path, name) for path, name in names.items() if name is not None}
@@ -66,7 +66,7 @@ def plan_replay(storage: Storage, directory: str, ring: Ring, start_offsets: Map
             path, name = folders[key]
             folder = _Folder(storage, path, plan.patches)
             unplaced = [entry for entry in uncertain if not folder.has(entry)]
-            unplaced += [entry for entry in entries if not folder.place(entry)]
+            unplaced += [entry for entry in entries if not folder.add_patch(entry)]
             if unplaced:
                 plan.lacking.add(key)
         else:
@@ -76,7 +76,7 @@ def plan_replay(storage: Storage, directory: str, ring: Ring, start_offsets: Map
 
 
 class _Folder:
-    """Finds the places of one partition's entries, and adds them to `patches`.
+    """Finds where the entries of one partition belong, and adds them to `patches`.
 
     No segment is created for an entry. A missing file was deleted by retention if a later segment exists, and is lost
     otherwise.
@@ -96,8 +96,8 @@ class _Folder:
             self._sizes[path] = None if status is None else status.size_bytes
         return path, self._sizes[path]
 
-    def place(self, entry: Entry) -> bool:
-        """Make a patch of an entry. Return False if it has no place, because the bytes before it are lost."""
+    def add_patch(self, entry: Entry) -> bool:
+        """Make a patch of an entry. Return False if it does not fit, because the bytes before it are lost."""
         path, size_bytes = self._file_of(entry)
         if size_bytes is None:
             return path < self._last_path

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 FIRST_FRAME: Final = Frame(position=RING_START, sequence=1, tail=1, last_void=0, body_bytes=0)
 """The empty frame with which each use of the ring begins, so that a ring in use without any frame is damaged."""
 FILL_BYTES: Final = 1 << 20
-"""The size of each write that fills a new file. The syncs of the logs get their turns between these writes."""
+"""The size of each write that fills a new file. The syncs of the logs can run between these writes."""
 
 
 @contextmanager
@@ -103,7 +103,7 @@ def release_space(storage: Storage, path: str, ranges: Iterable[tuple[int, int]]
 
 
 def shrink_ring(storage: Storage, path: str) -> None:
-    """Cut an unused ring down to its header. This needs no free space, so it works on a full disk."""
+    """Truncate an unused ring to its header. This needs no free space, so it works on a full disk."""
     end_use(storage, path, RING_START)
     handle = storage.open(path)
     try:

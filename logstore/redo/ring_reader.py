@@ -114,7 +114,7 @@ class _Reader:
             return ring._replace(damage=f"a frame between the frames {newest.tail} and {newest.sequence} is damaged")
         if self._may_hide_later_frame([head for head in heads if head.sequence >= newest.sequence]):
             return ring._replace(damage=f"the place of a frame after the frame {newest.sequence} can't be read")
-        broken = (position for position in self._places_after(newest) if self._is_broken_frame(position, salt))
+        broken = (position for position in self._positions_after(newest) if self._is_broken_frame(position, salt))
         return ring._replace(doubtful_position=next(broken, None))
 
     def _read(self, size_bytes: int, position: int) -> bytes:
@@ -126,7 +126,7 @@ class _Reader:
         except OSError as error:
             if error.errno != errno.EIO:
                 raise
-        # If the disk fails in the middle of a read, Linux returns the bytes before that place without an error.
+        # If the disk fails in the middle of a read, Linux returns the bytes before that position without an error.
         if position + len(data) >= end:
             return data
         if size_bytes > BLOCK_BYTES:
@@ -168,7 +168,7 @@ class _Reader:
             of_partition.reverse()
         return ring._replace(frames=tuple(frames))
 
-    def _places_after(self, frame: Frame) -> list[int]:
+    def _positions_after(self, frame: Frame) -> list[int]:
         """Return where the next frame can begin: behind this one, or at the ring's start if it would not fit there."""
         end = _end_of(frame)
         may_wrap = end + frame_bytes_max(self._size_bytes) > self._size_bytes
@@ -177,7 +177,7 @@ class _Reader:
     def _may_hide_later_frame(self, heads: list[Frame]) -> bool:
         """Return whether an unreadable block lies in one of these frames, or where its successor can begin."""
         return any(
-            head.position <= position < _end_of(head) or position in self._places_after(head)
+            head.position <= position < _end_of(head) or position in self._positions_after(head)
             for head in heads
             for position in self.unreadable
         )

@@ -36,7 +36,7 @@ class RingSpace:
         return max(min(free_bytes, before_end_bytes), free_bytes - before_end_bytes)
 
     def next_frame(self, body_bytes: int, *, tail: int, has_void: bool) -> Frame:
-        """Return the place and numbers of the next frame. Nothing changes until `on_written`."""
+        """Return the position and numbers of the next frame. Nothing changes until `on_written`."""
         size_bytes = whole_blocks(FRAME_HEAD_BYTES + body_bytes)
         assert size_bytes <= self.largest_frame_bytes(0), "the frame would overwrite a needed frame"
         assert self.tail <= tail <= self.next_sequence
@@ -46,7 +46,7 @@ class RingSpace:
         return Frame(position, self.next_sequence, tail, last_void, body_bytes)
 
     def move_to(self, frame: Frame) -> None:
-        """Skip the end of the ring if this frame has skipped it, so that a frame of one block would take its place."""
+        """Skip the end of the ring if this frame has skipped it, so that a frame of one block would overwrite it."""
         self._end += (frame.position - RING_START - self._end) % self.capacity_bytes
 
     def on_written(self, frame: Frame) -> None:

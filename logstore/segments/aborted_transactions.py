@@ -181,18 +181,18 @@ class AbortIndex:
             return
         del self._tail[bisect_left(self._tail, (offset,)) :]
         self._flushed, self.end_offset, self.stable_offset = count, min(self.end_offset, offset), 0
-        self._cut_file(self._row(0, (VERSION, count, self.end_offset, 0)), (count + 1) * ROW_BYTES)
+        self._truncate_file(self._row(0, (VERSION, count, self.end_offset, 0)), (count + 1) * ROW_BYTES)
 
     def clear(self) -> None:
         """Empty a broken index durably, so that the next lookup rebuilds it from the log."""
         self._forget()
-        self._cut_file(b"", 0)
+        self._truncate_file(b"", 0)
 
     def _forget(self) -> None:
         self._flushed, self._tail = 0, []
         self.end_offset, self.stable_offset, self.is_complete = self._base_offset, 0, False
 
-    def _cut_file(self, header: bytes, size_bytes: int) -> None:
+    def _truncate_file(self, header: bytes, size_bytes: int) -> None:
         status = self._storage.status(self.path)
         if status is None:
             return

@@ -27,8 +27,8 @@ class Gap(NamedTuple):
 def next_intact(read_at: ReadAt, position: int, end: int, expected_offset: int) -> tuple[int, int] | None:
     """Return (position, base offset) of the next intact batch after the broken batch at `position`, or None.
 
-    The first place to try is where the broken batch ends according to its header, because its records may contain bytes
-    that look like a batch. Only if no intact batch begins there, every byte is tried.
+    The first position to try is where the broken batch ends according to its header, because its records may contain
+    bytes that look like a batch. Only if no intact batch begins there, every byte is tried.
     """
     try:
         header = read_at(min(HEADER_BYTES, end - position), position)

@@ -137,7 +137,7 @@ class Segment:
         except OSError as error:
             self._write_failed(error)
         if written != len(buffer):
-            self._cut_partial_write(f"only {written} of {len(buffer)} bytes could be written")
+            self._undo_partial_write(f"only {written} of {len(buffer)} bytes could be written")
         self.size_bytes = start + written
         if self._fresh_ms != disk.uptime_ms:
             self._fresh_ms, self._fresh_position = disk.uptime_ms, start
@@ -186,14 +186,14 @@ class Segment:
 
     def _write_failed(self, error: OSError) -> NoReturn:
         if error.errno in OUT_OF_SPACE:
-            self._cut_partial_write(str(error))
+            self._undo_partial_write(str(error))
         self.disk.fail(error)
         raise error
 
-    def _cut_partial_write(self, reason: str) -> NoReturn:
+    def _undo_partial_write(self, reason: str) -> NoReturn:
         """Truncate a partial write durably, then refuse the append (S15, S19)."""
         try:
-            self.cut(self.size_bytes)
+            self.truncate_file(self.size_bytes)
         except OSError as error:
             self.disk.fail(error)
             raise
@@ -203,7 +203,7 @@ class Segment:
             " retention; reads still work"
         )
 
-    def cut(self, size_bytes: int) -> None:
+    def truncate_file(self, size_bytes: int) -> None:
         """Truncate the file, durably."""
         handle = self.disk.open_files.handle(self.file)
         self.disk.storage.truncate(handle, size_bytes)
@@ -324,7 +324,7 @@ class Segment:
         The indexes are truncated first, because a crash in between then leaves short indexes, which a lookup repairs.
         """
         self.forget_from(position, next_offset)
-        self.cut(position)
+        self.truncate_file(position)
 
     def forget_from(self, position: int, next_offset: int) -> None:
         """Make the segment end at `position` without changing the log file.
@@ -469,7 +469,7 @@ class Segment:
                     raise _IndexError
         except BrokenBatchError as broken:
             if entry and any(entry) and broken.position == position:
-                raise _IndexError from broken  # a power cut may leave half an entry filled up with zeros
+                raise _IndexError from broken  # a power failure may leave half an entry filled up with zeros
             raise
         return None
 

@@ -1,13 +1,13 @@
-"""Notes the cuts of partitions: the events after which a log may lack records that were committed before (G4).
+"""Notes the log losses of partitions: the events after which a log may lack records that were committed before (G4).
 
-A cut is a recovery, an unclean election, the take-over of a store, or a broker's report that its log has become
-shorter. The image names a cut by the first leader epoch after it. The image does not have the cut's offset, which is
+A log loss is a recovery, an unclean election, the take-over of a store, or a broker's report that its log has become
+shorter. The image names a loss by the first leader epoch after it. The image does not have the loss's offset, which is
 where that epoch begins in the leader's log, so the coordinators of groups ask the leader
 (`broker/groups/log_losses.py`). Only a take-over can also replace records before that offset. It therefore notes a
 *fork*, which is the offset of the first replaced record. A record that was aborted in the log but is committed in the
 store counts as replaced.
 
-Each cut is also a `Loss` in the image for a day, so that health reports it even if no node has the lost records (H1).
+Each log loss is also a `Loss` in the image for a day, so that health reports it even if no node has the records (H1).
 """
 
 from collections.abc import Collection, Mapping
@@ -23,22 +23,23 @@ from metadata.delta import NOTHING
 from metadata.image import METADATA_V5, METADATA_V7, Image, Loss, LossCause, Topic
 from metadata.integers import MAX_INT32
 
-CUTS_KEPT: Final = 8
-"""How many of its last cuts the image keeps for each partition.
+LOSSES_KEPT: Final = 8
+"""How many of its last log losses the image keeps for each partition.
 
-A coordinator deals with a cut within seconds, so earlier cuts matter only if the coordinator was away.
+A coordinator deals with a log loss within seconds, so earlier losses matter only if the coordinator was away.
 """
 
 
 def with_log_losses(image: Image, topic: Topic, partitions: Collection[int]) -> Topic:
-    """Return the topic with a cut before the present leader epoch of each of these partitions.
+    """Return the topic with a log loss before the present leader epoch of each of these partitions.
 
-    Before metadata version 5 the topic stays unchanged, because some nodes might not be able to read the cuts.
+    Before metadata version 5 the topic stays unchanged, because some nodes might not be able to read the losses.
     """
     if not partitions or image.cluster_metadata_version < METADATA_V5:
         return topic
     added = {
-        index: (*topic.loss_epochs_of(index), topic.partitions[index].leader_epoch)[-CUTS_KEPT:] for index in partitions
+        index: (*topic.loss_epochs_of(index), topic.partitions[index].leader_epoch)[-LOSSES_KEPT:]
+        for index in partitions
     }
     return structs.replace(topic, cut_epochs={**(topic.cut_epochs or {}), **added})
 
@@ -46,11 +47,11 @@ def with_log_losses(image: Image, topic: Topic, partitions: Collection[int]) -> 
 def with_forks(topic: Topic, fork_offsets: Mapping[int, int]) -> Topic:
     """Return the topic with a fork for each partition in `fork_offsets`, at the partition's present leader epoch.
 
-    A fork says that the latest cut has replaced the records from that offset on.
+    A fork says that the latest log loss has replaced the records from that offset on.
     """
     forks = dict(topic.forks or {})
     for index, offset in fork_offsets.items():
-        forks[index] = (*forks.get(index, ()), (topic.partitions[index].leader_epoch, offset))[-CUTS_KEPT:]
+        forks[index] = (*forks.get(index, ()), (topic.partitions[index].leader_epoch, offset))[-LOSSES_KEPT:]
     return structs.replace(topic, forks=forks) if fork_offsets else topic
 
 

@@ -29,7 +29,7 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     partitions: dict[UUID, list[Partition]] = {}
     changed: dict[UUID, set[int]] = {}
     unclean_epochs: dict[UUID, dict[int, int]] = {}
-    cuts: dict[UUID, list[int]] = {}
+    lost: dict[UUID, list[int]] = {}
     refusals: list[PartitionRefusal] = []
     moves: list[PartitionChange] = []
     for change in command.changes:
@@ -48,7 +48,7 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
         if change.unclean and _may_have_two_histories(image, current):
             unclean_epochs.setdefault(change.topic_id, {})[change.partition] = state.leader_epoch
         if change.unclean or command.is_cut:
-            cuts.setdefault(change.topic_id, []).append(change.partition)
+            lost.setdefault(change.topic_id, []).append(change.partition)
         changed.setdefault(change.topic_id, set()).add(change.partition)
         if change.placement is not None:
             moves.append(change)
@@ -60,10 +60,10 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     throttle = command.replication_throttle_bytes_per_s or image.replication_throttle_bytes_per_s
     topics = {t: structs.replace(image.topics[t], partitions=tuple(states)) for t, states in partitions.items()}
     topics |= {topic_id: _with_unclean_epochs(topics[topic_id], epochs) for topic_id, epochs in unclean_epochs.items()}
-    topics |= {topic_id: with_log_losses(image, topics[topic_id], indexes) for topic_id, indexes in cuts.items()}
+    topics |= {topic_id: with_log_losses(image, topics[topic_id], indexes) for topic_id, indexes in lost.items()}
     topics = {topic_id: with_failures(image, topic, changed[topic_id], command) for topic_id, topic in topics.items()}
     after = structs.replace(image, topics={**image.topics, **topics}, replication_throttle_bytes_per_s=throttle)
-    after = with_loss(without_past_crashes(after), index, "shorter log" if command.is_cut else "unclean election", cuts)
+    after = with_loss(without_past_crashes(after), index, "shorter log" if command.is_cut else "unclean election", lost)
     if moves:
         after = with_moves(image, after, command, moves)
     return ApplyResult(

@@ -69,15 +69,15 @@ def _with_changes(image: Image, command: StorePartitions) -> RemoteState:
         if topic.topic_id not in changed:
             changed[topic.topic_id] = dict(image.remote.topics.get(topic.topic_id, {}))
         partitions = changed[topic.topic_id]
-        stored = partitions.get(change.partition, NOTHING_UPLOADED)
+        uploaded = partitions.get(change.partition, NOTHING_UPLOADED)
         if isinstance(change, NewManifest):
-            partitions[change.partition] = _with_manifest(stored, change)
-            if partitions[change.partition] is not stored:
+            partitions[change.partition] = _with_manifest(uploaded, change)
+            if partitions[change.partition] is not uploaded:
                 last_crc = change.last_crc if isinstance(change, NewManifestWithCrc) else UNKNOWN_CRC
                 crcs.setdefault(topic.topic_id, {})[change.partition] = last_crc
         else:
             may_free = not is_compacted(topic.configs) and {*state.replicas} <= {*image.remote.brokers_with_same_store}
-            partitions[change.partition] = _with_start(stored, change, may_free=may_free)
+            partitions[change.partition] = _with_start(uploaded, change, may_free=may_free)
     if not changed:
         return image.remote
     return _with_crcs(replace(image.remote, topics={**image.remote.topics, **changed}), crcs)
@@ -97,33 +97,33 @@ def _with_crcs(remote: RemoteState, changed: Mapping[UUID, Mapping[int, int]]) -
     return replace(remote, last_crcs=kept or UNSET)
 
 
-def _with_manifest(stored: UploadedPartition, change: NewManifest) -> UploadedPartition:
-    """Return the partition's state with the new manifest, or `stored` itself if the change does not apply.
+def _with_manifest(uploaded: UploadedPartition, change: NewManifest) -> UploadedPartition:
+    """Return the partition's state with the new manifest, or `uploaded` itself if the change does not apply.
 
     The change must expect the current manifest number, and raise it. A fresh copy must not replace records that may be
     only in the store.
     """
-    if not change.expected_number == stored.number < change.number or (change.is_fresh_copy and stored.is_freed):
-        return stored
+    if not change.expected_number == uploaded.number < change.number or (change.is_fresh_copy and uploaded.is_freed):
+        return uploaded
     if change.is_fresh_copy:
-        stored = NOTHING_UPLOADED
+        uploaded = NOTHING_UPLOADED
     return replace(
-        stored,
+        uploaded,
         number=change.number,
         manifest=change.manifest,
-        start_offset=max(stored.start_offset, change.start_offset),
+        start_offset=max(uploaded.start_offset, change.start_offset),
         end_offset=change.end_offset,
         last_leader_epoch=change.last_leader_epoch,
         size_bytes=change.size_bytes,
     )
 
 
-def _with_start(stored: UploadedPartition, change: NewStart, *, may_free: bool) -> UploadedPartition:
-    stored = replace(stored, start_offset=max(stored.start_offset, change.start_offset))
-    if not (may_free and stored.local_start_offset < change.local_start_offset <= stored.end_offset):
-        return stored
-    newest_ms = max(stored.freed_newest_ms if stored.is_freed else -1, change.freed_newest_ms)
-    return replace(stored, local_start_offset=change.local_start_offset, freed_newest_ms=newest_ms)
+def _with_start(uploaded: UploadedPartition, change: NewStart, *, may_free: bool) -> UploadedPartition:
+    uploaded = replace(uploaded, start_offset=max(uploaded.start_offset, change.start_offset))
+    if not (may_free and uploaded.local_start_offset < change.local_start_offset <= uploaded.end_offset):
+        return uploaded
+    newest_ms = max(uploaded.freed_newest_ms if uploaded.is_freed else -1, change.freed_newest_ms)
+    return replace(uploaded, local_start_offset=change.local_start_offset, freed_newest_ms=newest_ms)
 
 
 def _with_checkpoint(image: Image, change: ConfirmCheckpoint) -> RemoteState:
@@ -132,12 +132,12 @@ def _with_checkpoint(image: Image, change: ConfirmCheckpoint) -> RemoteState:
     )
     if not change.is_new_store:
         return remote
-    topics = {topic_id: stored for topic_id, stored in remote.topics.items() if topic_id in image.topics}
+    topics = {topic_id: uploaded for topic_id, uploaded in remote.topics.items() if topic_id in image.topics}
     return _with_crcs(replace(remote, topics=topics, brokers_with_same_store=()), {})
 
 
 def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
-    """Enter the stored partitions of a take-over into the image, where they are newer or the change replaces them."""
+    """Enter a take-over's uploaded partitions into the image, where they are newer or the change replaces them."""
     known, replaced = image.remote.topics.get(change.topic_id, {}), {*(change.replaces or ())}
     newer = {
         partition: replace(adopted, number=max(adopted.number, own.number))
@@ -178,9 +178,9 @@ def _adopt(image: Image, index: int, change: AdoptPartitions) -> ApplyResult:
 def after_new_configs(remote: RemoteState, topic: Topic, configs: Mapping[str, str]) -> RemoteState:
     """Return the state of tiered storage after the topic has got the settings `configs`.
 
-    If the topic stops being stored, only its manifest numbers remain. They are raised, so that an upload that is under
-    way can't be committed if the topic is stored again. Raises RefusedError(INVALID_CONFIG) if the settings would
-    compact a topic whose records may be only in the store.
+    If the topic stops using remote storage, only its manifest numbers remain. They are raised, so that an upload that
+    is under way can't be committed if the topic uses it again. Raises RefusedError(INVALID_CONFIG) if the settings
+    would compact a topic whose records may be only in the store.
     """
     if has_remote_storage(topic.configs) and not has_remote_storage(configs):
         indexes = range(len(topic.partitions))
@@ -195,5 +195,5 @@ def after_new_configs(remote: RemoteState, topic: Topic, configs: Mapping[str, s
 def without_topic(remote: RemoteState, topic_id: UUID) -> RemoteState:
     if topic_id not in remote.topics:
         return remote
-    others = {other: stored for other, stored in remote.topics.items() if other != topic_id}
+    others = {other: uploaded for other, uploaded in remote.topics.items() if other != topic_id}
     return _with_crcs(replace(remote, topics=others), {})

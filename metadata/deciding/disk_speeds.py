@@ -40,7 +40,7 @@ class DiskSpeeds:
     def must_yield(self, broker_id: int, *, to: int) -> bool:
         """Whether the broker's disk is slow now, and so much slower than that of broker `to` that it must give way.
 
-        To give way is to give up a leadership, or a place among the in-sync replicas.
+        To give way is to give up a leadership, or to leave the in-sync replicas.
         """
         return broker_id in self._still_slow_ids and self._is_slower(broker_id, to, LEAVES_AT_FACTOR)
 

@@ -121,7 +121,7 @@ def candidates_to_compare(partition: Partition, brokers: Mapping[int, Broker]) -
 def without_hasty_changes(image: Image, changes: list[PartitionChange], unheard: set[int]) -> list[PartitionChange]:
     """Leave out the changes that give a crashed replica up in favour of brokers that have sent no heartbeat yet.
 
-    After a power cut of all nodes, those brokers are in sync only in the image. The first node to return would stop
+    After a power failure of all nodes, those brokers are in sync only in the image. The first node to return would stop
     being eligible, although it may have the best log (S29). Soon they send a heartbeat, register again or are fenced.
     """
 

@@ -160,8 +160,8 @@ def _replica_outlook(context: DecisionContext, lost: set[int], crowded: set[int]
     if not down or len(down) >= len(context.usable_brokers):  # no repair begins while half of the brokers are offline
         return None
     receivers = {one for one in context.usable_brokers if brokers[one].mark != "drained"} - crowded
-    places = {(one.replicas, one.leader) for topic in context.image.topics.values() for one in topic.partitions}
-    can_move = [leader != -1 and not receivers.issubset(ids) for ids, leader in places if not down.isdisjoint(ids)]
+    placements = {(one.replicas, one.leader) for topic in context.image.topics.values() for one in topic.partitions}
+    can_move = [leader != -1 and not receivers.issubset(ids) for ids, leader in placements if not down.isdisjoint(ids)]
     if not any(can_move):
         return None
     return f"{'its' if all(can_move) else 'some of its'} replicas move to other nodes"

@@ -85,10 +85,10 @@ def returned_replicas(request: ReturnedReplicasRequest, context: DecisionContext
 
 
 def _shortened_logs(request: LostReplicasRequest, image: Image) -> Command | AdminAnswer:
-    """Return the command that notes a cut in each partition whose next leader may be the broker with the shorter log.
+    """Return the command that notes a log loss in each partition that the broker with the shorter log may lead next.
 
-    A cut lets groups move their commits back (G4). A partition that has a leader needs no cut, because the shorter log
-    only catches up with that leader. Return `Done` if no partition needs a cut.
+    The note lets groups move their commits back (G4). A partition that has a leader loses nothing, because the shorter
+    log only catches up with that leader. Return `Done` if no partition needs the note.
     """
     if image.cluster_metadata_version < METADATA_V5:
         return Done(index=image.applied_index)

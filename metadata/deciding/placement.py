@@ -31,7 +31,7 @@ def spread(
     count = len(broker_ids)
     assert 1 <= replication_factor <= count + len(absent), (replication_factor, count, absent)
     widest = spread_of(broker_ids, locations)
-    turn = widest.racks if widest.racks > 1 else widest.machines
+    stride = widest.racks if widest.racks > 1 else widest.machines
     order = alternating_racks(broker_ids, locations)
 
     @cache  # the choices repeat, so that thousands of partitions take little time
@@ -47,7 +47,7 @@ def spread(
     return [
         replicas_of(
             (partition + start) % count,
-            (shift + partition // count) * turn % max(1, count - 1),
+            (shift + partition // count) * stride % max(1, count - 1),
             partition % max(1, len(absent)),
         )
         for partition in range(first_partition, first_partition + partitions)
@@ -81,7 +81,7 @@ def _alternate(groups: Iterable[Sequence[int]]) -> list[int]:
     """Return the first item of each group, then the second item of each group, and so on."""
     groups = list(groups)
     rounds = range(max(map(len, groups), default=0))
-    return [group[turn] for turn in rounds for group in groups if turn < len(group)]
+    return [group[index] for index in rounds for group in groups if index < len(group)]
 
 
 def _add(replicas: list[int], others: Sequence[int], count: int, locations: Locations, widest: Spread) -> None:

@@ -57,7 +57,7 @@ Copy = tuple[UUID, int, int]
 """One new replica, as the topic's id, the partition, and the id of the broker that receives it."""
 
 
-class _Place(NamedTuple):
+class _TopicPartition(NamedTuple):
     """One partition, with its topic and its index (`number`)."""
 
     topic: Topic
@@ -91,7 +91,7 @@ def plan_replicas(
     has_new = mode == "balance" and any(broker.mark == "new" for broker in image.brokers.values())
     minimum = _plan_usual_minimum(context)
     may_grow = context.growing_factor > 1
-    narrow = _narrow_places(context)
+    narrow = _narrow_partitions(context)
     has_marks = any(one.automatic_moves or (may_grow and one.grows) for one in image.topics.values())
     if not (lost or has_new or narrow or has_marks):
         return minimum
@@ -99,12 +99,12 @@ def plan_replicas(
     return ReplicaPlan([*minimum.commands, *moves.commands], [*moves.notes, *minimum.notes])
 
 
-def _narrow_places(context: DecisionContext) -> list[_Place]:
+def _narrow_partitions(context: DecisionContext) -> list[_TopicPartition]:
     """Return the idle partitions that have fewer racks than their `wanted_racks`, and than are in service."""
     spread = cache(partial(spread_of, locations=context.locations))
     usable_count = spread(tuple(context.usable_brokers)).racks
     return [
-        _Place(topic, index, state)
+        _TopicPartition(topic, index, state)
         for topic in context.image.topics.values()
         if topic.wanted_racks
         for index, wanted in topic.wanted_racks.items()
@@ -142,25 +142,25 @@ class _Planner:
     lost: Collection[int]
     crowded: Collection[int]
     oversized_copies: Collection[Copy]
-    places: list[_Place] = field(default_factory=list)
+    partitions: list[_TopicPartition] = field(default_factory=list)
     load: Counter[int] = field(default_factory=Counter)
     """How many replicas each broker has once all moves are complete."""
     copies: Counter[int] = field(default_factory=Counter)
     """How many replicas each broker is receiving."""
     notes: list[str] = field(default_factory=list)
 
-    def plan(self, narrow: Sequence[_Place]) -> ReplicaPlan:
+    def plan(self, narrow: Sequence[_TopicPartition]) -> ReplicaPlan:
         for topic in self.context.image.topics.values():
             for index, state in enumerate(topic.partitions):
-                self.places.append(place := _Place(topic, index, state))
-                self.load.update(place.target)
+                self.partitions.append(partition := _TopicPartition(topic, index, state))
+                self.load.update(partition.target)
                 self.copies.update(state.adding_replicas)
-        moving = [place for place in self.places if _cause_of(place) is not None]
+        moving = [partition for partition in self.partitions if _cause_of(partition) is not None]
         self._note_moves(moving)
-        idle = [place for place in self.places if not place.state.is_reassigning]
-        short = [place for place in (*idle, *moving) if self._has_lost(place)]
+        idle = [partition for partition in self.partitions if not partition.state.is_reassigning]
+        short = [partition for partition in (*idle, *moving) if self._has_lost(partition)]
         small = [one for one in idle if one.topic.grows and len(one.target) < self.context.growing_factor]
-        commands = self._command("cancel", [(place, None) for place in moving if self._is_void(place)])
+        commands = self._command("cancel", [(partition, None) for partition in moving if self._is_void(partition)])
         if (reason := self._reason_to_wait()) is not None:
             self._note_waiting(short, "a replica on a lost broker", reason)
             self._note_waiting(small, "too few replicas for the cluster's size", reason)
@@ -174,8 +174,8 @@ class _Planner:
                 commands += self._balance(idle, is_moving=bool(moving))
         return ReplicaPlan([*commands, *islice(self._ends_of_growth(), CONSIDERED_MAX)], self.notes)
 
-    def _has_lost(self, place: _Place) -> bool:
-        return any(replica in self.lost for replica in place.target)
+    def _has_lost(self, partition: _TopicPartition) -> bool:
+        return any(replica in self.lost for replica in partition.target)
 
     def _reason_to_wait(self) -> str | None:
         """Return why no move may begin now, in words for the operator, or None if moves may begin."""
@@ -188,92 +188,92 @@ class _Planner:
             return None
         return f"{fenced} of {len(counted)} brokers are offline; bring them back, or add some"
 
-    def _is_void(self, place: _Place) -> bool:
+    def _is_void(self, partition: _TopicPartition) -> bool:
         """Whether an automatic move must be cancelled.
 
         That is so if a receiving broker is lost, drained or too small for the copy, or if the move is a repair and the
         broker that it replaces has returned.
         """
-        brokers, state = self.context.image.brokers, place.state
+        brokers, state = self.context.image.brokers, partition.state
         if any(one in self.lost or brokers[one].mark == "drained" for one in state.adding_replicas):
             return True
-        if not all(self._fits(place, one) for one in state.adding_replicas):
+        if not all(self._fits(partition, one) for one in state.adding_replicas):
             return True
         is_back = all(brokers[one].in_service and brokers[one].mark != "drained" for one in state.removing_replicas)
-        return _cause_of(place) == "repair" and is_back
+        return _cause_of(partition) == "repair" and is_back
 
-    def _fits(self, place: _Place, broker_id: int) -> bool:
-        return (place.topic.topic_id, place.number, broker_id) not in self.oversized_copies
+    def _fits(self, partition: _TopicPartition, broker_id: int) -> bool:
+        return (partition.topic.topic_id, partition.number, broker_id) not in self.oversized_copies
 
     @property
     def _receivers(self) -> list[int]:
         brokers = self.context.image.brokers
         return [b for b in self.context.usable_brokers if brokers[b].mark != "drained" and b not in self.crowded]
 
-    def _repairs(self, short: list[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
+    def _repairs(self, short: list[_TopicPartition]) -> Iterator[tuple[_TopicPartition, tuple[int, ...]]]:
         """Yield new targets for partitions with replicas on lost brokers, those with fewest in-sync replicas first."""
-        short.sort(key=lambda place: len(place.state.in_sync_replicas))
-        for place in self._placeable(short, "a replica on a lost broker"):
-            gone = [replica for replica in place.target if replica in self.lost]
-            kept = [replica for replica in place.target if replica not in gone]
-            if added := self._add(place, kept, len(gone)):
+        short.sort(key=lambda partition: len(partition.state.in_sync_replicas))
+        for partition in self._placeable(short, "a replica on a lost broker"):
+            gone = [replica for replica in partition.target if replica in self.lost]
+            kept = [replica for replica in partition.target if replica not in gone]
+            if added := self._add(partition, kept, len(gone)):
                 # A lost replica without a replacement stays, because no move may lower the replication factor (V13).
-                yield place, (*kept, *added, *gone[len(added) :])
+                yield partition, (*kept, *added, *gone[len(added) :])
 
-    def _growths(self, small: list[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
+    def _growths(self, small: list[_TopicPartition]) -> Iterator[tuple[_TopicPartition, tuple[int, ...]]]:
         """Yield new targets, with more replicas, for partitions of topics that grow with the cluster.
 
         The preferred leader of each target is the replica that leads the fewest grown partitions, first within the
         topic and then overall, so that the leaders spread too.
         """
         factor = self.context.growing_factor
-        small.sort(key=lambda place: place.topic.name in INTERNAL_TOPICS)
-        grown = [place for place in self.places if len(place.target) >= factor]
-        leads = Counter(place.target[0] for place in grown)
-        in_topic = Counter((place.topic.topic_id, place.target[0]) for place in grown)
-        for place in self._placeable(small, "too few replicas for the cluster's size"):
-            if added := self._add(place, place.target, factor - len(place.target)):
-                topic_id, replicas = place.topic.topic_id, (*place.target, *added)
+        small.sort(key=lambda partition: partition.topic.name in INTERNAL_TOPICS)
+        grown = [partition for partition in self.partitions if len(partition.target) >= factor]
+        leads = Counter(partition.target[0] for partition in grown)
+        in_topic = Counter((partition.topic.topic_id, partition.target[0]) for partition in grown)
+        for partition in self._placeable(small, "too few replicas for the cluster's size"):
+            if added := self._add(partition, partition.target, factor - len(partition.target)):
+                topic_id, replicas = partition.topic.topic_id, (*partition.target, *added)
                 *_, leader = min((in_topic[topic_id, one], leads[one], at, one) for at, one in enumerate(replicas))
                 in_topic[topic_id, leader] += 1
                 leads[leader] += 1
-                yield place, (leader, *(one for one in replicas if one != leader))
+                yield partition, (leader, *(one for one in replicas if one != leader))
 
-    def _spreads(self, narrow: Sequence[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
+    def _spreads(self, narrow: Sequence[_TopicPartition]) -> Iterator[tuple[_TopicPartition, tuple[int, ...]]]:
         """Yield targets that each have one more rack.
 
         The replica that leaves is the last of those that share a rack. So the leader stays, and a replica that a repair
         has added goes first.
         """
         locations, receivers = self.context.locations, self._receivers
-        behind, homeless, placeable = list[_Place](), list[_Place](), list[_Place]()
-        for place in narrow:
-            racks = [locations[one].rack for one in place.target]
-            if place.state.is_under_replicated or place.state.leader == -1:
-                behind.append(place)
-            elif not any(locations[one].rack not in racks and self._fits(place, one) for one in receivers):
-                homeless.append(place)
-            elif len(placeable) < CONSIDERED_MAX and (added := self._add(place, place.target, 1)):
-                leaving = next(one for one in reversed(place.target) if racks.count(locations[one].rack) > 1)
+        behind, homeless, placeable = list[_TopicPartition](), list[_TopicPartition](), list[_TopicPartition]()
+        for partition in narrow:
+            racks = [locations[one].rack for one in partition.target]
+            if partition.state.is_under_replicated or partition.state.leader == -1:
+                behind.append(partition)
+            elif not any(locations[one].rack not in racks and self._fits(partition, one) for one in receivers):
+                homeless.append(partition)
+            elif len(placeable) < CONSIDERED_MAX and (added := self._add(partition, partition.target, 1)):
+                leaving = next(one for one in reversed(partition.target) if racks.count(locations[one].rack) > 1)
                 self.load[leaving] -= 1
-                yield place, (*(one for one in place.target if one != leaving), *added)
+                yield partition, (*(one for one in partition.target if one != leaving), *added)
             else:
-                placeable.append(place)
+                placeable.append(partition)
         self._note_waiting(behind, "too few racks", "a replica is not in sync")
         self._note_waiting(homeless, "too few racks", "the brokers of the other racks are drained, or lack space")
         self._note_waiting(placeable, "too few racks", f"a broker copies {COPIES_MAX} at a time")
 
-    def _placeable(self, places: Sequence[_Place], trouble: str) -> list[_Place]:
+    def _placeable(self, partitions: Sequence[_TopicPartition], trouble: str) -> list[_TopicPartition]:
         """Return up to `CONSIDERED_MAX` partitions that have a leader and a broker that can take another replica.
 
         Also add notes that say why partitions wait. `trouble` says what is wrong with the partitions, for those notes.
         """
         image, receivers = self.context.image, set(self._receivers)
-        leaderless, homeless, placeable = list[_Place](), list[_Place](), list[_Place]()
-        for place in places:
-            is_led = image.leader_of(place.topic, place.number) is not None
-            has_home = any(self._fits(place, one) for one in receivers.difference(place.target))
-            (leaderless if not is_led else placeable if has_home else homeless).append(place)
+        leaderless, homeless, placeable = list[_TopicPartition](), list[_TopicPartition](), list[_TopicPartition]()
+        for partition in partitions:
+            is_led = image.leader_of(partition.topic, partition.number) is not None
+            has_home = any(self._fits(partition, one) for one in receivers.difference(partition.target))
+            (leaderless if not is_led else placeable if has_home else homeless).append(partition)
         self._note_waiting(leaderless, trouble, "no leader to copy from")
         crowded = sorted(set(self.crowded).intersection(self.context.usable_brokers))
         advice = f"the disks of brokers {crowded} are above {DISK_PERCENT_MAX}" if crowded else "add a node"
@@ -283,14 +283,14 @@ class _Planner:
         self._note_waiting(placeable, trouble, f"a broker copies {COPIES_MAX} at a time")
         return placeable[:CONSIDERED_MAX]
 
-    def _add(self, place: _Place, replicas: Sequence[int], count: int) -> list[int]:
+    def _add(self, partition: _TopicPartition, replicas: Sequence[int], count: int) -> list[int]:
         """Choose up to `count` more brokers for a partition, and count the new replicas as their load.
 
         Return no brokers if a chosen broker is receiving `COPIES_MAX` copies already. The partition then waits for that
         broker instead of going to a worse choice.
         """
         added: list[int] = []
-        locations, receivers = self.context.locations, [one for one in self._receivers if self._fits(place, one)]
+        locations, receivers = self.context.locations, [one for one in self._receivers if self._fits(partition, one)]
         while len(added) < count and any(one not in (*replicas, *added) for one in receivers):
             added.append(least_loaded(receivers, [*replicas, *added], self.load, self.load, locations))
         if any(self.copies[one] >= COPIES_MAX for one in added):
@@ -299,51 +299,51 @@ class _Planner:
         self.copies.update(added)
         return added
 
-    def _balance(self, idle: Sequence[_Place], *, is_moving: bool) -> list[Command]:
+    def _balance(self, idle: Sequence[_TopicPartition], *, is_moving: bool) -> list[Command]:
         """Return commands that move replicas to new brokers, or that remove the mark `new` once a broker has its share.
 
         So each broker is filled only once. Nothing moves while a replica of an `idle` partition is out of sync.
         """
         new = [one for one in self._receivers if self.context.image.brokers[one].mark == "new"]
-        if new and any(place.state.is_under_replicated for place in idle):
+        if new and any(partition.state.is_under_replicated for partition in idle):
             self.notes.append(f"the new brokers {new} get their share of replicas when all others are in sync")
             return []
-        left = [place for place in idle if place.state.leader != -1]
+        left = [partition for partition in idle if partition.state.leader != -1]
         moves = [move for broker_id in new for move in self._fill(broker_id, left)]
         if moves or is_moving:
             return self._command("balance", moves)
         return [MarkBroker(broker_id=one, mark=None, expected="new") for one in new if not self.copies[one]]
 
-    def _fill(self, new: int, left: list[_Place]) -> Iterator[tuple[_Place, tuple[int, ...]]]:
+    def _fill(self, new: int, left: list[_TopicPartition]) -> Iterator[tuple[_TopicPartition, tuple[int, ...]]]:
         """Yield moves that each give the broker `new` one replica, and remove the moved partitions from `left`.
 
         Each move takes a replica from the fullest broker. It chooses the topic in which that broker is furthest ahead
         of the new broker, so that each topic is spread too.
         """
-        held = Counter((place.topic.topic_id, one) for place in self.places for one in place.target)
-        leads = Counter(place.target[0] for place in self.places)
+        held = Counter((partition.topic.topic_id, one) for partition in self.partitions for one in partition.target)
+        leads = Counter(partition.target[0] for partition in self.partitions)
         while self.copies[new] < COPIES_MAX and (found := self._donor(new, left)) is not None:
-            donor, places = found
+            donor, partitions = found
             # Among equal choices, take a partition that the donor leads only if the new broker has too few leaderships.
             needs_lead = leads[donor] - leads[new] > 1
-            *_, place = max(
+            *_, partition = max(
                 (
                     held[p.topic.topic_id, donor] - held[p.topic.topic_id, new],
                     (p.target[0] == donor) == needs_lead,
                     -at,
                     p,
                 )
-                for at, p in enumerate(places)
+                for at, p in enumerate(partitions)
             )
-            left.remove(place)
+            left.remove(partition)
             self.load.update({donor: -1, new: 1})
-            held.update({(place.topic.topic_id, donor): -1, (place.topic.topic_id, new): 1})
-            if place.target[0] == donor:
+            held.update({(partition.topic.topic_id, donor): -1, (partition.topic.topic_id, new): 1})
+            if partition.target[0] == donor:
                 leads.update({donor: -1, new: 1})
             self.copies[new] += 1
-            yield place, tuple(new if one == donor else one for one in place.target)
+            yield partition, tuple(new if one == donor else one for one in partition.target)
 
-    def _donor(self, new: int, left: Sequence[_Place]) -> tuple[int, list[_Place]] | None:
+    def _donor(self, new: int, left: Sequence[_TopicPartition]) -> tuple[int, list[_TopicPartition]] | None:
         """Return the fullest broker that can give a replica to the broker `new`, and the partitions that it can give.
 
         The donor must have at least two replicas more than `new`, and the move must not put a partition on fewer racks
@@ -353,10 +353,12 @@ class _Planner:
         for donor, count in self.load.most_common():
             if count - self.load[new] < 2:
                 break
-            places = [one for one in left if donor in one.target and new not in one.target and self._fits(one, new)]
-            fits = {one: not spreads_less(one, donor, new, locations) for one in {place.target for place in places}}
-            if places := [place for place in places if fits[place.target]]:
-                return donor, places
+            held = [one for one in left if donor in one.target and new not in one.target and self._fits(one, new)]
+            fits = {
+                one: not spreads_less(one, donor, new, locations) for one in {partition.target for partition in held}
+            }
+            if held := [partition for partition in held if fits[partition.target]]:
+                return donor, held
         return None
 
     def _ends_of_growth(self) -> Iterator[EndGrowth]:
@@ -366,42 +368,44 @@ class _Planner:
                 minimum = None if is_chosen else GROWN_MIN_IN_SYNC_REPLICAS
                 yield EndGrowth(topic_id=topic.topic_id, minimum=minimum)
 
-    def _command(self, cause: MoveCause, moves: Iterable[tuple[_Place, tuple[int, ...] | None]]) -> list[Command]:
+    def _command(
+        self, cause: MoveCause, moves: Iterable[tuple[_TopicPartition, tuple[int, ...] | None]]
+    ) -> list[Command]:
         """Return the command for these moves in a list, or an empty list if nothing changes.
 
         A target of None cancels.
         """
         assignments = tuple(
-            PartitionReassignment(topic_id=place.topic.topic_id, partition=place.number, replicas=replicas)
-            for place, replicas in islice(moves, MAX_CHANGES_PER_COMMAND)
+            PartitionReassignment(topic_id=partition.topic.topic_id, partition=partition.number, replicas=replicas)
+            for partition, replicas in islice(moves, MAX_CHANGES_PER_COMMAND)
         )
         decision = reassign_partitions(ReassignPartitionsRequest(assignments=assignments), self.context)
         if not isinstance(decision, ChangePartitions):
             return []
         return [structs.replace(decision, cause=CAUSES[cause], refused=(), automatic=cause)]
 
-    def _note_moves(self, moving: Sequence[_Place]) -> None:
+    def _note_moves(self, moving: Sequence[_TopicPartition]) -> None:
         for cause, reason in CAUSES.items():
-            if places := [place for place in moving if _cause_of(place) == cause]:
-                receivers = sorted({one for place in places for one in place.state.adding_replicas})
-                self.notes.append(f"{_counted(places, 'is', 'are')} being copied to brokers {receivers}: {reason}")
+            if partitions := [partition for partition in moving if _cause_of(partition) == cause]:
+                receivers = sorted({one for partition in partitions for one in partition.state.adding_replicas})
+                self.notes.append(f"{_counted(partitions, 'is', 'are')} being copied to brokers {receivers}: {reason}")
 
-    def _note_waiting(self, places: Sequence[_Place], trouble: str, reason: str) -> None:
-        if places:
-            self.notes.append(f"{_counted(places, 'waits', 'wait')} with {trouble}: {reason}")
+    def _note_waiting(self, partitions: Sequence[_TopicPartition], trouble: str, reason: str) -> None:
+        if partitions:
+            self.notes.append(f"{_counted(partitions, 'waits', 'wait')} with {trouble}: {reason}")
 
 
-def _cause_of(place: _Place) -> MoveCause | None:
+def _cause_of(partition: _TopicPartition) -> MoveCause | None:
     """Return why the cluster is moving this partition, or None if the partition has no automatic move."""
-    moves = place.topic.automatic_moves
-    return moves.get(place.number) if moves and place.state.is_reassigning else None
+    moves = partition.topic.automatic_moves
+    return moves.get(partition.number) if moves and partition.state.is_reassigning else None
 
 
 def _is_grown(partition: Partition) -> bool:
     return not partition.is_reassigning and len(partition.in_sync_replicas) >= GROWN_REPLICAS
 
 
-def _counted(places: Sequence[_Place], verb_of_one: str, verb_of_many: str) -> str:
-    if len(places) == 1:
-        return f"{places[0].name} {verb_of_one}"
-    return f"{len(places):,} partitions, such as {places[0].name}, {verb_of_many}"
+def _counted(partitions: Sequence[_TopicPartition], verb_of_one: str, verb_of_many: str) -> str:
+    if len(partitions) == 1:
+        return f"{partitions[0].name} {verb_of_one}"
+    return f"{len(partitions):,} partitions, such as {partitions[0].name}, {verb_of_many}"

@@ -37,8 +37,8 @@ def check_new_configs(topic: Topic, configs: Mapping[str, str], context: Decisio
     remote = context.image.remote
     if remote.is_freed(topic.topic_id):
         raise compaction_refusal(topic.name)
-    stored = (one for at, one in enumerate(topic.partitions) if remote.partition(topic.topic_id, at).has_records)
-    if blind := sorted({broker_id for one in stored for broker_id in one.replicas} - {*remote.brokers_with_same_store}):
+    tiered = (one for at, one in enumerate(topic.partitions) if remote.partition(topic.topic_id, at).has_records)
+    if blind := sorted({broker_id for one in tiered for broker_id in one.replicas} - {*remote.brokers_with_same_store}):
         raise RefusedError(
             ErrorCode.INVALID_CONFIG,
             f"topic {topic.name!r} can't become compacted until brokers {blind} have reached remote storage: only then "

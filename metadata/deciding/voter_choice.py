@@ -1,7 +1,7 @@
 """Chooses the voters of a cluster that maintains them by itself, and the next change toward that choice (pure).
 
 The goal is the largest odd number of voters that the nodes allow, up to the wanted number. The choice prefers more
-racks, then more machines, and then the present voters. A voter that is down keeps its place until it counts as lost.
+racks, then more machines, and then the present voters. A voter that is down stays a voter until it counts as lost.
 
 Invariants (V13): Only a running node that has caught up becomes a voter. In a quorum of three or fewer, no running
 voter loses its vote because other nodes have died. Every change brings the voters closer to one choice, so the changes
@@ -23,7 +23,7 @@ class Fitness(Enum):
     SETTLED = "settled"
     """The node has been in service for a while, and its copy of the quorum's log is up to date."""
     FRESH = "fresh"
-    """The node is up to date, but has just started. It may fill a free place, or that of a lost or drained voter."""
+    """The node is up to date, but has just started. It may fill a vacancy, or replace a lost or drained voter."""
     ABSENT = "absent"
     """The node has been down for a short time, or is still copying the quorum's log."""
     LOST = "lost"

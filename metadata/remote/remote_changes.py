@@ -50,9 +50,9 @@ class NewManifestWithCrc(NewManifest, frozen=True, kw_only=True, tag=2):
 
 
 class NewStart(Struct, frozen=True, kw_only=True, array_like=True, tag=1, forbid_unknown_fields=True):
-    """Raise a stored partition's start offset, or the offset below which replicas may delete their local records.
+    """Raise an uploaded partition's start offset, or the offset below which replicas may delete their local records.
 
-    Precondition: the partition has this leader epoch. The local start moves at most to the end of the stored records,
+    Precondition: the partition has this leader epoch. The local start moves at most to the end of the uploaded records,
     and only if the brokers of all replicas see the store (R1).
     """
 
@@ -106,7 +106,7 @@ class ConfirmCheckpoint(_Change, frozen=True, kw_only=True):
 
 
 class EndSweeps(_Change, frozen=True, kw_only=True):
-    """Record that no checkpoint has a stored topic any more, so that nothing is left for a sweep to delete.
+    """Record that no checkpoint has an uploaded topic any more, so that nothing is left for a sweep to delete.
 
     Precondition: the last confirmed checkpoint is `checkpoint`.
     """
@@ -127,7 +127,7 @@ class AdoptPartitions(_Change, frozen=True, kw_only=True):
     ]
     next_producer_id: bounds.ProducerIdField
     last_crcs: Mapping[bounds.PartitionIndexField, CrcField] | UnsetType = UNSET
-    """By partition, the CRC of the last stored batch, where it is known. From metadata version 5 on."""
+    """By partition, the CRC of the last uploaded batch, where it is known. From metadata version 5 on."""
     replaces: tuple[bounds.PartitionIndexField, ...] | UnsetType = UNSET
     """The partitions that take the checkpoint's manifest even if it is not newer. From metadata version 5 on."""
     fork_offsets: Mapping[bounds.PartitionIndexField, bounds.LogIndexField] | UnsetType = UNSET

@@ -35,7 +35,7 @@ class UploadedPartition(Struct, frozen=True, kw_only=True, array_like=True, gc=F
     start_offset: OffsetField = 0
     end_offset: OffsetField = 0
     last_leader_epoch: bounds.EpochField = -1
-    """The leader epoch of the last stored record, which is the record before `end_offset`."""
+    """The leader epoch of the last uploaded record, which is the record before `end_offset`."""
     size_bytes: bounds.BytesField = 0
     local_start_offset: OffsetField = 0
     """The offset below which replicas may delete records from their disks (R1)."""
@@ -53,7 +53,7 @@ class UploadedPartition(Struct, frozen=True, kw_only=True, array_like=True, gc=F
 
     @property
     def next_offset(self) -> int:
-        """The first offset that is neither stored nor deleted."""
+        """The first offset that is neither uploaded nor deleted."""
         return max(self.start_offset, self.end_offset)
 
     @property
@@ -63,7 +63,7 @@ class UploadedPartition(Struct, frozen=True, kw_only=True, array_like=True, gc=F
 
 
 NOTHING_UPLOADED: Final = UploadedPartition()
-StoredTopic = Mapping[bounds.PartitionIndexField, UploadedPartition]
+UploadedTopic = Mapping[bounds.PartitionIndexField, UploadedPartition]
 
 
 class CheckpointToken(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
@@ -74,21 +74,21 @@ class CheckpointToken(Struct, frozen=True, kw_only=True, array_like=True, forbid
 
 
 class RemoteState(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The stored partitions, and the tokens by which nodes know that the store is their cluster's."""
+    """The uploaded partitions, and the tokens by which nodes know that the store is their cluster's."""
 
-    topics: Mapping[UUID, StoredTopic] = {}
-    """The stored partitions by topic id. During a take-over, some of these topics may not be created yet."""
+    topics: Mapping[UUID, UploadedTopic] = {}
+    """The uploaded partitions by topic id. During a take-over, some of these topics may not be created yet."""
     checkpoint: CheckpointToken | None = None
     """The last checkpoint that is known to be written."""
     checkpoint_ms: TimeField = -1
     announced: CheckpointToken | None = None
     """The token of the next checkpoint, which is not confirmed yet but may be in the store already."""
     brokers_with_same_store: tuple[bounds.BrokerIdField, ...] = field(default=(), name="seeing_brokers")  # as stored
-    """The brokers that see the store: their last conclusive look found `checkpoint` or `announced` at their URL."""
+    """The brokers that see the store: their last conclusive check found `checkpoint` or `announced` at their URL."""
     is_swept: bool = True
-    """Whether no topic is stored, and the sweep has deleted the files of all topics that were stored earlier."""
+    """Whether no topic has remote storage, and the sweep has deleted the files of all topics that once had it."""
     last_crcs: Mapping[UUID, Mapping[bounds.PartitionIndexField, CrcField]] | UnsetType = UNSET
-    """The CRC of each partition's last stored batch, where it is known; from metadata version 5 on (R2).
+    """The CRC of each partition's last uploaded batch, where it is known; from metadata version 5 on (R2).
 
     It is no field of `UploadedPartition`, because that is stored as an array whose length older nodes check.
     """
@@ -98,16 +98,16 @@ class RemoteState(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
         return NOTHING_UPLOADED if topic is None else topic.get(partition, NOTHING_UPLOADED)
 
     def last_crc(self, topic_id: UUID, partition: int) -> int:
-        """Return the CRC of the partition's last stored batch, or UNKNOWN_CRC."""
+        """Return the CRC of the partition's last uploaded batch, or UNKNOWN_CRC."""
         return (self.last_crcs or {}).get(topic_id, {}).get(partition, UNKNOWN_CRC)
 
     def is_freed(self, topic_id: UUID) -> bool:
         """Whether some records of the topic may be only in the store."""
-        return any(stored.is_freed for stored in self.topics.get(topic_id, {}).values())
+        return any(uploaded.is_freed for uploaded in self.topics.get(topic_id, {}).values())
 
     @property
     def has_records(self) -> bool:
-        return any(stored.has_records for topic in self.topics.values() for stored in topic.values())
+        return any(uploaded.has_records for topic in self.topics.values() for uploaded in topic.values())
 
 
 NO_REMOTE_STATE: Final = RemoteState()

@@ -46,7 +46,7 @@ def check_settings(before: Mapping[str, str], after: Mapping[str, str], defaults
 
 
 def _check_local_retention(total_key: str, configs: Mapping[str, str], defaults: Mapping[str, str]) -> None:
-    """Raise RefusedError if a stored topic's local retention does not fit its total retention, `total_key`.
+    """Raise RefusedError if a tiered topic's local retention does not fit its total retention, `total_key`.
 
     The topic's own local retention must not exceed the total. A default of the brokers may, because it then has no
     effect. While copying is disabled, the local retention must not be shorter than the total.

@@ -59,7 +59,7 @@ REFUSAL_SHARES: Final = 0.25
 PAUSED_MAX: Final = 4
 """While this many requests of a kind are paused, no other request of that kind begins."""
 PROGRAM_LENGTH_MAX: Final = 60
-"""Where the names that a client gives itself are cut."""
+"""The names that a client gives itself are truncated to this length."""
 SKIP_S: Final = 0.00003
 """The cost of dropping a piece of work, or of passing it on to the refusals."""
 
