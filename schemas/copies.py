@@ -83,8 +83,8 @@ def parts_of(copy: RegistryCopy) -> Iterator[RegistryPart]:
     size_bytes = 0
     if copy.highest_id is not None:  # first, so that no registration takes an id of a later part
         yield RegistryPart(highest_id=copy.highest_id)
-    for place in sorted(versions):
-        size_bytes += _take(place, versions, schemas, taken)
+    for version_key in sorted(versions):
+        size_bytes += _take(version_key, versions, schemas, taken)
         if len(taken) >= PART_ENTRIES or size_bytes >= PART_BYTES:
             yield part_with(taken.values())
             taken, size_bytes = {}, 0
@@ -99,10 +99,10 @@ def single_versions(copy: RegistryCopy) -> Iterator[tuple[VersionKey, RegistryPa
     """Yield each version of a copy as a separate part, together with all that the version refers to."""
     schemas = {schema.schema_id: schema for schema in copy.schemas}
     versions = {(version.subject, version.version): version for version in copy.versions}
-    for place in versions:
+    for version_key in versions:
         taken: dict[VersionKey | int, Entry] = {}
-        _take(place, versions, schemas, taken)
-        yield place, part_with(taken.values())
+        _take(version_key, versions, schemas, taken)
+        yield version_key, part_with(taken.values())
 
 
 def with_subjects(copy: RegistryCopy, is_wanted: Callable[[str], bool]) -> RegistryCopy:
@@ -110,9 +110,9 @@ def with_subjects(copy: RegistryCopy, is_wanted: Callable[[str], bool]) -> Regis
     schemas = {schema.schema_id: schema for schema in copy.schemas}
     versions = {(version.subject, version.version): version for version in copy.versions}
     taken: dict[VersionKey | int, Entry] = {}
-    for place in versions:
-        if is_wanted(place[0]):
-            _take(place, versions, schemas, taken)
+    for version_key in versions:
+        if is_wanted(version_key[0]):
+            _take(version_key, versions, schemas, taken)
     settings = [one for one in copy.settings if one.subject and is_wanted(one.subject)]
     selected = RegistryCopy(settings=settings, highest_id=copy.highest_id)
     selected.add(taken.values())
@@ -120,17 +120,17 @@ def with_subjects(copy: RegistryCopy, is_wanted: Callable[[str], bool]) -> Regis
 
 
 def _take(
-    place: VersionKey,
+    version_key: VersionKey,
     versions: dict[VersionKey, StoredVersion],
     schemas: dict[int, StoredSchema],
     taken: dict[VersionKey | int, Entry],
 ) -> int:
-    """Add the version at `place` to `taken`, with its schema and all that the schema refers to.
+    """Add the version at `version_key` to `taken`, with its schema and all that the schema refers to.
 
-    Return the size in bytes of the schemas that were added. In `taken`, a version's key is its place, and a schema's
-    key is its id.
+    Return the size in bytes of the schemas that were added. In `taken`, a version's key is its `VersionKey`, and a
+    schema's key is its id.
     """
-    waiting, size_bytes = [place], 0
+    waiting, size_bytes = [version_key], 0
     while waiting:
         if (at := waiting.pop()) not in taken and at in versions:
             version = taken[at] = versions[at]

@@ -1,7 +1,7 @@
 """The rules for registering and deleting schemas, and for changing settings.
 
 No function here changes the registry. A decision returns the changes to write, or raises RegistryError. A write may be
-cut short, so the changes are ordered such that every prefix of the list leaves a valid state.
+interrupted, so the changes are ordered such that every prefix of the list leaves a valid state.
 
 Invariant (C1): a new schema gets an id that no schema has had.
 """
@@ -201,7 +201,7 @@ def _retire(registry: Registry, removed: Iterable[StoredVersion]) -> Iterable[Ch
     for schema_id, count in Counter(version.schema_id for version in removed).items():
         schema = registry.schemas.get(schema_id)
         if schema is not None and count == len(registry.versions_with(schema_id)):
-            # The id is retired first, so that it stays reserved if the write is cut short between the two changes (C1).
+            # The id is retired first, so it stays reserved if the write is interrupted between the two changes (C1).
             yield RetiredId(schema_id=schema_id, fingerprint=schema.fingerprint)
             yield Removal(schema)
 

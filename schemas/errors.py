@@ -46,17 +46,17 @@ class RegistryError(Exception):
 class MismatchError(Exception):
     """A key or value does not fit its schema.
 
-    `place` is the path to the part that does not fit, as field names and indexes. The innermost step comes first, so
+    `location` is the path to the part that does not fit, as field names and indexes. The innermost step comes first, so
     that each enclosing level can append its own step.
     """
 
-    def __init__(self, reason: str, *place: str | int) -> None:
+    def __init__(self, reason: str, *location: str | int) -> None:
         super().__init__(reason)
         self.reason = reason
-        self.place = list(place)
+        self.location = list(location)
 
     def __str__(self) -> str:
-        steps = (f"[{step}]" if isinstance(step, int) else f".{step}" for step in reversed(self.place))
+        steps = (f"[{step}]" if isinstance(step, int) else f".{step}" for step in reversed(self.location))
         path = "".join(steps).removeprefix(".")
         return f"{shorten(path)}: {self.reason}" if path else self.reason
 
@@ -66,5 +66,5 @@ def invalid_schema(message: str) -> RegistryError:
 
 
 def shorten(text: str, length_max: int = QUOTED_MAX) -> str:
-    """Cut a client's text to `length_max` characters and "...", so that an error message can quote it."""
+    """Shorten a client's text to `length_max` characters and "...", so that an error message can quote it."""
     return text if len(text) <= length_max else f"{text[:length_max]}..."

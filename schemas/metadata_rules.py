@@ -21,7 +21,7 @@ def in_one_spelling(metadata: SchemaMetadata | None) -> SchemaMetadata | None:
     if metadata is None:
         return None
     spelled = SchemaMetadata(
-        {place: tuple(sorted(tags)) for place, tags in (metadata.tags or {}).items()} or None,
+        {path: tuple(sorted(tags)) for path, tags in (metadata.tags or {}).items()} or None,
         metadata.properties or None,
         tuple(sorted(metadata.sensitive or ())) or None,
     )

@@ -68,7 +68,7 @@ class Registry:
         self.schemas: dict[int, StoredSchema] = {}
         """The stored schemas by id.
 
-        After a write that was cut short, a schema may have no version. Clients do not see such a schema.
+        After an interrupted write, a schema may have no version. Clients do not see such a schema.
         """
         self.retired: dict[int, RetiredId] = {}
         self.settings: dict[str, SubjectSettings] = {}
@@ -77,7 +77,7 @@ class Registry:
         self._subjects: list[str] = []
         self._live_counts = Counter[str]()
         """For each subject, the number of its versions that are not soft-deleted."""
-        self._places: dict[int, dict[str, set[int]]] = {}
+        self._uses: dict[int, dict[str, set[int]]] = {}
         """For each schema id, the subjects that have this schema, and its version numbers in each subject."""
         self._ids_by_fingerprint: dict[bytes, set[int]] = {}
         self._ids_by_guid: dict[UUID, set[int]] = {}
@@ -136,13 +136,13 @@ class Registry:
         return former
 
     def _count(self, version: StoredVersion, step: int) -> None:
-        """Add a version to the counts and to `_places` if `step` is 1, or take it out if `step` is -1."""
+        """Add a version to the counts and to `_uses` if `step` is 1, or take it out if `step` is -1."""
         self.versions_count += step
         self._live_counts[version.subject] += 0 if version.is_deleted else step
-        places = self._places.setdefault(version.schema_id, {})
-        (_add if step > 0 else _discard)(places, version.subject, version.version)
-        if not places:
-            del self._places[version.schema_id]
+        uses = self._uses.setdefault(version.schema_id, {})
+        (_add if step > 0 else _discard)(uses, version.subject, version.version)
+        if not uses:
+            del self._uses[version.schema_id]
 
     # ---- subjects
 
@@ -194,7 +194,7 @@ class Registry:
         found = (
             self._versions[subject][number]
             for schema_id in self._ids_by_fingerprint.get(fingerprint, ())
-            for number in self._places.get(schema_id, {}).get(subject, ())
+            for number in self._uses.get(schema_id, {}).get(subject, ())
         )
         return sorted(found, key=lambda version: (version.is_deleted, version.schema_id, -version.version))
 
@@ -218,7 +218,7 @@ class Registry:
     def schema(self, key: SchemaKey) -> StoredSchema | None:
         """Return the schema with this id or GUID. Return None if it is unknown, or if no version has it."""
         ids: Iterable[int] = (key,) if isinstance(key, int) else sorted(self._ids_by_guid.get(key, ()))
-        return next((self.schemas[one] for one in ids if one in self._places and one in self.schemas), None)
+        return next((self.schemas[one] for one in ids if one in self._uses and one in self.schemas), None)
 
     def schema_of(self, version: StoredVersion) -> StoredSchema:
         """Return the schema of a version. Raise SCHEMA_NOT_FOUND if the schema was lost through damage to the log."""
@@ -230,11 +230,11 @@ class Registry:
         return min(self._ids_by_fingerprint.get(fingerprint, ()), default=None)
 
     def subjects_with(self, schema_id: int) -> list[str]:
-        return list(self._places.get(schema_id, ()))
+        return list(self._uses.get(schema_id, ()))
 
     def versions_with(self, schema_id: int) -> list[StoredVersion]:
-        places = self._places.get(schema_id, {})
-        return [self._versions[subject][number] for subject in sorted(places) for number in sorted(places[subject])]
+        uses = self._uses.get(schema_id, {})
+        return [self._versions[subject][number] for subject in sorted(uses) for number in sorted(uses[subject])]
 
     def referring_versions(self, version: StoredVersion) -> Iterator[StoredVersion]:
         """Yield the versions whose schemas refer directly to `version`, including soft-deleted versions."""
@@ -245,7 +245,7 @@ class Registry:
         """Return the subjects that have this schema, or have a schema that refers to it, directly or indirectly."""
         subjects, waiting, seen = set[str](), [schema_id], {schema_id}
         while waiting:
-            for subject, numbers in self._places.get(waiting.pop(), {}).items():
+            for subject, numbers in self._uses.get(waiting.pop(), {}).items():
                 subjects.add(subject)
                 referrers = {one for number in numbers for one in self._referrers.get((subject, number), ())} - seen
                 seen |= referrers

@@ -80,12 +80,12 @@ def describe_cluster_wide(broker_configs: Mapping[int, Configs]) -> list[BrokerC
 def describe_setting(name: str, config: NodeConfig, broker_configs: Mapping[int, Configs]) -> BrokerConfigEntry:
     """Describe the setting `name`, which must be in `KEYS` or `DYNAMIC_SETTINGS`, with the values of all sources."""
     synonyms = []
-    places = (
+    sources = (
         (broker_configs.get(config.node_id, {}), ConfigSource.DYNAMIC_BROKER),
         (broker_configs.get(CLUSTER_WIDE, {}), ConfigSource.DYNAMIC_DEFAULT_BROKER),
         (config.stated, ConfigSource.BROKER),
     )
-    for configs, source in places:
+    for configs, source in sources:
         if name in configs:
             synonyms.append(ConfigSynonym(name=name, value=configs[name], source=source))
     default = _default(name, config)

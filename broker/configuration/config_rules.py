@@ -73,7 +73,7 @@ def assemble(
     fields |= {part: settings(**values.get(part, {})) for part, settings in PARTS.items()}
     config = _with_internal_replicas(NodeConfig(**fields), values)
     config = _with_request_bounds(config, values)
-    config = _with_stored_topics(config, settings)
+    config = _with_tiering_default(config, settings)
     _check_tls(config, warnings)
     _check_reach(config, warnings)
     _check_tokens(config, settings, warnings)
@@ -250,10 +250,10 @@ def _check_advertised(config: NodeConfig, settings: Mapping[str, Setting]) -> No
 
 def _check_ports(config: NodeConfig) -> None:
     used: dict[tuple[str, int], str] = {}
-    places = [("the peer listener", *config.peer_listener)]
-    places += [(f"http.listeners={listener}", listener.host, listener.port) for listener in config.http_listeners]
-    places += [(f"listeners={listener}", listener.host, listener.port) for listener in config.kafka_listeners]
-    for name, host, port in places:
+    addresses = [("the peer listener", *config.peer_listener)]
+    addresses += [(f"http.listeners={listener}", listener.host, listener.port) for listener in config.http_listeners]
+    addresses += [(f"listeners={listener}", listener.host, listener.port) for listener in config.kafka_listeners]
+    for name, host, port in addresses:
         if port and (other := used.setdefault((host, port), name)) != name:
             raise ConfigError(f"{name}: the address is already used by {other}; give it another port")
 
@@ -302,8 +302,8 @@ def _with_internal_replicas(config: NodeConfig, values: Mapping[str, Any]) -> No
     return replace(config, groups=groups, transactions=transactions)
 
 
-def _with_stored_topics(config: NodeConfig, settings: Mapping[str, Setting]) -> NodeConfig:
-    """Without a store, switch off the default that new topics are stored. Refuse it if it was set explicitly."""
+def _with_tiering_default(config: NodeConfig, settings: Mapping[str, Setting]) -> NodeConfig:
+    """Without a store, switch off the default that new topics are tiered. Refuse it if it was set explicitly."""
     if config.remote.url or not config.remote.stores_new_topics:
         return config
     if (setting := settings.get("log.remote.storage.enable")) is not None:

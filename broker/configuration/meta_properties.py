@@ -217,7 +217,7 @@ def write_properties(path: Path, title: str, lines: list[str]) -> None:
 
 
 def make_folder(folder: Path) -> None:
-    """Create a folder with its parents, and sync their names, so that a power cut can't remove them (S1)."""
+    """Create a folder with its parents, and sync their names, so that a power failure can't remove them (S1)."""
     missing = [path for path in (folder, *folder.parents) if not path.exists()]
     folder.mkdir(parents=True, exist_ok=True)
     for made in missing:

@@ -78,7 +78,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
         """The partitions whose replica could not be used for a shard, so that the warning is logged only once."""
         self._tasks = node.tasks.child()
         self._loading = asyncio.Lock()
-        """Lets one shard at a time read its log. If fifty shards read together, each turn of the loop would take fifty
+        """Lets one shard at a time read its log. If fifty shards read together, each loop iteration would take fifty
         steps of reading. Each kind of coordinator has its own lock, so that transactions do not wait for groups."""
         self._working: asyncio.Task[None] | None = None
         self._creating: asyncio.Task[None] | None = None
@@ -106,7 +106,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
     def coordinator_of(self, key: str, find_leader: FindLeader | None = None) -> Broker:
         """The broker that coordinates the key; raises RefusedError(COORDINATOR_NOT_AVAILABLE).
 
-        `find_leader` takes the place of `NodeContext.presumed_leader`.
+        `find_leader` is used instead of `NodeContext.presumed_leader`.
         """
         image = self._node.image
         topic = self._topic_in(image)
@@ -278,7 +278,7 @@ class CoordinatorHost(ABC, Generic[ShardType]):
     def _on_resign(self, partition: int) -> None:
         """Replace a shard that has stopped although the image still names this broker as its partition's leader.
 
-        That happens to a leader that was cut off for a while and not replaced. No request may come to start the next
+        That happens to a leader that was isolated for a while and not replaced. No request may come to start the next
         shard, but schedules and the timeouts of transactions need one.
         """
 

@@ -115,14 +115,14 @@ class Shard(ABC, Generic[Core]):
 
     # ---- loading
 
-    async def load(self, turn: asyncio.Lock) -> None:
-        """Read the log into the core, so that the shard can answer. `turn` lets only one shard read at a time.
+    async def load(self, loading_lock: asyncio.Lock) -> None:
+        """Read the log into the core, so that the shard can answer. `loading_lock` lets one shard read at a time.
 
         Raises RefusedError or OutcomeUnknownError if the leadership or the log is lost meanwhile.
         """
         # A new leader's high watermark may lag behind what its predecessor has committed, so wait for it first.
         end_offset = await self.wait_until_written()
-        async with turn:
+        async with loading_lock:
             await self._load_until(end_offset)
         if self.leads:
             self._on_loaded()

@@ -36,7 +36,7 @@ async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> Coor
     """Answer `ListAllOffsets` with the offsets of this broker's groups.
 
     Raises RefusedError(COORDINATOR_LOAD_IN_PROGRESS) while a shard is loading, or a commit is being checked after a
-    cut.
+    log loss.
     """
     from broker.groups.share.group import ShareGroup  # noqa: PLC0415 - only a node with groups needs it
 
@@ -47,7 +47,7 @@ async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> Coor
             if copies := await pace.collect(group.copies()):
                 offsets[group.group_id] = copies
         elif group.offsets and group.state is not GroupState.DEAD:
-            # A checkpoint does not store cuts, so an outdated commit in it could never be moved back (G4).
+            # A checkpoint does not store log losses, so an outdated commit in it could never be moved back (G4).
             if any(shard.offsets.cuts.must_wait(*commit) for commit in group.offsets):
                 reason = f"the offsets of group {group.group_id!r} are being checked, since a log was cut: try again"
                 raise RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, reason)

@@ -118,25 +118,25 @@ class GroupCoordinator:
             group.cancel_call(call, now)
             self.offsets.remove_if_unused(group)
 
-    # ---- cuts of logs
+    # ---- log losses
 
-    def move_to_losses(self, group_id: str, cut_offsets: Mapping[LogLoss, int], now: Now) -> None:
-        """Move the group's outdated commits back to their cuts, and remove all members of the group (G4).
+    def move_to_losses(self, group_id: str, loss_offsets: Mapping[LogLoss, int], now: Now) -> None:
+        """Move the group's outdated commits back to their log losses, and remove all members of the group (G4).
 
-        `cut_offsets` has the offset of each cut that was found. Nothing changes unless a commit is older than one of
-        these cuts. The members are removed because a member's position may lie beyond the cut even if its commit does
-        not, and a removed member can't commit that position. It joins again by itself, and starts at the committed
+        `loss_offsets` has the offset of each loss that was found. Nothing changes unless a commit is older than one of
+        these losses. The members are removed because a member's position may lie beyond the loss even if its commit
+        does not, and a removed member can't commit that position. It joins again by itself, and starts at the committed
         offsets.
         """
         outdated = self.offsets.outdated(group_id, list(self.offsets.committed(group_id).by_topic))
-        cuts = {partition: (cut, cut_offsets[cut]) for partition, cut in outdated.items() if cut in cut_offsets}
-        if not cuts or (group := self.offsets.existing_group(group_id)) is None:
+        losses = {partition: (loss, loss_offsets[loss]) for partition, loss in outdated.items() if loss in loss_offsets}
+        if not losses or (group := self.offsets.existing_group(group_id)) is None:
             return
         # The removal must come first in the log. Otherwise a new coordinator could find the commits already moved but
         # the members still there, and would see no reason to remove the members.
         self.leave(group_id, [(member.member_id, member.instance_id) for member in group.members], now)
         self.offsets.cuts.restarts[group_id] += 1
-        self.offsets.move_to_losses(self.groups[group_id], cuts)
+        self.offsets.move_to_losses(self.groups[group_id], losses)
 
     # ---- time
 

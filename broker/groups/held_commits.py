@@ -13,7 +13,7 @@ from broker.now_or_later import NowOrLater, settle
 HOLD_S: Final = 5.0
 """How long after the first held commit a coordinator that is still loading begins to refuse commits (L1)."""
 HELD_OFFSETS_MAX: Final = 2_000
-"""The limit for one coordinator, which handles all held commits in one turn of the loop."""
+"""The limit for one coordinator, which handles all held commits in one iteration of the loop."""
 
 T = TypeVar("T")
 

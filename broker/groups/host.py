@@ -329,7 +329,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         super().on_image_change(image, delta)
         self._release_commits([partition for partition in self._held if not self._leads_by_image(partition)])
         for topic in filter(None, map(image.topics.get, delta.changed_partitions)):
-            if topic.cut_epochs:  # it may have a new cut, or at last a leader that can say where an earlier one is
+            if topic.cut_epochs:  # it may have a new log loss, or at last a leader that can locate an earlier one
                 for shard in self._shards.values():
                     shard.offsets.cuts.mark_due(topic.name)
         names = {topic.name for topic in delta.deleted_topics.values()}

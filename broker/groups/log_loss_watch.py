@@ -1,7 +1,7 @@
-"""Moves the commits of this broker's groups back after a log was cut (G4). This is the driver of `log_losses.py`.
+"""Moves the commits of this broker's groups back after a log loss (G4). This is the driver of `log_losses.py`.
 
 The watch sleeps until a coordinator has an outdated commit. Then it asks the partition's leader for the offset of the
-cut, and has the coordinator move the commit. It repeats the question until a leader answers. Each move is logged, and
+loss, and has the coordinator move the commit. It repeats the question until a leader answers. Each move is logged, and
 health names the group.
 """
 
@@ -38,16 +38,16 @@ if TYPE_CHECKING:
 FIRST_PAUSE_S: Final = 0.05
 LONGEST_PAUSE_S: Final = 2.0
 SEARCH_S: Final = 4.0
-"""How long a leader searches the store for cuts before it answers. It is well below the timeout of a call."""
+"""How long a leader searches the store for log losses before it answers. It is well below the timeout of a call."""
 GROUP_ID_SHOWN_MAX: Final = 255
 NOTICE_MS: Final = 3_600_000
 """How long health names a group after a commit of that group was last moved back."""
 
 
 class FindCuts(BrokerCall[list[int | None]], frozen=True):
-    """Asks a broker for the offset of each cut. This call exists from metadata version 5 on.
+    """Asks a broker for the offset of each log loss. This call exists from metadata version 5 on.
 
-    The answer has None for a cut whose partition the broker does not lead.
+    The answer has None for a loss whose partition the broker does not lead.
     """
 
     cuts: list[LogLoss]
@@ -64,7 +64,7 @@ class LogLossWatch:
         self._moved: dict[str, tuple[MovedGroup, float]] = {}
         """For each group whose commits were moved back: its report for health, and the time of the last move."""
         groups.on_loss_due, groups.on_move = self._is_due.set, self._on_move
-        calls.incoming.serve(FindCuts, self._find_cuts)
+        calls.incoming.serve(FindCuts, self._find_loss_offsets)
 
     async def run(self) -> None:
         """Check outdated commits until cancelled."""
@@ -81,72 +81,72 @@ class LogLossWatch:
         return [shard for shard in self._groups.loaded_shards() if shard.offsets.cuts.due_topics]
 
     async def _check(self, shard: GroupShard) -> None:
-        """Find the outdated commits of one coordinator, ask the leaders for the cuts, and move the commits back.
+        """Find the outdated commits of one coordinator, ask the leaders for the losses, and move the commits back.
 
         A topic stays in `due_topics` until a pass finds no outdated commit in it, so that a failed attempt is repeated.
         """
-        pace, cuts = Pace(), shard.offsets.cuts
-        topics, cuts.due_topics = cuts.due_topics, {}
+        pace, losses = Pace(), shard.offsets.cuts
+        topics, losses.due_topics = losses.due_topics, {}
         outdated: dict[str, dict[LogLoss, None]] = {}
         for topic in topics:
             for group_id in shard.offsets.groups_of(topic):
-                for cut in shard.offsets.outdated(group_id, [topic]).values():
-                    outdated.setdefault(group_id, {})[cut] = cuts.due_topics[topic] = None
+                for loss in shard.offsets.outdated(group_id, [topic]).values():
+                    outdated.setdefault(group_id, {})[loss] = losses.due_topics[topic] = None
                 await pace.pause_if_due()
-        cut_offsets = await self._ask_leaders({cut: None for of_group in outdated.values() for cut in of_group})
-        cuts.learn(cut_offsets, shard.now())
+        loss_offsets = await self._ask_leaders({loss: None for of_group in outdated.values() for loss in of_group})
+        losses.learn(loss_offsets, shard.now())
         for group_id, of_group in outdated.items():
             group = shard.groups.get(group_id)
-            if not shard.leads or group is None or cut_offsets.keys().isdisjoint(of_group):
+            if not shard.leads or group is None or loss_offsets.keys().isdisjoint(of_group):
                 continue
             # A group with members waits until its log accepts writes. If the log refused the members' removal, a group
-            # of KIP-848 would take them back, and they could commit their positions from before the cut.
+            # of KIP-848 would take them back, and they could commit their positions from before the loss.
             if not group.members or shard.can_write():
-                shard.execute(partial(_move_to_cuts, group_id, cut_offsets))
+                shard.execute(partial(_move_to_losses, group_id, loss_offsets))
             await pace.pause_if_due()
 
-    async def _ask_leaders(self, cuts: Iterable[LogLoss]) -> dict[LogLoss, int]:
-        """Ask the partitions' leaders for the offsets of these cuts. The result lacks the cuts that got no answer."""
-        image, by_leader, cut_offsets = self._node.image, dict[int, list[LogLoss]](), dict[LogLoss, int]()
-        for cut in cuts:
-            topic = image.topics.get(cut.topic_id)
-            if topic is not None and (leader := image.leader_of(topic, cut.partition)) is not None:
-                by_leader.setdefault(leader.broker_id, []).append(cut)
+    async def _ask_leaders(self, losses: Iterable[LogLoss]) -> dict[LogLoss, int]:
+        """Ask the partitions' leaders for the offsets of these log losses. The result lacks the unanswered ones."""
+        image, by_leader, loss_offsets = self._node.image, dict[int, list[LogLoss]](), dict[LogLoss, int]()
+        for loss in losses:
+            topic = image.topics.get(loss.topic_id)
+            if topic is not None and (leader := image.leader_of(topic, loss.partition)) is not None:
+                by_leader.setdefault(leader.broker_id, []).append(loss)
 
         async def ask(broker_id: int) -> None:
             with suppress(RefusedError, OutcomeUnknownError):
                 answers = zip(
                     by_leader[broker_id], await self._calls.call(broker_id, FindCuts(by_leader[broker_id])), strict=True
                 )
-                cut_offsets.update((cut, offset) for cut, offset in answers if offset is not None)
+                loss_offsets.update((loss, offset) for loss, offset in answers if offset is not None)
 
         await gather(map(ask, by_leader))
-        return cut_offsets
+        return loss_offsets
 
-    async def _find_cuts(self, call: FindCuts) -> list[int | None]:
+    async def _find_loss_offsets(self, call: FindCuts) -> list[int | None]:
         pace, offsets = Pace(), list[int | None]()
-        # The caller asks again for the cuts that get no answer, and a download from the store goes on meanwhile.
+        # The caller asks again for the losses that get no answer, and a download from the store goes on meanwhile.
         with suppress(TimeoutError):
             async with asyncio.timeout(SEARCH_S):
-                for cut in call.cuts:
-                    offsets.append(await self._offset_of(cut))
+                for loss in call.cuts:
+                    offsets.append(await self._offset_of(loss))
                     await pace.pause_if_due()
         return offsets + [None] * (len(call.cuts) - len(offsets))
 
-    async def _offset_of(self, cut: LogLoss) -> int | None:
-        """Return the offset of the cut in this broker's log, or None if this broker can't answer as the leader.
+    async def _offset_of(self, loss: LogLoss) -> int | None:
+        """Return the offset of the loss in this broker's log, or None if this broker can't answer as the leader.
 
-        From that offset on, the log has only records that no group had read before the cut.
+        From that offset on, the log has only records that no group had read before the loss.
         """
         try:
-            replica = self._node.replica(cut.topic_id, cut.partition)
-            if replica.leader_epoch < cut.leader_epoch:  # it does not lead, or its image lacks the cut
+            replica = self._node.replica(loss.topic_id, loss.partition)
+            if replica.leader_epoch < loss.leader_epoch:  # it does not lead, or its image lacks the loss
                 return None
-            end_offset = await find_epoch_end(replica, cut.leader_epoch - 1)
+            end_offset = await find_epoch_end(replica, loss.leader_epoch - 1)
         except RefusedError:
             return None
-        topic = self._node.image.topics.get(cut.topic_id)
-        return None if topic is None else topic.before_forks(cut.partition, cut.leader_epoch - 1, end_offset)
+        topic = self._node.image.topics.get(loss.topic_id)
+        return None if topic is None else topic.before_forks(loss.partition, loss.leader_epoch - 1, end_offset)
 
     def _on_move(self, move: Move) -> None:
         """Log that a commit was moved back, and note the group for health."""
@@ -171,5 +171,5 @@ class LogLossWatch:
         return tuple(report for report, _ in islice(self._moved.values(), MOVED_NAMED_MAX))
 
 
-def _move_to_cuts(group_id: str, cut_offsets: dict[LogLoss, int], core: GroupCoordinator, now: Now) -> None:
-    core.move_to_losses(group_id, cut_offsets, now)
+def _move_to_losses(group_id: str, loss_offsets: dict[LogLoss, int], core: GroupCoordinator, now: Now) -> None:
+    core.move_to_losses(group_id, loss_offsets, now)

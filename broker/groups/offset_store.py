@@ -3,7 +3,7 @@
 Pure. The store is a part of `GroupCoordinator`, and answers and writes through the coordinator's `effects`. It also
 deletes groups, because a group lasts as long as its offsets. Error codes are Kafka's. Invariants:
 - A commit takes effect and succeeds only when it is below the high watermark, so a new coordinator has the same
-  offsets. A move back to a cut takes effect before it is written, because a new coordinator would make it too (G4).
+  offsets. A move back to a log loss takes effect before it is written, as a new coordinator would make it too (G4).
 - A commit of a former member or generation has no effect (fencing), so it can't move an offset back.
 - The offsets of a transaction are pending until the transaction's marker is below the high watermark (T5).
 - An offset is stored with its topic's id, so it is never loaded for a later topic of the same name (S17).
@@ -158,7 +158,7 @@ class OffsetStore:
         """Return an error code for each partition of the commit, and the valid offsets as they must be stored."""
         limit, image = self._settings.offset_metadata_bytes_max, self._image()
         codes = dict.fromkeys(commit.offsets, ErrorCode.NONE)
-        accepted, stamps, has_cuts = {}, dict[str, Stamp](), self.cuts.has_any(commit.offsets)
+        accepted, stamps, has_losses = {}, dict[str, Stamp](), self.cuts.has_any(commit.offsets)
         for partition, offset in commit.offsets.items():
             if len(offset.metadata.encode()) > limit:
                 codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
@@ -169,7 +169,7 @@ class OffsetStore:
                 new = ready.stored
             else:
                 new = stamped(offset, stamp, now.wall_ms)
-            if has_cuts:
+            if has_losses:
                 new = self.cuts.dated(group.group_id, partition, new, group.offsets.get(partition), now)
             accepted[partition] = new
         return codes, accepted
@@ -252,7 +252,7 @@ class OffsetStore:
         self._effects.writes.append(Write([*records, *more], committed, failed, appended, producer))
 
     def _set_offsets(self, group: Group, offsets: Mapping[TopicPartition, CommittedOffset | None]) -> None:
-        """Change the group's offsets in memory, and report any that a cut has outdated. An offset of None deletes."""
+        """Change the group's offsets in memory, and report any outdated by a log loss. An offset of None deletes."""
         for partition, offset in offsets.items():
             if offset is None:
                 group.offsets.forget(partition)
@@ -291,7 +291,7 @@ class OffsetStore:
     def stable_offsets(self, group_id: str, partitions: Iterable[TopicPartition]) -> StableOffsets:
         """Return the group's offsets for these partitions, leaving out each partition whose offset may still change.
 
-        An offset may change if its partition is among `changing_partitions`, or if a cut has outdated it (G4).
+        An offset may change if its partition is among `changing_partitions`, or if a log loss has outdated it (G4).
         """
         offsets, changing = self.committed(group_id), self.changing_partitions(group_id)
         stable = {partition: offsets.get(partition) for partition in partitions if partition not in changing}
@@ -299,32 +299,32 @@ class OffsetStore:
             return stable
         return {partition: at for partition, at in stable.items() if self.cuts.outdating(partition, at) is None}
 
-    # ---- cuts of logs (G4)
+    # ---- log losses (G4)
 
     def groups_of(self, topic: str) -> list[str]:
         """The groups that may have offsets of this topic."""
         return self._topic_offsets.groups_of(topic)
 
     def outdated(self, group_id: str, topics: Iterable[str]) -> dict[TopicPartition, LogLoss]:
-        """Return the partitions of these topics in which the group's commit is older than a cut, each with that cut."""
+        """Return the log loss that outdates the group's commit, for each partition of these topics that has one."""
         offsets = self.committed(group_id)
-        cuts = (
+        losses = (
             (partition, self.cuts.outdating(partition, offsets.get(partition)))
             for partition in offsets.of_topics(topics)
         )
-        return {partition: cut for partition, cut in cuts if cut is not None}
+        return {partition: loss for partition, loss in losses if loss is not None}
 
-    def move_to_losses(self, group: Group, cuts: Mapping[TopicPartition, tuple[LogLoss, int]]) -> None:
-        """Move each commit back to its cut if it lies beyond, and mark it as checked against that cut (G4).
+    def move_to_losses(self, group: Group, losses: Mapping[TopicPartition, tuple[LogLoss, int]]) -> None:
+        """Move each commit back to its log loss if it lies beyond, and mark it as checked against that loss (G4).
 
-        `cuts` has the cut and the cut's offset for each partition.
+        `losses` has the loss and its offset for each partition.
         """
         checked = {}
-        for partition, (cut, cut_offset) in cuts.items():
+        for partition, (loss, loss_offset) in losses.items():
             committed = group.offsets.get(partition)
             assert committed is not None, partition
-            moved = self.cuts.at_most(cut_offset, group.group_id, partition, committed)
-            checked[partition] = moved._replace(cut_epoch=cut.leader_epoch)
+            moved = self.cuts.at_most(loss_offset, group.group_id, partition, committed)
+            checked[partition] = moved._replace(cut_epoch=loss.leader_epoch)
         self._set_offsets(group, checked)
         # The write would undo a commit, a deletion or a transaction that is under way, because the log would have it
         # later. Without the write nothing is lost: the next coordinator finds the outdated commit, and moves it again.

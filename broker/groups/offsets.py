@@ -2,7 +2,7 @@
 
 Pure. A group has only offsets that are committed in the log. The coordinator adds each offset when its record is below
 the high watermark, in the order of the log, so the offset survives a change of the coordinator (L1). The coordinator
-itself moves an offset back only after a cut (G4).
+itself moves an offset back only after a log loss (G4).
 
 Retention uses the wall clock (S20), and follows Kafka's rules (KIP-211, KIP-496). In an empty group it counts from the
 time at which the last member left. While a group has members, the offsets of their topics do not expire. In a group
@@ -32,7 +32,7 @@ class CommittedOffset(NamedTuple):
     expire_timestamp_ms: int | None = None
     """When the offset expires, if its commit had a retention of its own (OffsetCommit versions 2 to 4)."""
     cut_epoch: int = -1
-    """The leader epoch of the last cut that the offset takes into account (see `log_losses.py`), or -1 for no cut."""
+    """The leader epoch of the last log loss that the offset takes into account (`log_losses.py`), or -1 for none."""
     is_own: bool = False
     """Whether the offset was set here in a mirrored topic, so that the mirror leaves it alone
     (`mirrored_offsets.py`)."""

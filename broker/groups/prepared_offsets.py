@@ -47,7 +47,7 @@ def stamp_of(commit: OffsetsToCommit, topic: str, image: Image) -> Stamp:
 
 
 def stamped(wanted: CommittedOffset, stamp: Stamp, wall_ms: int) -> CommittedOffset:
-    """Return the offset as it is stored, unless its log was cut (see `LogLosses.dated`)."""
+    """Return the offset as it is stored, unless its partition has had a log loss (see `LogLosses.dated`)."""
     expires_at_ms = None if stamp.retention_ms is None else wall_ms + stamp.retention_ms
     return CommittedOffset(*wanted[:3], wall_ms, expires_at_ms, is_own=stamp.is_own, topic_id=stamp.topic_id)
 

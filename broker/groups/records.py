@@ -7,7 +7,7 @@ names a group. Other keys belong to the newer kinds of groups, which `kinds.py` 
 Invalid bytes raise DecodeError.
 
 Values are read up to version 4. An offset is written in version 4, with Kafka's tagged field for its topic's id (S17).
-Further tagged fields, which Kafka's tools skip, mark an offset of a partition whose log was cut (G4), and a group's own
+Further tagged fields, which Kafka's tools skip, mark an offset of a partition with a log loss (G4), and a group's own
 offset in a mirrored topic (M4). An offset that needs no tagged field is written in version 3, or in version 1 if it has
 its own expiry.
 """

@@ -80,7 +80,7 @@ class StartAnnouncer:
     def on_image_change(self, image: Image, delta: Delta) -> None:
         if delta.changed_brokers or image.topic_ids.get(OFFSETS_TOPIC) in delta.changed_partitions:
             self._announced, self._coordinators_index = {}, image.applied_index
-        # The start of a stored topic is a part of the metadata.
+        # The start of a topic with remote storage is a part of the metadata.
         if delta.changed_brokers or delta.changed_partitions or delta.remote_changed or delta.metadata_version_changed:
             self._is_due.set()
 

@@ -4,7 +4,7 @@ The member's id holds all that the next coordinator must know. Both kinds of con
 own format, and keep it when one kind is converted to the other. The id is `NAME-OWNER-LOGS-RANDOM`:
 - OWNER is a digest of the principal that has created the consumer instance, and of a random value from that creation.
   So neither another principal nor another instance of the same name finds the member.
-- LOGS is a digest of the ids and cuts of the member's topics, and of the offsets topic. If it no longer fits, the
+- LOGS is a digest of the ids and log losses of the member's topics, and of the offsets topic. If it no longer fits, the
   consumer's positions may belong to records that are gone (G4, S17), or the group may have forgotten a later owner.
 """
 

@@ -103,7 +103,7 @@ class Deliveries:
         self._served: set[UUID] = set()
         self._busy: set[tuple[UUID, int]] = set()
         """The partitions with a delivery under way. Each has only one at a time, as its intents share a key."""
-        self._turns = itertools.count(shard.replica.partition)
+        self._rotation = itertools.count(shard.replica.partition)
         self._counted_obstacles = (-POLL_INTERVAL_S, 0)
         """When the obstacles of all topics were counted last, and their number."""
 
@@ -226,8 +226,8 @@ class Deliveries:
 
     def _next_partition(self, topic: Topic) -> int:
         """Return the partition for a round's records without keys: the next one that can take them at once."""
-        image, count, first = self._node.image, len(topic.partitions), next(self._turns)
-        partitions = (turn % count for turn in range(first, first + count))
+        image, count, first = self._node.image, len(topic.partitions), next(self._rotation)
+        partitions = (step % count for step in range(first, first + count))
         free = (one for one in partitions if (topic.topic_id, one) not in self._busy and image.leader_of(topic, one))
         return next(free, first % count)
 

@@ -18,7 +18,7 @@ from broker.schedules.records import DIGEST_BYTES, TIME_BYTES
 from broker.schedules.sorted_rows import SortedRows
 
 OFFSET_BYTES: Final = 6
-PLACE_BYTES: Final = TIME_BYTES + OFFSET_BYTES
+TIME_AND_OFFSET_BYTES: Final = TIME_BYTES + OFFSET_BYTES
 OBSTACLES_MAX: Final = 255
 """The most different reasons that a timetable keeps, because an entry has one byte for the number of its reason."""
 WHOLE_TOPIC: Final = -1
@@ -35,7 +35,7 @@ class Entry(NamedTuple):
 
     @property
     def position(self) -> bytes:
-        """The entry's place in the order of times. Entries with the same time are in the order of the log."""
+        """The entry's position in the order of times. Entries with the same time are in the order of the log."""
         return self.time_ms.to_bytes(TIME_BYTES) + self.offset.to_bytes(OFFSET_BYTES) + self.digest
 
 
@@ -60,7 +60,7 @@ class Obstacle:
     pause_ms: int = PAUSE_MS_MIN
     count: int = 0
     """The number of schedules that have this reason: those that wait, and those that are being retried."""
-    waiting: SortedRows = field(default_factory=lambda: SortedRows(PLACE_BYTES + DIGEST_BYTES))
+    waiting: SortedRows = field(default_factory=lambda: SortedRows(TIME_AND_OFFSET_BYTES + DIGEST_BYTES))
     last_retried: bytes = b""
     """The position of the schedule that was retried last. Retries go round, so that every schedule gets its turn."""
     urgent_count: int = 0
@@ -94,9 +94,9 @@ class Timetable:
     """The committed schedules of one topic in one partition of the internal topic, by the digests of their ids."""
 
     def __init__(self) -> None:
-        self._by_time = SortedRows(PLACE_BYTES + DIGEST_BYTES)
+        self._by_time = SortedRows(TIME_AND_OFFSET_BYTES + DIGEST_BYTES)
         """The positions of the schedules that do not wait at an obstacle."""
-        self._by_digest = SortedRows(DIGEST_BYTES + PLACE_BYTES + 1)
+        self._by_digest = SortedRows(DIGEST_BYTES + TIME_AND_OFFSET_BYTES + 1)
         """Each row ends with the number of the schedule's obstacle, which is 0 if it has none."""
         self._obstacles: dict[int, Obstacle] = {}
         self.held: set[bytes] = set()
@@ -116,7 +116,7 @@ class Timetable:
         former = self.remove(entry.digest)
         position = entry.position
         (self._obstacles[obstacle_number].waiting if obstacle_number else self._by_time).add(position)
-        self._by_digest.add(entry.digest + position[:PLACE_BYTES] + obstacle_number.to_bytes())
+        self._by_digest.add(entry.digest + position[:TIME_AND_OFFSET_BYTES] + obstacle_number.to_bytes())
         return former
 
     def remove(self, digest: bytes) -> Entry | None:
@@ -219,8 +219,8 @@ class Timetable:
 
 
 def _entry_at(position: bytes) -> Entry:
-    return _entry(position, position[PLACE_BYTES:])
+    return _entry(position, position[TIME_AND_OFFSET_BYTES:])
 
 
-def _entry(place: bytes, digest: bytes) -> Entry:
-    return Entry(digest, int.from_bytes(place[:TIME_BYTES]), int.from_bytes(place[TIME_BYTES:PLACE_BYTES]))
+def _entry(row: bytes, digest: bytes) -> Entry:
+    return Entry(digest, int.from_bytes(row[:TIME_BYTES]), int.from_bytes(row[TIME_BYTES:TIME_AND_OFFSET_BYTES]))

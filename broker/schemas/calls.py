@@ -46,7 +46,7 @@ class Origin(Struct, frozen=True):
     """
 
     user: str
-    """The name under which the client takes turns at the worker process (see `turns.user_of`)."""
+    """The name under which the client takes turns at the worker process (see `fair_lock.user_of`)."""
     ticket: str
     """A random id of the call, by which `DropSchemaWork` can refer to it."""
 

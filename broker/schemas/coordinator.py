@@ -77,8 +77,8 @@ class RegistryCoordinator:
         self._worker = worker
         self._search = VersionSearch(log.registry, worker)
         self._now_ms = now_ms
-        # A change also waits for the disks and for other users' jobs, so a long turn is not the fault of its user.
-        self._turns = FairLock(limits_costly=False)
+        # A change also waits for the disks and for other users' jobs, so a slow change is not the fault of its user.
+        self._fair_lock = FairLock(limits_costly=False)
         self._exports: dict[str, list[Entry]] = {}
 
     async def answer(self, call: BrokerCall[Answer]) -> Answer:
@@ -90,13 +90,13 @@ class RegistryCoordinator:
     @asynccontextmanager
     async def _changing(self) -> AsyncIterator[None]:
         """Hold the exclusive right to change the registry, after all earlier writes have taken effect (C2)."""
-        await self._turns.acquire()
+        await self._fair_lock.acquire()
         try:
             await self._log.settle()  # an earlier write may have outlived its request
             with working_for(current_owner()._replace(is_urgent=True)):  # all other changes wait for this one
                 yield
         finally:
-            self._turns.release()
+            self._fair_lock.release()
 
     # ---- schemas
 

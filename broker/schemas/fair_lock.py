@@ -1,7 +1,7 @@
 """Shares a worker process, or the right to change the registry, fairly between users.
 
 A job of a few kB can take seconds, so serving jobs in the order of their arrival would let one user stall all others.
-Instead each user has a queue, and the next turn goes to the user who has had the least time (start-time fair queueing).
+Instead each user has a queue, and the lock goes next to the user who has had the least time (start-time fair queueing).
 A user with cheap jobs therefore waits for at most one costly job of each other user, however many jobs they have sent.
 """
 
@@ -20,11 +20,11 @@ from wire.errors import ErrorCode, RefusedError
 WAITING_MAX: Final = 2_000
 """The most jobs that one user may have waiting. Many clients that start at once send that many jobs of about 1 ms."""
 COSTLY_WAITING_MAX: Final = 8
-"""The most jobs that a user may have waiting if at least two of the user's last four turns were costly. One costly turn
+"""The most jobs that a user may have waiting if at least two of the user's last four jobs were costly. One costly job
 does not count, because it may only have started the worker process."""
 COSTLY_S: Final = 0.25
-"""A turn that takes longer than this counts as costly."""
-PATIENCE_S: Final = 0.005
+"""A job that holds the lock for longer than this counts as costly."""
+NEXT_JOB_WAIT_S: Final = 0.005
 REMEMBERED_S: Final = 60.0
 
 CONNECTION: Final[ContextVar[asyncio.BaseTransport | None]] = ContextVar("CONNECTION", default=None)
@@ -74,21 +74,21 @@ def working_for(owner: Owner) -> Iterator[None]:
 class _Waiter(NamedTuple):
     owner: Owner
     outcome: asyncio.Future[RefusedError | None]
-    """Gets the result None when the waiter's turn has come, or the error if the waiter is refused."""
+    """Gets the result None when the waiter has the lock, or the error if the waiter is refused."""
 
 
 @dataclass(eq=False, slots=True)
 class _User:
     served_s: float = 0.0
-    """The total time of the user's turns. After a pause it is raised to that of the last user served, so that a user
-    can't save up time."""
-    last_turns_s: deque[float] = field(default_factory=lambda: deque(maxlen=4))
+    """The total time for which the user has held the lock. After a pause it is raised to that of the last user served,
+    so that a user can't save up time."""
+    last_held_s: deque[float] = field(default_factory=lambda: deque(maxlen=4))
     waiting: deque[_Waiter] = field(default_factory=deque)
     seen_s: float = 0.0
 
     @property
     def is_costly(self) -> bool:
-        return sum(turn_s > COSTLY_S for turn_s in self.last_turns_s) >= 2
+        return sum(held_s > COSTLY_S for held_s in self.last_held_s) >= 2
 
 
 class FairLock:
@@ -102,17 +102,17 @@ class FairLock:
         self._limits_costly = limits_costly
         self._now_s = now_s or (lambda: asyncio.get_running_loop().time())
         self._users: dict[str, _User] = {}
-        """The users who have asked for a turn within `REMEMBERED_S`, in the order of their last requests."""
+        """The users who have asked for the lock within `REMEMBERED_S`, in the order of their last requests."""
         self._queued: dict[_User, None] = {}
         """The users who have jobs waiting."""
         self._holder: _User | None = None
         self._began_s = 0.0
         self._served_s = 0.0
-        """The `served_s` that the latest holder had when its turn began."""
-        self._patience: asyncio.TimerHandle | None = None
+        """The `served_s` that the latest holder had when it got the lock."""
+        self._hand_on_timer: asyncio.TimerHandle | None = None
 
     async def acquire(self) -> None:
-        """Wait until `current_owner` gets its turn. The caller must then call `release`.
+        """Wait until `current_owner` gets the lock. The caller must then call `release`.
 
         Raises RefusedError if the user has too many jobs waiting, or if the client has left.
         """
@@ -128,7 +128,7 @@ class FairLock:
         try:
             refusal = await waiter.outcome
         except asyncio.CancelledError:
-            if not waiter.outcome.cancelled() and waiter.outcome.result() is None:  # its turn had just come
+            if not waiter.outcome.cancelled() and waiter.outcome.result() is None:  # it had just got the lock
                 self.release()
             raise
         if refusal is not None:
@@ -137,14 +137,14 @@ class FairLock:
     def release(self) -> None:
         user, self._holder = self._holder, None
         assert user is not None
-        user.last_turns_s.append(turn_s := self._now_s() - self._began_s)
-        user.served_s += turn_s
+        user.last_held_s.append(held_s := self._now_s() - self._began_s)
+        user.served_s += held_s
         self._shorten_queue(user)
         following = self._next_user()
-        if following and user.served_s < following.served_s and max(following.last_turns_s, default=0) > COSTLY_S:
+        if following and user.served_s < following.served_s and max(following.last_held_s, default=0) > COSTLY_S:
             # A request sends its jobs one after the other. Without a moment in which its next job can arrive, each
             # of them would wait for a costly job of another user.
-            self._patience = asyncio.get_running_loop().call_later(PATIENCE_S, self._hand_on)
+            self._hand_on_timer = asyncio.get_running_loop().call_later(NEXT_JOB_WAIT_S, self._hand_on)
         else:
             self._hand_on()
 
@@ -160,10 +160,10 @@ class FairLock:
         return min(self._queued, key=lambda user: user.served_s, default=None)
 
     def _hand_on(self) -> None:
-        """Give the free turn to the waiting user who has had the least time."""
-        if self._patience is not None:
-            self._patience.cancel()
-            self._patience = None
+        """Give the free lock to the waiting user who has had the least time."""
+        if self._hand_on_timer is not None:
+            self._hand_on_timer.cancel()
+            self._hand_on_timer = None
         while self._holder is None and (user := self._next_user()) is not None:
             if user.waiting and _still_waits(waiter := user.waiting.popleft()):
                 self._holder, self._began_s, self._served_s = user, self._now_s(), user.served_s
@@ -186,7 +186,7 @@ class FairLock:
 
 
 def _still_waits(waiter: _Waiter) -> bool:
-    """Return whether the waiter still wants its turn. If its client has left, refuse the waiter and return False."""
+    """Return whether the waiter still wants the lock. If its client has left, refuse the waiter and return False."""
     if not waiter.outcome.done() and waiter.owner.has_left():
         waiter.outcome.set_result(RefusedError(ErrorCode.REQUEST_TIMED_OUT, "the client has closed its connection"))
     return not waiter.outcome.done()

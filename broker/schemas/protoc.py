@@ -18,7 +18,7 @@ from schemas.formats.protobuf_schema import OWN_NAME
 
 COMPLAINTS_MAX: Final = 5
 _STANDARD_ERROR: Final = 2
-_PLACE: Final = re.compile(rf"^.*{re.escape(OWN_NAME)}:(\d+):(\d+): ")
+_WHERE: Final = re.compile(rf"^.*{re.escape(OWN_NAME)}:(\d+):(\d+): ")
 
 
 def compile_text(text: str, imports: list[File]) -> File:
@@ -51,7 +51,7 @@ def _run(arguments: list[str], complaints: Path) -> int:
 
 
 def _explain(complaints: str) -> str:
-    lines = [line for line in complaints.splitlines() if _PLACE.match(line) and " warning: " not in line]
-    said = " ".join(_PLACE.sub(r"line \1, column \2: ", line) for line in lines[:COMPLAINTS_MAX]) or complaints.strip()
+    lines = [line for line in complaints.splitlines() if _WHERE.match(line) and " warning: " not in line]
+    said = " ".join(_WHERE.sub(r"line \1, column \2: ", line) for line in lines[:COMPLAINTS_MAX]) or complaints.strip()
     hint = " Name each imported file in the references." if "was not found" in said else ""
     return shorten(said, 1000) + hint

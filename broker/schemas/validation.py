@@ -212,7 +212,7 @@ async def check_and_validate(
     """Run the checks of an append, and validate the records' schemas. Raises as `check_append` does.
 
     Invalid records are reported in the result's `fault`. `writers` has the clients that wrote the records, and the work
-    counts toward the first one's turns. By default that is the client of the current request.
+    counts toward the first one's share. By default that is the client of the current request.
     """
     checked = await check_if_long(buffer, config, now_ms=now_ms)
     # The work goes on if the writer leaves, because a producer with acks=0 may close its connection at once.

@@ -37,7 +37,7 @@ from schemas.errors import Code, MismatchError, RegistryError, invalid_schema, s
 from schemas.formats.parsed import ParsedSchema
 from schemas.model import Definition
 
-TURN_CPU_S: Final = 0.1
+SLICE_CPU_S: Final = 0.1
 """The CPU time after which a job begins no further item, so that other requests get their turn."""
 RESULT_BYTES: Final = 2 * 1024 * 1024
 """The size of results after which a conversion begins no further item."""
@@ -120,7 +120,7 @@ def work_on(job: AnyJob) -> JobAnswer:
 
 
 def _compare(job: Compare) -> Iterator[list[str]]:
-    new, until_s = _schemas()[job.definition], time.process_time() + TURN_CPU_S
+    new, until_s = _schemas()[job.definition], time.process_time() + SLICE_CPU_S
     new.check_new()
     for definition in job.others:
         if definition.schema_type != job.definition.schema_type:
@@ -138,7 +138,7 @@ def _compare(job: Compare) -> Iterator[list[str]]:
 
 
 def _convert(job: Convert) -> Iterator[bytes | str]:
-    parsed, until_s, size_bytes = _schemas()[job.definition], time.process_time() + TURN_CPU_S, 0
+    parsed, until_s, size_bytes = _schemas()[job.definition], time.process_time() + SLICE_CPU_S, 0
     for item in job.items:
         try:
             if job.conversion == "validate":

@@ -137,7 +137,7 @@ class WorkerProcess:
         return process.stdin is None or process.stdin.is_closing()
 
     def _on_done(self, task: asyncio.Task[Any]) -> None:
-        """End the turn, and set the timer that stops an idle process by closing its input."""
+        """Release the lock, and set the timer that stops an idle process by closing its input."""
         if not task.cancelled() and self._process is not None and self._process.stdin is not None:
             self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._process.stdin.close)
         self._turns.release()

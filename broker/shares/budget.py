@@ -3,7 +3,7 @@
 from typing import Final
 
 SPANS_MAX: Final = 2_000
-"""The most separate ranges of offsets that a request locks in one turn of the event loop.
+"""The most separate ranges of offsets that a request locks in one iteration of the event loop.
 
 The limit is on ranges and not on records, because a single retried record costs as much as a range of new records. In
 an ordered queue, reading keys and blocking jobs are charged to it too.

@@ -327,7 +327,7 @@ class LetterFate(IntEnum):
     """The result of looking at, retrying or discarding one dead letter."""
 
     WAITING = 1
-    """The letter waits and could be retried. This is the result of a call that only looks."""
+    """The letter waits and could be retried. This is the result of a call that only reads."""
     CLEARED = 2
     """This call has made the letter's record a job again, or has discarded the letter."""
     CLEARED_BEFORE = 3

@@ -35,7 +35,7 @@ class ShareContext:
         """The deliveries that have ended at this broker, by group and topic."""
         self._parsed: tuple[object, ShareSettings] | None = None
         """The last result of `settings_of_group`, with what it was made from."""
-        self._turn = asyncio.Lock()
+        self._iteration_lock = asyncio.Lock()
 
     @property
     def has_version_5(self) -> bool:
@@ -65,8 +65,8 @@ class ShareContext:
         return self._parsed[1]
 
     async def wait_for_own_iteration(self) -> None:
-        """Return in a turn of the loop in which no other call of this method returns."""
-        async with self._turn:
+        """Return in an iteration of the loop in which no other call of this method returns."""
+        async with self._iteration_lock:
             await asyncio.sleep(0)
 
     async def ask_coordinator(self, group_id: str, call: BrokerCall[Answer]) -> Answer:

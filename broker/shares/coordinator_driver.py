@@ -319,7 +319,7 @@ class ShareCoordinatorDriver:
         # This call only gets the leaders' latest reports of HTTP workers. The core checks again, and refuses.
         with suppress(RefusedError):
             await self.check_unused(group_id)
-        # A change of thousands of partitions gets a turn of the loop to itself.
+        # A change of thousands of partitions gets an iteration of the loop to itself.
         await asyncio.sleep(0)
         shard, position = self._groups.shard(group_id), self._position(group_id)
         answer = self._ask(group_id, change)

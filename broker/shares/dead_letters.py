@@ -110,7 +110,7 @@ def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies
         added = {"seal": seal[1], **added}
     headers = encode_headers([(HEADER_PREFIX + name, str(value).encode()) for name, value in added.items()])
     content = fields[:value_end] if copies_record else _NO_KEY_AND_VALUE
-    # The two lists of headers get one common count, so the count that `encode_headers` wrote is cut off.
+    # The two lists of headers get one common count, so the count that `encode_headers` wrote is left out.
     pieces = (content, varint(count + len(added)), _renamed(fields[at:], count), headers[len(varint(len(added))) :])
     return Letter(max(-1, min(timestamp_ms, TIMESTAMP_MAX)), b"".join(pieces), None if seal is None else seal[0])
 
@@ -230,10 +230,10 @@ def _parse_letter(
                 facts.get("reason", facts["message"])[:REASON_LENGTH_MAX],
             )
             seal = facts["seal"][:REASON_LENGTH_MAX] if "seal" in facts else None
-            place = call.partition.partition, record.offset
+            position = call.partition.partition, record.offset
             if contents is not None:
                 contents[record.offset] = _content_of(record, facts)
-            return FoundLetter(*place, topic, partition, offset, delivery_count, reason, seal)
+            return FoundLetter(*position, topic, partition, offset, delivery_count, reason, seal)
     return None
 
 

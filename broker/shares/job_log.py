@@ -17,7 +17,7 @@ from wire.record_batch import iterate_batches
 
 READ_BYTES: Final = 128 * 1024
 KEPT_READS: Final = 4
-"""How many reads each `JobLog` caches. It needs several, because new and retried records lie at different places."""
+"""How many reads each `JobLog` caches. It needs several, because new and retried records lie at different offsets."""
 KEPT_BYTES_MAX: Final = 64 * 2**20
 """The limit on the memory of the cached reads of all queues on a broker."""
 BATCH_BYTES: Final = 400

@@ -66,22 +66,22 @@ def _of_same_run(queue: Queue, head: JobReport, offset: int) -> JobReport:
 
 async def find_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
     """Return the state of the record at `offset`. Raises RefusedError if the log can't be read now."""
-    core, replica, place = queue.core, queue.replica, (queue.partition, offset)
+    core, replica, position = queue.core, queue.replica, (queue.partition, offset)
     if (run := core.run_at(offset)) is not None:
         return _report(queue, run, offset, now_ms)
     is_new = offset >= core.next_offset
     if is_new and offset >= (end_offset := replica.latest_offset(committed_only=False)):
-        return JobReport(*place, "unwritten", note=f"the next record of this partition gets the offset {end_offset}")
+        return JobReport(*position, "unwritten", note=f"the next record of this partition gets the offset {end_offset}")
     if is_new and offset >= replica.latest_offset(committed_only=queue.settings.committed_only):
-        return JobReport(*place, "waiting", 0, note="it is in or behind a transaction that is still open")
+        return JobReport(*position, "waiting", 0, note="it is in or behind a transaction that is still open")
     if await JobReader(queue).read(offset) is None:
         note = "its record was removed, was aborted with its transaction, or is the marker of a transaction"
-        return JobReport(*place, "gone", note=note)
+        return JobReport(*position, "gone", note=note)
     if is_new:
-        return JobReport(*place, "waiting", 0, note=_obstacle(queue, offset))
+        return JobReport(*position, "waiting", 0, note=_obstacle(queue, offset))
     dropped = "dropped, " if core.dropped_count else ""
     note = f"it was accepted, {dropped}skipped by the group's start or a seek, or its dead letter was discarded"
-    return JobReport(*place, "finished", note=note)
+    return JobReport(*position, "finished", note=note)
 
 
 def _report(queue: Queue, run: Run, offset: int, now_ms: float) -> JobReport:

@@ -88,7 +88,7 @@ EXPIRY_SHOWN_MS: Final = 3_600_000
 BLOCKED_SHOWN_AFTER_MS: Final = 300_000
 """How long blocked jobs must fill a partition's limit before health warns. A burst of one key is no reason to warn."""
 OPENINGS_MAX: Final = 100
-"""How many queues of a group ask for their state at a time. Their answers are handled in the same turn."""
+"""How many queues of a group ask for their state at a time. Their answers are handled in the same loop iteration."""
 LOCK_ENDED: Final = "its lock has ended: the record is given out again, or has been"
 
 
@@ -129,7 +129,7 @@ class ShareLeader:
     def queue(self, group_id: str, partition: SharedPartition) -> Queue:
         """Return the group's queue in the partition, creating it if needed.
 
-        The queue may still be opening. Raises RefusedError unless this broker leads the partition and is not cut off.
+        The queue may still be opening. Raises RefusedError unless this broker leads the partition and is not isolated.
         """
         context, group = self._context, self._groups.get(group_id)
         queue = None if group is None else group.queues.get(partition)
@@ -395,7 +395,7 @@ class ShareLeader:
                 queue.apply_settings()
 
     def send_waiting_on(self) -> None:
-        """End the waits at the queues of cut-off leaders (L6). The queues stay open, in case the contact comes back."""
+        """End the waits at the queues of isolated leaders (L6). The queues stay open, in case the contact returns."""
         for group in self._groups.values():
             for queue in group.queues.values():
                 for waiter in list(queue.waiters) if queue.replica.is_isolated else ():

@@ -253,7 +253,7 @@ class SharePartition:
                 return
             run = self._add(first, end, 0)
         else:
-            (run,) = self._cut(first, end)
+            (run,) = self._slice_runs(first, end)
         assert run.state is AVAILABLE, (first, end, run.state)
         self._set(run, ACQUIRED, NEVER_MS)
         run.lock = lock
@@ -261,14 +261,14 @@ class SharePartition:
 
     def start_lock(self, first: int, end: int, lock: Lock, now_ms: float) -> None:
         """Start the time of the lock on the offsets [first, end), because their records are sent to the worker now."""
-        for run in self._cut(first, end):
+        for run in self._slice_runs(first, end):
             if run.lock is lock:
                 run.locked_ms = now_ms
                 self._set_due(run, now_ms + lock.duration_ms)
 
     def give_back(self, first: int, end: int, lock: Lock) -> None:
         """Undo `acquire` for records that never reached the worker, so that this does not count as a delivery."""
-        self._give_back([run for run in self._cut(first, end) if run.lock is lock])
+        self._give_back([run for run in self._slice_runs(first, end) if run.lock is lock])
 
     def _give_back(self, runs: list[Run]) -> None:
         for run in runs:
@@ -297,15 +297,15 @@ class SharePartition:
         self.dropped_count += self._finish_unlocked(first, end)
 
     def truncate(self, end: int) -> None:
-        """Forget all offsets from `end` on, because the log was cut there and gives these offsets to other records."""
+        """Forget all offsets from `end` on, because the log was truncated there and other records get these offsets."""
         if end < self.next_offset:
-            self._remove(self._cut(end, self.next_offset))
+            self._remove(self._slice_runs(end, self.next_offset))
             self.next_offset = end
 
     def _finish_unlocked(self, first: int, end: int) -> int:
         """Finish the offsets [first, end) that have no lock, including new offsets, and return their number."""
         assert first <= self.next_offset, (first, self.next_offset)
-        count = self._remove([run for run in self._cut(first, end) if run.state is not ACQUIRED])
+        count = self._remove([run for run in self._slice_runs(first, end) if run.state is not ACQUIRED])
         if end > self.next_offset:
             count += end - self.next_offset
             self.next_offset = end
@@ -342,7 +342,7 @@ class SharePartition:
 
     def block(self, first: int, end: int) -> None:
         """Block the offsets [first, end), which must be the beginning of `next_span`, until their keys are free."""
-        (run,) = [self._add(first, end, 0)] if first == self.next_offset else self._cut(first, end)
+        (run,) = [self._add(first, end, 0)] if first == self.next_offset else self._slice_runs(first, end)
         self.next_offset = max(self.next_offset, end)
         self._set(run, BLOCKED, NEVER_MS)
         # Join the previous run, or each job of a busy key would be stored as a range of its own.
@@ -356,19 +356,19 @@ class SharePartition:
     def _unblock(self, offsets: list[int]) -> None:
         for offset in offsets:
             if (run := self.run_at(offset)) is not None and run.state is BLOCKED:
-                self._set(self._cut(offset, offset + 1)[0], AVAILABLE, NEVER_MS)
+                self._set(self._slice_runs(offset, offset + 1)[0], AVAILABLE, NEVER_MS)
 
     # ---- an operator's actions
 
     def end_delay(self, offset: int) -> None:
         """Make a delayed record available now."""
-        (run,) = self._cut(offset, offset + 1)
+        (run,) = self._slice_runs(offset, offset + 1)
         assert run.state is DELAYED, (offset, run.state)
         self._set(run, AVAILABLE, NEVER_MS)
 
     def cancel(self, offset: int, now_ms: float) -> None:
         """Reject an unfinished record that has no lock."""
-        (run,) = self._cut(offset, offset + 1)
+        (run,) = self._slice_runs(offset, offset + 1)
         assert run.state in (AVAILABLE, BLOCKED, DELAYED), (offset, run.state)
         self._give_up([run], REJECTED, now_ms)
 
@@ -390,7 +390,7 @@ class SharePartition:
         held = [
             run
             for first, end in spans
-            for run in self._cut(first, end)
+            for run in self._slice_runs(first, end)
             if run.lock is not None and run.lock.member_id == member_id
         ]
         self._settle(held, verdict, now_ms, None)
@@ -419,7 +419,7 @@ class SharePartition:
         failed = [(self.next_offset, end)] if end > self.next_offset else []
         end = min(end, self.next_offset)
         at, is_renewal = first, verdict is Verdict.RENEW
-        for run in self._cut(first, end):
+        for run in self._slice_runs(first, end):
             if is_renewal and at < run.first:
                 failed.append((at, run.first))
             at, lock = run.end, run.lock
@@ -444,7 +444,7 @@ class SharePartition:
 
     def set_lock_duration(self, member_id: str, span: tuple[int, int], duration_ms: int) -> None:
         """Set the duration that the member's locks on the offsets in `span` get at their next renewal."""
-        for run in self._cut(*span):
+        for run in self._slice_runs(*span):
             if run.lock is not None and run.lock.member_id == member_id and run.lock.duration_ms != duration_ms:
                 run.lock = run.lock._replace(duration_ms=duration_ms)
 
@@ -574,7 +574,7 @@ class SharePartition:
         assert not self.is_unfinished(offset), offset
         index = bisect_right(self._firsts, offset)
         self._add(offset, offset + 1, 0)
-        # `_add` has appended the run, so move it to its place in the order of offsets.
+        # `_add` has appended the run, so move it to its position in the order of offsets.
         self._runs.insert(index, self._runs.pop())
         self._firsts.insert(index, self._firsts.pop())
         if self.order is not None:
@@ -591,7 +591,7 @@ class SharePartition:
 
     def finish_dead_letters(self, first: int, end: int) -> None:
         """Finish the records in [first, end) whose dead letters have been written, and count them as dead."""
-        self.dead_count += self._remove([run for run in self._cut(first, end) if run.state >= REJECTED])
+        self.dead_count += self._remove([run for run in self._slice_runs(first, end) if run.state >= REJECTED])
 
     # ---- the stored form
 
@@ -667,7 +667,7 @@ class SharePartition:
         run.due_ms = due_ms
         self.due_ms = min(self.due_ms, due_ms)
 
-    def _cut(self, first: int, end: int) -> list[Run]:
+    def _slice_runs(self, first: int, end: int) -> list[Run]:
         """Return the runs within the offsets [first, end), after splitting the runs that cross either bound."""
         if first >= end:
             return []

@@ -38,7 +38,7 @@ class Waiter(Protocol):
 class Limited(Protocol):
     """What `Permits` needs of a queue."""
 
-    turn: int
+    served_order: int
 
     @property
     def waiters(self) -> Mapping[Waiter, None]: ...
@@ -127,22 +127,22 @@ class Permits:
             queue: None for queue in self._queues if (queue.waiters or wished_count) and queue.needs_permits()
         }
         # Markers and aborted records must not use up a permit. This reads the log, so it stops at the first job.
-        if not any(queue.has_job() for queue in self._in_turn()):
+        if not any(queue.has_job() for queue in self._in_rotation()):
             self._queues = {}
         # A worker waits at many queues, so a sum over the queues would count it many times.
         waiters = max((queue.waiters for queue in self._queues), key=len, default=())
         jobs_count = sum(max(1, queue.available_count()) for queue in self._queues)
         return min(jobs_count, wished_count + sum(waiter.max_records for waiter in waiters))
 
-    def _in_turn(self) -> list[Limited]:
-        return sorted(self._queues, key=lambda queue: queue.turn)
+    def _in_rotation(self) -> list[Limited]:
+        return sorted(self._queues, key=lambda queue: queue.served_order)
 
     async def _offer(self) -> None:
         """Wake as many waiters as there are permits, until the permits are used up or have expired."""
         while self.count:
             self._used_up.clear()
             offered_count = 0
-            for queue in self._in_turn():
+            for queue in self._in_rotation():
                 if offered_count >= self.count:
                     break
                 offered_count += queue.wake_waiters()

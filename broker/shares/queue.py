@@ -61,13 +61,13 @@ READ_PAUSE_S: Final = 0.2
 TIMER_MS_MIN: Final = 5.0
 COPY_PAUSE_S: Final = 1.0
 RANGES_WITHOUT_PAUSE_MAX: Final = 50
-"""A state with more ranges is loaded in a turn of the loop of its own, because many queues open at the same time."""
+"""A state with more ranges is loaded in a loop iteration of its own, because many queues open at the same time."""
 LETTERS_MAX: Final = 500
 LETTER_BYTES_MAX: Final = 512 * 1024
 """The size at which a batch of dead letters takes no further letter. Its last letter may take it beyond this size."""
 RETRY_SLOTS: Final = 100
 """How many unfinished jobs of the largest possible state an ordered queue leaves to retried dead letters."""
-_turns: Final = itertools.count(1)
+_served_counter: Final = itertools.count(1)
 
 
 class Queue:
@@ -98,7 +98,7 @@ class Queue:
         """The error that requests get once the queue is closed. It is None until then."""
         self.sequence = 0
         """The sequence number of the latest change of the queue's state, which may not be stored yet."""
-        self.turn = 0
+        self.served_order = 0
         """A number that orders all queues by when they last gave out records. `in_rotation` serves the lowest first."""
         self.waiters: dict[Waiter, None] = {}
         """The requests that wait for records, in the order of their arrival. Each waiter removes itself."""
@@ -199,15 +199,15 @@ class Queue:
     async def _shared_end_offset(self, state: ShareState) -> int:
         """Return the offset up to which this log has the same records as the log of the leader that wrote `state`.
 
-        After a cut, such as a recovery, other records may have the later offsets. Raises RefusedError if this replica
-        does not lead, or if the store is needed and fails.
+        After a log loss, as in a recovery, other records may have the later offsets. Raises RefusedError if this
+        replica does not lead, or if the store is needed and fails.
         """
         replica, (topic_id, index) = self.replica, self.replica.key
         end_offset = replica.end_offset_for_epoch(state.log_epoch).end_offset
         end_offset = replica.log.log_end_offset if end_offset < 0 else end_offset
         if state.log_epoch < 0 or (topic := self._context.node.image.topics.get(topic_id)) is None:
             return end_offset
-        if any(state.log_epoch < cut_epoch <= self.leader_epoch for cut_epoch in topic.loss_epochs_of(index)):
+        if any(state.log_epoch < loss_epoch <= self.leader_epoch for loss_epoch in topic.loss_epochs_of(index)):
             end_offset = await find_epoch_end(replica, state.log_epoch)
         return topic.before_forks(index, state.log_epoch, end_offset)
 
@@ -398,7 +398,7 @@ class Queue:
             budget.records = min(budget.records, self.permits.count)
         acquired = self._finder.acquire(member_id, lock_ms, budget, self._clock.wall_ms())
         if acquired is not None:
-            self.turn = next(_turns)
+            self.served_order = next(_served_counter)
             if is_limited:
                 self.permits.use(sum(span.end - span.first for span in acquired.spans))
         if self._log.loading is not None:
@@ -733,7 +733,7 @@ def in_rotation(queues: list[Queue]) -> list[Queue]:
     """
     ready = [queue for queue in queues if queue.has_work()]
     if len(ready) > 1:
-        ready.sort(key=lambda queue: queue.turn)
+        ready.sort(key=lambda queue: queue.served_order)
         if ready[0].settings.urgent_topics:
             ready.sort(key=lambda queue: not queue.is_urgent)
     return ready

@@ -20,13 +20,13 @@ from wire.errors import RefusedError
 FIRST_PAUSE_S: Final = 0.01
 PAUSE_S_MAX: Final = 0.25
 BLOCKED_LINKS_WAIT_S: Final = 3.0
-"""Replaces `SAVE_WAIT_S` while this broker's links are cut, so that the worker can ask another node in time (L6).
+"""Replaces `SAVE_WAIT_S` while this broker's links are blocked, so that the worker can ask elsewhere in time (L6).
 
 It must outlast an HTTP request's own retries (`leader_wait_s`). A retry would find the change applied already, and
 report that the lock has ended or that it has cleared no dead letter.
 """
 SAVED_AT_ONCE: Final = 500
-"""The most states in one call, because this broker and the coordinator each handle a call in one turn of the loop."""
+"""The most states in one call, because this broker and the coordinator each handle a call in one loop iteration."""
 SAVED_BYTES_AT_ONCE: Final = 128 * 1024
 """The size at which a call takes no further state, for the same reason."""
 

@@ -76,8 +76,8 @@ class Orphans:
         marker = Marker(
             found.producer_id, found.producer_epoch, commits=False, coordinator_epoch=max(0, found.coordinator_epoch)
         )
-        place = MarkedPartition(asked.topic_id, asked.partition, replica.leader_epoch)
-        (code,) = await self._participant.write_markers(WriteMarkers(marker, raised_epoch=False, partitions=(place,)))
+        marked = MarkedPartition(asked.topic_id, asked.partition, replica.leader_epoch)
+        (code,) = await self._participant.write_markers(WriteMarkers(marker, raised_epoch=False, partitions=(marked,)))
         if code:
             reason = f"{replica.name} has not committed the marker ({ErrorCode(code).name}): see `kraft status`"
             raise OutcomeUnknownError(ErrorCode(code), reason)

@@ -186,7 +186,7 @@ class Participant:
     ) -> Codes:
         """Write offsets of a group that this broker coordinates. They take effect when the transaction commits (T5).
 
-        `precondition` is called in the same turn of the loop as the write, and may raise to prevent the write. This
+        `precondition` is called in the same loop iteration as the write, and may raise to prevent the write. This
         method raises the errors of `GroupHost.shard` and `check_verified`. While the transaction's coordinator can't be
         asked, the error is COORDINATOR_LOAD_IN_PROGRESS.
         """

@@ -68,9 +68,9 @@ class Findings(Struct):
     def owners(self) -> dict[tuple[UUID, int, int], Transaction]:
         """Return the found transactions by each marker that they will write: (topic id, partition, producer id)."""
         return {
-            (place.topic_id, place.partition, one.producer.producer_id): one
+            (marked.topic_id, marked.partition, one.producer.producer_id): one
             for one, _ in self.entries
-            for place in one.partitions
+            for marked in one.partitions
         }
 
 
@@ -89,7 +89,7 @@ class DescribeId(BrokerCall[Transaction], frozen=True):
 
 
 def position_of(transactional_id: str) -> str:
-    """Return the key by which an id is sorted into pages. A long id is cut and gets a hash, so the key fits a URL."""
+    """Return the key by which an id is sorted into pages. A long id is shortened and gets a hash, to fit a URL."""
     if len(transactional_id) <= POSITION_CHARACTERS:
         return transactional_id
     return transactional_id[:POSITION_CHARACTERS] + hashlib.sha256(transactional_id.encode()).hexdigest()
@@ -128,7 +128,7 @@ class TransactionSearch:
 
     async def page(self, selection: Selection) -> Findings:
         found = await self._ask_all(lambda epochs: ListIds(epochs, selection))
-        _cut(found, selection.limit)
+        _keep_first_page(found, selection.limit)
         return found
 
     async def unfinished_of(self, producer_ids: Collection[int]) -> Findings:
@@ -222,9 +222,9 @@ class TransactionSearch:
             for at in range(0, len(known), AT_ONCE):
                 self._select(known[at : at + AT_ONCE], selection, found)
                 if len(found.entries) > 2 * selection.limit:
-                    _cut(found, selection.limit)
+                    _keep_first_page(found, selection.limit)
                 await asyncio.sleep(0)
-        _cut(found, selection.limit)
+        _keep_first_page(found, selection.limit)
         return found
 
     def _select(self, transactions: list[Transaction], selection: Selection, found: Findings) -> None:
@@ -242,11 +242,11 @@ class TransactionSearch:
         )
 
 
-def _cut(found: Findings, limit: int) -> None:
+def _keep_first_page(found: Findings, limit: int) -> None:
     """Sort the entries of `found`, keep only the first page, and set `next_after` if entries were dropped.
 
     A page is limited by `limit` and by `PAGE_BYTES`. It also ends at a `next_after` that is already set, because an
-    earlier cut may have dropped entries beyond that position.
+    earlier call may have dropped entries beyond that position.
     """
     found.entries.sort(key=lambda entry: position_of(entry.transaction.transactional_id))
     size_bytes = 0

@@ -34,7 +34,7 @@ class Verification:
         self.refusal: RefusedError | None = None
 
     def check(self, replica: Replica) -> None:
-        """Raise RefusedError unless the producer may append; call it in the same turn of the loop as the append."""
+        """Raise RefusedError unless the producer may append; call it in the same loop iteration as the append."""
         if self.refusal is not None:
             raise RefusedError(self.refusal.code, self.refusal.message)
         if (
@@ -46,13 +46,13 @@ class Verification:
 
 
 def check_verified(replica: Replica, producer: Producer, verifications: dict[Replica, Verification]) -> None:
-    """Raise RefusedError unless the producer may append to the replica. Call it in the same turn as the append.
+    """Raise RefusedError unless the producer may append to the replica. Call it in the append's loop iteration.
 
     A replica that has no entry in `verifications` passes if the producer's transaction is already open in its log. It
     also passes if it does not lead, because the append then refuses the batch.
     """
     if (verification := verifications.get(replica)) is not None:
-        # A cut-off leader reaches no coordinator either. But after that error a producer would stay with it (L6).
+        # An isolated leader reaches no coordinator either. But after that error a producer would stay with it (L6).
         if replica.is_isolated:
             raise replica.isolated_error()
         verification.check(replica)

@@ -81,7 +81,7 @@ def _has_default(field: AvroField, outer: tuple[AvroField, ...]) -> bool:
 def _is_default_for(kind: AvroType, value: Any, outer: tuple[AvroField, ...]) -> bool:  # noqa: PLR0911 - one for each kind
     """Return whether Java's reader can use `value` as the default of a field of the type `kind`.
 
-    Java is lenient in two ways: it pads or cuts the value of a fixed, and it skips the unknown keys of a record.
+    Java is lenient in two ways: it pads or truncates the value of a fixed, and it skips the unknown keys of a record.
     """
     match kind.kind, value:
         case "union", _:
@@ -124,43 +124,43 @@ class _Comparison:
     def reads(self, reader: Any, writer: Any) -> bool:
         return self._checker.get_compatibility(reader, writer).compatibility is SchemaCompatibilityType.compatible
 
-    def explain(self, reader: Any, writer: Any, place: str) -> Iterator[str]:
-        """Yield a message for each place at or below `place` where `reader` can't read `writer`."""
+    def explain(self, reader: Any, writer: Any, path: str) -> Iterator[str]:
+        """Yield a message for each path at or below `path` where `reader` can't read `writer`."""
         # Each pair of types is explained only once, which also ends the descent into a recursive type.
         if self.reads(reader, writer) or (id(reader), id(writer)) in self._explained:
             return
         self._explained.add((id(reader), id(writer)))
         if writer.type == "union":
             for branch in writer.schemas:
-                yield from self.explain(reader, branch, place)
+                yield from self.explain(reader, branch, path)
         elif reader.type == "union":
             if (same := next((one for one in reader.schemas if _label(one) == _label(writer)), None)) is None:
-                yield f"{place}: the reader's union has no branch for the writer's {_label(writer)}: add one"
+                yield f"{path}: the reader's union has no branch for the writer's {_label(writer)}: add one"
             else:
-                yield from self.explain(same, writer, place)
+                yield from self.explain(same, writer, path)
         elif reader.type != writer.type:
-            yield f"{place}: the reader's {_label(reader)} cannot read the writer's {_label(writer)}"
+            yield f"{path}: the reader's {_label(reader)} cannot read the writer's {_label(writer)}"
         elif reader.type == "array":
-            yield from self.explain(reader.items, writer.items, f"{place}[]")
+            yield from self.explain(reader.items, writer.items, f"{path}[]")
         elif reader.type == "map":
-            yield from self.explain(reader.values, writer.values, f"{place}[]")
+            yield from self.explain(reader.values, writer.values, f"{path}[]")
         else:
-            yield from self._explain_named(reader, writer, place)
+            yield from self._explain_named(reader, writer, path)
 
-    def _explain_named(self, reader: Any, writer: Any, place: str) -> Iterator[str]:
+    def _explain_named(self, reader: Any, writer: Any, path: str) -> Iterator[str]:
         if reader.name != writer.name and writer.fullname not in reader.props["aliases"]:
-            yield f"{place}: the reader's {_label(reader)} was {_label(writer)}: keep the name, or make it an alias"
+            yield f"{path}: the reader's {_label(reader)} was {_label(writer)}: keep the name, or make it an alias"
         if reader.type == "fixed" and reader.size != writer.size:
-            yield f"{place}: the reader's fixed has {reader.size} bytes, the writer's {writer.size}"
+            yield f"{path}: the reader's fixed has {reader.size} bytes, the writer's {writer.size}"
         elif reader.type == "enum" and "default" not in reader.props:
             if missing := [symbol for symbol in writer.symbols if symbol not in reader.symbols]:
-                yield f"{place}: the reader's enum lacks {quote(missing)}: keep them, or give the enum a default"
+                yield f"{path}: the reader's enum lacks {quote(missing)}: keep them, or give the enum a default"
         elif reader.type == "record":
             for field in reader.fields:
                 if (written := lookup_writer_field(writer, field)) is not None:
-                    yield from self.explain(field.type, written.type, f"{place}.{field.name}")
+                    yield from self.explain(field.type, written.type, f"{path}.{field.name}")
                 elif not field.has_default:
-                    problem = f"{place}.{field.name}: the writer lacks this field, so the reader needs a default for it"
+                    problem = f"{path}.{field.name}: the writer lacks this field, so the reader needs a default for it"
                     unfit = field.props.get(_UNFIT_DEFAULT)
                     yield problem if unfit is None else f"{problem}, and its default {unfit} does not fit its type"
 

@@ -24,7 +24,7 @@ def without_comments(text: str) -> str:
 
 
 def in_order_of_use(document: Any, referenced: Container[str]) -> Any:
-    """Return the schema with each named type defined exactly once, at the place of its first use.
+    """Return the schema with each named type defined exactly once, where it is first used.
 
     `referenced` has the names of the types that other files define. An invalid type is left as it is, so that the
     parser refuses it.
@@ -74,7 +74,7 @@ class _Definitions:
         return f".{defined}" if namespace and f"{namespace}.{defined}" in self._first else defined
 
     def _define(self, name: str, around: str) -> Any:
-        """Return the definition of the type `name`, to be inserted at a place whose enclosing namespace is `around`."""
+        """Return the definition of the type `name`, to be inserted where the enclosing namespace is `around`."""
         self._written.add(name)
         document, namespace = self._first[name][0], name.rpartition(".")[0]
         if _defined_name(document, around) != name:

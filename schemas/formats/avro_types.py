@@ -73,90 +73,90 @@ class AvroParser:
             self._named = before
             raise
 
-    def _parse(self, document: Any, namespace: str, place: str) -> tuple[AvroType, Any]:
+    def _parse(self, document: Any, namespace: str, path: str) -> tuple[AvroType, Any]:
         if isinstance(document, str):
-            found = AvroType(document) if document in PRIMITIVES else self._find(document, namespace, place)
+            found = AvroType(document) if document in PRIMITIVES else self._find(document, namespace, path)
             return found, found.label
         if isinstance(document, list):
-            return self._union(document, namespace, place)
+            return self._union(document, namespace, path)
         if not isinstance(document, dict) or not isinstance(kind := document.get("type"), str):
-            _refuse(place, f'a type is a name, a list, or an object with a name as its "type", not {quote(document)}')
+            _refuse(path, f'a type is a name, a list, or an object with a name as its "type", not {quote(document)}')
         if kind in NAMED_KINDS:
-            return self._define(document, namespace, place)
+            return self._define(document, namespace, path)
         if kind in ("array", "map"):
             key = "items" if kind == "array" else "values"
             if key not in document:
-                _refuse(place, f'the {kind} lacks "{key}"')
-            inner, canonical = self._parse(document[key], namespace, place)
+                _refuse(path, f'the {kind} lacks "{key}"')
+            inner, canonical = self._parse(document[key], namespace, path)
             return AvroType(kind, document, parts=[inner]), {**document, key: canonical}
-        found = AvroType(kind, document) if kind in PRIMITIVES else self._find(kind, namespace, place)
+        found = AvroType(kind, document) if kind in PRIMITIVES else self._find(kind, namespace, path)
         return found, found.label if len(document) == 1 else {**document, "type": found.label}
 
-    def _find(self, name: str, namespace: str, place: str) -> AvroType:
+    def _find(self, name: str, namespace: str, path: str) -> AvroType:
         found = self._named.get(full_name(name, namespace)) or self._named.get(name)
         if found is None:
-            _refuse(place, f"the type {quote(name)} is unknown: define it, or name it as a reference")
+            _refuse(path, f"the type {quote(name)} is unknown: define it, or name it as a reference")
         return found
 
-    def _union(self, document: list[Any], namespace: str, place: str) -> tuple[AvroType, Any]:
-        parsed = [self._parse(branch, namespace, place) for branch in document]
+    def _union(self, document: list[Any], namespace: str, path: str) -> tuple[AvroType, Any]:
+        parsed = [self._parse(branch, namespace, path) for branch in document]
         labels = {branch.label for branch, _ in parsed}
         if len(labels) < len(parsed) or any(branch.kind == "union" for branch, _ in parsed):
-            _refuse(place, "a union must not have a type twice, nor another union")
+            _refuse(path, "a union must not have a type twice, nor another union")
         return AvroType("union", parts=[branch for branch, _ in parsed]), [canonical for _, canonical in parsed]
 
-    def _define(self, document: dict[str, Any], namespace: str, place: str) -> tuple[AvroType, Any]:
+    def _define(self, document: dict[str, Any], namespace: str, path: str) -> tuple[AvroType, Any]:
         kind, own = document["type"], document.get("namespace")
         if own is not None and not isinstance(own, str):
-            _refuse(place, f"a namespace is a text, not {quote(own)}")
-        name = full_name(self._name_in(document, place), namespace if own is None else own)
+            _refuse(path, f"a namespace is a text, not {quote(own)}")
+        name = full_name(self._name_in(document, path), namespace if own is None else own)
         if name in self._of_this_file or name in PRIMITIVES:
-            _refuse(place, f"the type {quote(name)} is defined twice: refer to it by its name the second time")
+            _refuse(path, f"the type {quote(name)} is defined twice: refer to it by its name the second time")
         self._of_this_file.add(name)
-        namespace, place = name.rpartition(".")[0], place or name.rpartition(".")[2]
+        namespace, path = name.rpartition(".")[0], path or name.rpartition(".")[2]
         canonical = {key: value for key, value in document.items() if key != "namespace"} | {"name": name}
-        if aliases := _aliases_in(document, place):
+        if aliases := _aliases_in(document, path):
             canonical["aliases"] = sorted(full_name(alias, namespace) for alias in aliases)
         # The type is known before its fields are parsed, so that a record can contain itself.
         defined = self._named[name] = AvroType("record" if kind == "error" else kind, canonical, name)
         if kind == "enum":
-            self._check_enum(document, place)
+            self._check_enum(document, path)
         elif kind == "fixed":
             if type(document.get("size")) is not int or document["size"] < 0:
-                _refuse(place, 'a fixed needs a "size" of 0 or more')
+                _refuse(path, 'a fixed needs a "size" of 0 or more')
         else:
-            canonical["fields"] = self._fields(defined, document.get("fields"), namespace, place)
+            canonical["fields"] = self._fields(defined, document.get("fields"), namespace, path)
         return defined, canonical
 
-    def _fields(self, record: AvroType, fields: Any, namespace: str, place: str) -> list[Any]:
+    def _fields(self, record: AvroType, fields: Any, namespace: str, path: str) -> list[Any]:
         if not isinstance(fields, list) or not all(isinstance(one, dict) for one in fields):
-            _refuse(place, 'a record needs "fields", a list of objects')
+            _refuse(path, 'a record needs "fields", a list of objects')
         canonical: dict[str, Any] = {}
         for one in fields:
-            name = self._name_in(one, place)
-            inner_place = f"{place}.{name}"
+            name = self._name_in(one, path)
+            inner_path = f"{path}.{name}"
             if name in canonical or "type" not in one:
-                _refuse(inner_place, "the field is there twice" if name in canonical else 'the field lacks "type"')
-            _aliases_in(one, inner_place)
-            inner, inner_canonical = self._parse(one["type"], namespace, inner_place)
+                _refuse(inner_path, "the field is there twice" if name in canonical else 'the field lacks "type"')
+            _aliases_in(one, inner_path)
+            inner, inner_canonical = self._parse(one["type"], namespace, inner_path)
             record.fields.append(AvroField(name, inner, one))
             canonical[name] = {**one, "type": inner_canonical}
             if "." in name:
                 self.odd_names.append(name)
         return list(canonical.values())
 
-    def _check_enum(self, document: dict[str, Any], place: str) -> None:
+    def _check_enum(self, document: dict[str, Any], path: str) -> None:
         symbols: Any = document.get("symbols")
         if not _are_texts(symbols) or len(set(symbols)) < len(symbols):
-            _refuse(place, 'an enum needs "symbols", a list of different texts')
+            _refuse(path, 'an enum needs "symbols", a list of different texts')
         if document.get("default") not in (None, *symbols):
-            _refuse(place, f"the default {quote(document['default'])} is none of the symbols")
+            _refuse(path, f"the default {quote(document['default'])} is none of the symbols")
         self.odd_names += [symbol for symbol in symbols if not _NAME.fullmatch(symbol)]
 
-    def _name_in(self, document: dict[str, Any], place: str) -> str:
+    def _name_in(self, document: dict[str, Any], path: str) -> str:
         name = document.get("name")
         if not isinstance(name, str) or not name.rpartition(".")[2]:
-            _refuse(place, f'"name" is missing in {quote(document)}')
+            _refuse(path, f'"name" is missing in {quote(document)}')
         if not _NAME.fullmatch(name.rpartition(".")[2]):
             self.odd_names.append(name)
         return name
@@ -166,10 +166,10 @@ def full_name(name: str, namespace: str) -> str:
     return name.removeprefix(".") if "." in name or not namespace else f"{namespace}.{name}"
 
 
-def _aliases_in(document: dict[str, Any], place: str) -> list[str]:
+def _aliases_in(document: dict[str, Any], path: str) -> list[str]:
     aliases: list[str] = document.get("aliases", [])
     if not _are_texts(aliases):
-        _refuse(place, '"aliases" must be a list of names')
+        _refuse(path, '"aliases" must be a list of names')
     return aliases
 
 
@@ -177,5 +177,5 @@ def _are_texts(value: Any) -> bool:
     return isinstance(value, list) and all(isinstance(one, str) for one in value)
 
 
-def _refuse(place: str, reason: str) -> NoReturn:
-    raise invalid_schema(f"{shorten(place)}: {reason}" if place else reason)
+def _refuse(path: str, reason: str) -> NoReturn:
+    raise invalid_schema(f"{shorten(path)}: {reason}" if path else reason)

@@ -156,7 +156,7 @@ class JsonConverter:
         try:
             return self.convert(kind, value)
         except MismatchError as mismatch:
-            mismatch.place.append(step)
+            mismatch.location.append(step)
             raise
 
     def _octets(self, kind: AvroType, value: str | bytes) -> bytes:
@@ -248,8 +248,8 @@ class JsonConverter:
             else:
                 return self._best_twin(union, at, value, converted) if branch.kind in rules.twins else (at, converted)
         # No branch fits. The error of the branch that matched furthest into the value is the most specific one.
-        deepest = max(mismatches, key=lambda mismatch: len(mismatch.place), default=None)
-        if deepest is not None and (deepest.place or len(mismatches) == 1):
+        deepest = max(mismatches, key=lambda mismatch: len(mismatch.location), default=None)
+        if deepest is not None and (deepest.location or len(mismatches) == 1):
             raise deepest
         raise MismatchError(f"must be {_wanted(union)}, not {quote(value)}")
 

@@ -70,8 +70,8 @@ class JsonSchema(ParsedSchema):
             self._build(lambda document: with_patterns(document, lambda own: own if translated(own) == own else ""))
             return self._build(lambda document: with_patterns(document, translated), is_translated=True)
         except jsonschema_rs.ValidationError as error:
-            place = "".join(f"/{step}" for step in error.instance_path)
-            raise invalid_schema(f"#{shorten(place)}: {_reason(error.message)}") from None
+            path = "".join(f"/{step}" for step in error.instance_path)
+            raise invalid_schema(f"#{shorten(path)}: {_reason(error.message)}") from None
         except _BUILD_ERRORS as error:
             raise invalid_schema(_reason(str(error))) from None
 

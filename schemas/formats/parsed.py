@@ -44,7 +44,7 @@ class ParsedSchema(ABC):
     def problems_reading(self, writer: Self) -> list[str]:
         """Return the reasons why a reader with this schema could fail on records that were written with `writer`.
 
-        Each reason names its place in the schema. An empty list means that the schemas are compatible.
+        Each reason names its path in the schema. An empty list means that the schemas are compatible.
         """
 
     @abstractmethod

@@ -68,40 +68,40 @@ class _Comparison:
             else:
                 yield f"{outer}{message.name}: the reader lacks this message: keep it"
 
-    def _message(self, read: Any, written: Any, place: str) -> Problems:
+    def _message(self, read: Any, written: Any, path: str) -> Problems:
         if (id(read), id(written)) in self._compared:
             return
         self._compared[id(read), id(written)] = read, written
         fields, former = ({field.number: field for field in message.field} for message in (read, written))
         for number in sorted(fields.keys() | former.keys()):
             field = fields[number] if number in fields else former[number]
-            at = f"{place}.{field.name} = {number}"
+            at = f"{path}.{field.name} = {number}"
             if number in fields and number in former:
                 yield from self._field(field, former[number], at)
             elif field.label == FieldDescriptorProto.LABEL_REQUIRED:
                 yield f"{at}: the field is required, and only the {'reader' if number in fields else 'writer'} has it"
-        yield from _oneofs(_members(read), _members(written), fields.keys(), former.keys(), place)
-        yield from self.all_messages(read.nested_type, written.nested_type, f"{place}.")
+        yield from _oneofs(_members(read), _members(written), fields.keys(), former.keys(), path)
+        yield from self.all_messages(read.nested_type, written.nested_type, f"{path}.")
 
-    def _field(self, field: Any, former: Any, place: str) -> Problems:
+    def _field(self, field: Any, former: Any, path: str) -> Problems:
         kind, former_kind = self._reader.kind_of(field), self._writer.kind_of(former)
         if _ENCODINGS.get(kind, kind) != _ENCODINGS.get(former_kind, former_kind):
-            yield f"{place}: the reader's {kind} cannot read the writer's {former_kind}: use a new number for it"
+            yield f"{path}: the reader's {kind} cannot read the writer's {former_kind}: use a new number for it"
         elif kind == "map":
             entries = self._reader.messages[field.type_name].field, self._writer.messages[former.type_name].field
             for part, former_part in zip(*entries, strict=False):
-                yield from self._field(part, former_part, f"{place} ({part.name})")
+                yield from self._field(part, former_part, f"{path} ({part.name})")
         elif kind == "message":
             name, former_name = self._reader.local_names[field.type_name], self._writer.local_names[former.type_name]
             if name != former_name:
-                yield f"{place}: the reader's message is {name}, the writer's {former_name}: use a new number for it"
+                yield f"{path}: the reader's message is {name}, the writer's {former_name}: use a new number for it"
             else:
                 messages = self._reader.messages[field.type_name], self._writer.messages[former.type_name]
                 yield from self._message(*messages, name)
         elif _ENCODINGS.get(kind) != "bytes":
             label, former_label = _label(field, self._reader), _label(former, self._writer)
             if label and former_label and label != former_label:
-                yield f"{place}: the reader's number is {label}, the writer's {former_label}"
+                yield f"{path}: the reader's number is {label}, the writer's {former_label}"
 
 
 def _label(field: Any, types: Types) -> str:
@@ -117,7 +117,7 @@ def _members(message: Any) -> dict[int, str]:
     return {field.number: message.oneof_decl[field.oneof_index].name for field in fields}
 
 
-def _oneofs(read: dict[int, str], written: dict[int, str], numbers: Any, former_numbers: Any, place: str) -> Problems:
+def _oneofs(read: dict[int, str], written: dict[int, str], numbers: Any, former_numbers: Any, path: str) -> Problems:
     """Yield the problems that come from changed oneofs of one message.
 
     `read` and `written` are the `_members` of the reader's and the writer's message. `numbers` has all field numbers of
@@ -129,8 +129,8 @@ def _oneofs(read: dict[int, str], written: dict[int, str], numbers: Any, former_
             origins.setdefault(oneof, set()).add(written.get(number, number))
     for oneof, found in origins.items():
         if len(found) > 1:
-            yield f"{place}.{oneof}: the writer may set several fields of the reader's oneof, which keeps only one"
+            yield f"{path}.{oneof}: the writer may set several fields of the reader's oneof, which keeps only one"
     remaining = {*read.values(), *(oneof for number, oneof in written.items() if number in numbers)}
     for number, oneof in written.items():
         if number not in numbers and oneof in remaining:
-            yield f"{place}.{oneof}: the reader lacks field {number} of the writer's oneof: keep it"
+            yield f"{path}.{oneof}: the reader lacks field {number} of the writer's oneof: keep it"

@@ -58,7 +58,7 @@ def _sort_reserved(parent: Any) -> None:
 def _normalise_implied_messages(message: Any, scope: str) -> None:
     """Move the nested messages that maps and groups imply to the end, and name each map's message after its field.
 
-    They are moved because such a message stands at the place of its field, and printers reorder fields. They are
+    They are moved because such a message stands at the position of its field, and printers reorder fields. They are
     renamed because libraries disagree: for the map `labels`, Java's dynamic messages have `labelsEntry`, and protoc has
     `LabelsEntry`.
     """

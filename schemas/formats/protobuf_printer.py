@@ -59,7 +59,7 @@ class _Printer:
     def _body(self, message: Any, scope: str) -> Lines:
         """Yield the lines between the braces of a message.
 
-        A map or group field implicitly declares a nested message at the place of the field. So the nested messages that
+        A map or group field implicitly declares a nested message where the field stands. So the nested messages that
         come before that message are printed before the field, which keeps their order.
         """
         nested = {f"{scope}.{one.name}": one for one in message.nested_type}
@@ -75,7 +75,7 @@ class _Printer:
         oneofs: dict[object, list[Any]] = {}
         for field in message.field:
             is_member = field.HasField("oneof_index") and not field.proto3_optional
-            # A field outside any oneof gets a unique key, so that it keeps its place among the oneofs.
+            # A field outside any oneof gets a unique key, so that it keeps its position among the oneofs.
             oneofs.setdefault(field.oneof_index if is_member else object(), []).append(field)
         for key, fields in oneofs.items():
             yield from nested_before(fields)

@@ -41,12 +41,12 @@ def assign_ranges(members: Subscriptions, counts: PartitionCounts) -> Assignment
 def assign_round_robin(members: Subscriptions, counts: PartitionCounts) -> Assignments:
     """Deal the partitions to the members in turn, skipping members that don't subscribe to a partition's topic."""
     assignments: Assignments = {member_id: [] for member_id in members}
-    turn, order = 0, sorted(members)
+    step, order = 0, sorted(members)
     for partition in _partitions(members, counts):
-        while partition.topic not in members[order[turn % len(order)]].topics:
-            turn += 1
-        assignments[order[turn % len(order)]].append(partition)
-        turn += 1
+        while partition.topic not in members[order[step % len(order)]].topics:
+            step += 1
+        assignments[order[step % len(order)]].append(partition)
+        step += 1
     return assignments
 
 

@@ -2,7 +2,7 @@
 
 The group is a pure state machine. It takes requests and the time, and puts answers, records and deadlines into its
 `Effects`. Rules and error codes are Kafka's. A coordinator treats eager and cooperative rebalancing alike (KIP-429). A
-new member first gets its id and then joins with it (KIP-394). A static member keeps its place across restarts
+new member first gets its id and then joins with it (KIP-394). A static member stays a member across restarts
 (KIP-345). Requests of unknown, replaced or outdated members are refused (fencing). Invariants:
 - A generation has one leader, and its assignments are in the log before any member gets them.
 - Each call is answered once, with its result or an error.
@@ -146,7 +146,7 @@ class ClassicGroup(ClassicFacts):
     def _has_capacity(self, request: JoinGroupRequest, protocols: tuple[Protocol, ...]) -> bool:
         """Whether the group's limits on members and on metadata bytes let this member join.
 
-        During a rebalance only the members that have joined it count, so the first to join get the places, as in Kafka.
+        During a rebalance only the members that have joined it count, so the first to join are admitted, as in Kafka.
         """
         member_id, instance_id, limit = request.member_id, request.group_instance_id, self._settings.members_max
         member = self.members.get(member_id) if instance_id is None else self.members.of_instance(instance_id)

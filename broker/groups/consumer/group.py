@@ -76,7 +76,7 @@ class ConsumerGroup(ConsumerFacts):
         return new
 
     def keep_place(self, member: Member, now: Now) -> None:
-        """Keep the place of a static member that has stopped, until it returns or its session ends.
+        """Keep a static member that has stopped in the group, until it returns or its session ends.
 
         The member keeps the partitions that it has of its target. Its other partitions are free at once.
         """
@@ -314,20 +314,20 @@ class ConsumerGroup(ConsumerFacts):
 
     def _store(self, member: Member, now: Now, *written: LogRecord) -> None:
         old = self.members.get(member.member_id)
-        self._place(member.member_id, member, now)
-        self._write(list(written), lambda now: self._place(member.member_id, old, now))
+        self._set_in_memory(member.member_id, member, now)
+        self._write(list(written), lambda now: self._set_in_memory(member.member_id, old, now))
 
     def _drop(self, member: Member, now: Now) -> None:
         member_id, target = member.member_id, self.targets.get(member.member_id, NO_TARGET)
 
         def undo(now: Now) -> None:
-            self._place(member_id, member, now)
+            self._set_in_memory(member_id, member, now)
             self.targets[member_id] = target
 
-        self._place(member_id, None, now)
+        self._set_in_memory(member_id, None, now)
         self._write(records.member_tombstones(self.group_id, member_id), undo)
 
-    def _place(self, member_id: str, new: Member | None, now: Now) -> None:
+    def _set_in_memory(self, member_id: str, new: Member | None, now: Now) -> None:
         """Set a member in memory, or remove it if `new` is None, and adjust its deadlines. This writes no record."""
         old = self.members.get(member_id)
         self.members.put(member_id, new)

@@ -105,7 +105,7 @@ def _invalid(message: str) -> RefusedError:
 def join(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> None:
     """Handle a heartbeat with epoch 0: add the member, or let a known member that owns nothing begin again.
 
-    A static member takes the place of the former member with its instance id.
+    A static member replaces the former member with its instance id.
     """
     request = beat.request
     member = group.members.get(request.member_id)
@@ -174,7 +174,7 @@ def renew(group: ConsumerGroup, beat: Heartbeat, now: Now) -> ConsumerGroupHeart
 
 
 def leave(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest, answer: Answer, now: Now) -> None:
-    """Handle a heartbeat with a negative epoch: -1 removes the member, and -2 keeps a static member's place."""
+    """Handle a heartbeat with a negative epoch: -1 removes the member, and -2 keeps a static member in the group."""
     member = _find(group, request)
     group.leave(member, now, keeps_place=request.member_epoch == STATIC_LEAVE_EPOCH)
     response = ConsumerGroupHeartbeatResponse(member_id=member.member_id, member_epoch=request.member_epoch)
