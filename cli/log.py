@@ -182,9 +182,9 @@ def verify(
     findings = [finding for found in verified for finding in found.findings]
     if not invocation.is_machine_readable:
         for finding in findings:
-            place = f"{display_path(Path(finding.path))} at byte {finding.position:,}"
+            location = f"{display_path(Path(finding.path))} at byte {finding.position:,}"
             offset = f", offset {finding.offset:,}" if finding.offset >= 0 else ""
-            click.echo(f"{finding.severity}: {place}{offset}: {finding.message}")
+            click.echo(f"{finding.severity}: {location}{offset}: {finding.message}")
     damage = [finding for finding in findings if finding.severity is Severity.DAMAGE]
     _report_comparisons(compared, [f"{count(len(damage), 'place')} of damage found"] if damage else [])
 
@@ -291,9 +291,9 @@ def _logs_of_topic(
     data_directory: str,
     log_directories: tuple[str, ...],
 ) -> list[InspectedLog]:
-    """Return the topic's folders on disk: its replicas, or else the set-aside folders or cut tails that were asked for.
+    """Return the topic's folders on disk: its replicas, or else the requested set-aside folders or truncated tails.
 
-    If the topic has set-aside folders or cut tails that were not asked for, print which option reads them.
+    If the topic has set-aside folders or truncated tails that were not asked for, print which option reads them.
     """
     logs = _find_logs(_directories(data_directory, log_directories), [topic])
     logs = [found for found in logs if partition in (None, found.partition)]

@@ -45,7 +45,7 @@ INPUTS_OF_OPTIONS: Final = {
 }
 """The options that do not go with every `--input`, and the inputs that they go with."""
 ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
-PATIENCE_S: Final = 3.0
+GRACE_S: Final = 3.0
 """How long a write may go on after a signal. The outcome of the batch that is under way after that is unknown."""
 
 
@@ -75,7 +75,7 @@ class Interruptions:
 
     @contextlib.contextmanager
     def postponed(self) -> Iterator[None]:
-        """Hold a signal back until the block ends. A second signal, or the end of PATIENCE_S, interrupts the block."""
+        """Hold a signal back until the block ends. A second signal, or the end of GRACE_S, interrupts the block."""
         self._is_writing = True
         try:
             yield
@@ -89,7 +89,7 @@ class Interruptions:
             raise KeyboardInterrupt
         self._is_pending = True
         self._earlier_handlers[signal.SIGALRM] = signal.signal(signal.SIGALRM, self._on_signal)
-        signal.setitimer(signal.ITIMER_REAL, PATIENCE_S)
+        signal.setitimer(signal.ITIMER_REAL, GRACE_S)
 
 
 def _parse_resume_point(_: click.Context, __: click.Parameter, text: str | None) -> ResumePoint | None:

@@ -9,7 +9,7 @@ import click
 
 from cli.client.cluster_partitions import parse_broker_ids, without_links
 from cli.client.http_client import HttpClient
-from cli.client.voters import PATIENCE_S, POLL_S, keep_voters, voter_ids, wait_for_voters, warn_if_even
+from cli.client.voters import POLL_S, VOTERS_TIMEOUT_S, keep_voters, voter_ids, wait_for_voters, warn_if_even
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -126,7 +126,7 @@ def keep(wanted: str | None) -> None:
     found = client.api.get_quorum()
     number, ids = found.get("wanted_voters", 0), voter_ids(found)
     if wanted is not None and number:
-        ids = wait_for_voters(client, number, timeout_s=invocation.timeout_s or PATIENCE_S)
+        ids = wait_for_voters(client, number, timeout_s=invocation.timeout_s or VOTERS_TIMEOUT_S)
     kept = f"The cluster keeps {count(number, 'voter')}" if number else "The voters change only on request"
     lacking = ", once it has enough nodes that may vote" if len(ids) < number else ""
     print_document(invocation, {"voter_ids": ids, "wanted_voters": number}, [f"{kept}{lacking}. {_voters_text(ids)}"])
@@ -162,14 +162,14 @@ def recover(*, lost_text: str | None, dry_run: bool) -> None:
         for line in lines:
             invocation.notice(line)
         invocation.confirm("Continue with the older metadata?" if document["generation"] is None else "Recover?")
-        patient = HttpClient(
+        recovery_client = HttpClient(
             [client.server], timeout_s=max(invocation.timeout_s or 0, RECOVERY_TIMEOUT_S), cluster=client.cluster
         )
         client.cluster.follows = False  # the operator has confirmed the recovery of this cluster only
-        with contextlib.closing(patient):
-            document = patient.api.recover_quorum({"lost_node_ids": lost_ids, "dry_run": False})
+        with contextlib.closing(recovery_client):
+            document = recovery_client.api.recover_quorum({"lost_node_ids": lost_ids, "dry_run": False})
             if document["generation"] is not None:
-                _wait_for_generation(patient, document["generation"])
+                _wait_for_generation(recovery_client, document["generation"])
         lines = ["Recovered. The nodes register again and elect leaders: see kraft status.", *_next_steps(document)]
     elif document["generation"] is not None:
         option = f" --lost {','.join(map(str, ids))}" if (ids := document["silent_node_ids"]) else ""
@@ -180,9 +180,9 @@ def recover(*, lost_text: str | None, dry_run: bool) -> None:
 def _wait_for_generation(client: HttpClient, generation: int) -> None:
     """Wait until the node is ready again in the recovered quorum, whose generation is at least `generation`.
 
-    Return silently after PATIENCE_S, because `kraft status` shows a node that takes longer.
+    Return silently after VOTERS_TIMEOUT_S, because `kraft status` shows a node that takes longer.
     """
-    deadline_s = time.monotonic() + PATIENCE_S
+    deadline_s = time.monotonic() + VOTERS_TIMEOUT_S
     while time.monotonic() < deadline_s:
         with contextlib.suppress(Failure):
             if client.api.using(retry=False).get_quorum()["generation"] >= generation:

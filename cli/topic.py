@@ -269,7 +269,7 @@ def _describe_lines(description: _Description, *, wide: bool) -> list[str]:
             "Removing Replicas": entry.get("removing_replica_ids"),
         }
         facts += [f"{label}: {_ids(ids)}" for label, ids in moving.items() if ids]
-        facts += _stored_facts(entry, wide=wide)
+        facts += _tiered_facts(entry, wide=wide)
         if wide:
             facts += [
                 f"LeaderEpoch: {_fact_text(entry['leader_epoch'])}",
@@ -281,7 +281,7 @@ def _describe_lines(description: _Description, *, wide: bool) -> list[str]:
     return lines
 
 
-def _stored_facts(entry: PartitionData, *, wide: bool) -> list[str]:
+def _tiered_facts(entry: PartitionData, *, wide: bool) -> list[str]:
     """Return the sizes of a partition with tiered storage: on the leader's disk, in the store, and waiting for upload.
 
     Return an empty list for any other partition.

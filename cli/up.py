@@ -229,7 +229,7 @@ def _up(invocation: Invocation, directory: Path, options: _Options, status_line:
     for node in down:
         add_kafka_listener(node)
     advice = OTHER_PORTS if cluster.may_change_ports else "stop it: this cluster keeps its ports"
-    check_ports(down, advice=advice, patience_s=1.0)
+    check_ports(down, advice=advice, timeout_s=1.0)
     timeout_s = invocation.timeout_s or TIMEOUT_S
     environment = _environment()
     all_or_none = cluster.is_new

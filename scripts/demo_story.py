@@ -81,8 +81,8 @@ class Cluster:
         """Start the stopped nodes."""
         show_command(f"kraft up {' '.join(arguments)}".rstrip())
         began_s = time.monotonic()
-        place = ("--any-port", "--data-dir", str(self.folder), "--format", "json", "-q")
-        ended = subprocess.run([KRAFT, "up", *arguments, *place], capture_output=True, text=True, check=False)
+        options = ("--any-port", "--data-dir", str(self.folder), "--format", "json", "-q")
+        ended = subprocess.run([KRAFT, "up", *arguments, *options], capture_output=True, text=True, check=False)
         if ended.returncode != 0:
             raise FalseClaim(ended.stderr.strip())
         self.nodes = json.loads(ended.stdout)["nodes"]

@@ -93,9 +93,9 @@ def default_cluster_of(found: Iterable[Server]) -> LocalCluster | None:
 
 def nodes_at(cluster: LocalCluster, found: Iterable[Server]) -> list[LocalNode]:
     """Return the cluster's nodes whose HTTP listener is among these servers."""
-    places = {(server.host, server.port) for server in found}
+    wanted = {(server.host, server.port) for server in found}
     return [
-        node for node in cluster.nodes if any((host, node.http_port) in places for host in (*LOOPBACK_HOSTS, node.host))
+        node for node in cluster.nodes if any((host, node.http_port) in wanted for host in (*LOOPBACK_HOSTS, node.host))
     ]
 
 

@@ -54,5 +54,5 @@ def add_nodes(invocation: Invocation, client: HttpClient, brokers: Sequence[Brok
     # The request comes first, because only then is `client.server` the server that has answered.
     brokers = list_brokers(client) if brokers is None else brokers
     listed = node_servers(invocation, client, brokers)
-    places = {(server.host, server.port) for server in client.servers}
-    client.servers += [server for server in listed.values() if (server.host, server.port) not in places]
+    addresses = {(server.host, server.port) for server in client.servers}
+    client.servers += [server for server in listed.values() if (server.host, server.port) not in addresses]

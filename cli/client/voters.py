@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 CHANGING_VOTERS_VERSION: Final = 4
 """The first metadata version in which a cluster can change its voters."""
 POLL_S: Final = 0.1
-PATIENCE_S: Final = 30.0
+VOTERS_TIMEOUT_S: Final = 30.0
 
 
 def voter_ids(quorum: QuorumData) -> list[int]:
@@ -42,7 +42,7 @@ def keep_voters(client: HttpClient, wanted: int) -> None:
     client.api.update_keeping({"wanted_voters": cast("Literal[0, 1, 3, 5]", wanted)})  # the node checks the number
 
 
-def wait_for_voters(client: HttpClient, wanted: int, *, timeout_s: float = PATIENCE_S) -> list[int]:
+def wait_for_voters(client: HttpClient, wanted: int, *, timeout_s: float = VOTERS_TIMEOUT_S) -> list[int]:
     """Wait until the cluster has `wanted` voters, or as many as its nodes allow, and return their ids.
 
     Raise Failure after the timeout.
@@ -81,7 +81,7 @@ def release_votes(client: HttpClient, node_ids: Collection[int]) -> list[int]:
         mark_drained(client, leaving)
     for node_id in () if quorum["wanted_voters"] else leaving:
         client.api.remove_voter(node_id)
-    ids = _wait(client, lambda now: set(leaving).isdisjoint(voter_ids(now)), PATIENCE_S)
+    ids = _wait(client, lambda now: set(leaving).isdisjoint(voter_ids(now)), VOTERS_TIMEOUT_S)
     warn_if_even(ids)
     return ids
 

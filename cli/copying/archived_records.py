@@ -77,8 +77,8 @@ async def read_manifest_of(
         manifest = await rebuild_manifest(files, copy, error, now_ms=time.time_ns() // 1_000_000)
         on_rebuilt(error)
     if manifest.start_offset > copy.start_offset or manifest.end_offset < copy.end_offset:
-        place = f"{files.prefix}{copy.manifest} in {files.store.url}"
-        raise damaged_file(place, "it has fewer offsets than the checkpoint says")
+        location = f"{files.prefix}{copy.manifest} in {files.store.url}"
+        raise damaged_file(location, "it has fewer offsets than the checkpoint says")
     return manifest
 
 
@@ -95,8 +95,8 @@ async def read_pieces(
         if head.blocks and head.blocks[0].base_offset < batches_end:
             # The objects overlap. Release 0.2.0 could write such a copy, by continuing the store's history with the
             # different history of directories that were put back from a backup (R2).
-            place = f"{files.prefix}{entry.name} in {files.store.url}"
-            raise damaged_file(place, f"it has other records for offset {batches_end - 1} than the file before it")
+            location = f"{files.prefix}{entry.name} in {files.store.url}"
+            raise damaged_file(location, f"it has other records for offset {batches_end - 1} than the file before it")
         batches_end = head.blocks[-1].end_offset if head.blocks else batches_end
         if stored is not None:
             yield _piece(head, stored.batches, entry.base_offset, entry.end_offset)
@@ -113,7 +113,7 @@ async def _with_small_objects(
     """Yield the entry of each object from `offset` on, and the object itself unless it has more than `bytes_max`.
 
     Neighbouring objects are downloaded together, up to `bytes_max` in all, because a quiet partition has many tiny
-    ones. A StoreError is raised only when it is the turn of its object.
+    ones. A StoreError is raised only when the iteration reaches its object.
     """
 
     async def download(entry: Entry) -> ArchiveObject | StoreError | None:

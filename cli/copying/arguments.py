@@ -25,7 +25,7 @@ from cli.terminal.invocation import current
 from cli.terminal.offsets import parse_moment_ms
 
 T = TypeVar("T")
-PATIENCE_MINUTES: Final = 3
+RETRY_MINUTES: Final = 3
 
 
 def store_url(text: str) -> FolderUrl | S3Url:
@@ -47,9 +47,9 @@ def open_store(url: FolderUrl | S3Url) -> Store:
     notice = current().notice
 
     def on_delay(error: StoreError) -> None:
-        notice(f"Retrying for up to {PATIENCE_MINUTES} minutes: {error}")
+        notice(f"Retrying for up to {RETRY_MINUTES} minutes: {error}")
 
-    return opening.open_store(url, patience=RetryLimits(PATIENCE_MINUTES * 60, on_delay))
+    return opening.open_store(url, patience=RetryLimits(RETRY_MINUTES * 60, on_delay))
 
 
 class CheckpointChoice(NamedTuple):

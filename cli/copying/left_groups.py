@@ -128,7 +128,7 @@ async def _has_records_of(client: HttpClient, store: Store, topic: TopicCopy, to
         if offsets["earliest_offset"] < copy.end_offset:
             overlapping[index] = max(offsets["earliest_offset"], copy.start_offset)
     for index, offset in overlapping.items():
-        if crcs := await _stored_crcs(store, topic, index, offset):
+        if crcs := await _archived_crcs(store, topic, index, offset):
             routes = PartitionRoutes(client, topic_name=topic.name, topic_id=topic_id, partition=index)
             found = await routes.read_object(offset, None)
             batches = () if found is None else iterate_batches(found.stored.batches)
@@ -136,7 +136,7 @@ async def _has_records_of(client: HttpClient, store: Store, topic: TopicCopy, to
     return False if overlapping else None
 
 
-async def _stored_crcs(store: Store, topic: TopicCopy, partition: int, offset: int) -> dict[int, int]:
+async def _archived_crcs(store: Store, topic: TopicCopy, partition: int, offset: int) -> dict[int, int]:
     """Return the CRCs that a restore gives the copy's first batches from `offset` on, by their base offsets."""
     copy, files = topic.partitions[partition], PartitionFiles(store, topic.topic_id, partition)
     if copy.manifest is not None:

@@ -61,15 +61,15 @@ class PartitionRoutes:
         self, client: HttpClient, *, topic_name: str, topic_id: str, partition: int, waits_for_leader: bool = True
     ) -> None:
         self._client = client
-        self._place = topic_name, partition
+        self._key = topic_name, partition
         self._topic_id = topic_id
         self._waits_for_leader = waits_for_leader
-        self._is_patient = True
+        self._waits_for_cluster = True
 
     async def read_object(self, offset: int, last: LastBatch | None) -> NextObject | None:
         last_crc, last_epoch = (None, None) if last is None else (last.crc, last.leader_epoch)
         call = CALLS.read_object(
-            *self._place, topic_id=self._topic_id, offset=offset, last_crc=last_crc, last_leader_epoch=last_epoch
+            *self._key, topic_id=self._topic_id, offset=offset, last_crc=last_crc, last_leader_epoch=last_epoch
         )
         try:
             answer = await self._request(call)
@@ -90,12 +90,12 @@ class PartitionRoutes:
             open_producer_id=int(headers.get("open-producer-id", -1)),
         )
         if stored.head.end_offset < found.last_stable_offset:
-            self._turn_to_leader(answer)
+            self._follow_leader(answer)
         return found
 
     def _ask_for_end(self) -> int:
         """Ask for the partition's high watermark, which a node of release 0.2.0 does not send with an object."""
-        return self._client.api.list_partition_offsets(*self._place)["latest_offset"]
+        return self._client.api.list_partition_offsets(*self._key)["latest_offset"]
 
     async def append(self, expected_offset: int, batches: bytearray) -> int:
         """Append the batches, in several requests if a proxy refuses them as too large."""
@@ -114,12 +114,12 @@ class PartitionRoutes:
             if not is_too_large_for_proxy(failure):
                 raise
             if (first := RecordBatch(batches, 0)).size_bytes == len(batches):
-                topic, partition = self._place
+                topic, partition = self._key
                 batch = f"the batch at offset {first.base_offset} of {topic}-{partition}"
                 raise Failure(f"{batch} can't be divided, and {failure.message}") from None
             self._client.append_bytes_max = len(batches) // 2
             return await self.append(expected_offset, batches)
-        self._turn_to_leader(answer)
+        self._follow_leader(answer)
         receipt: CopyReceipt = answer.document()
         return receipt["log_end_offset"]
 
@@ -127,12 +127,12 @@ class PartitionRoutes:
         await self._write(expected_offset, end_offset, b"")
 
     async def start_at(self, start_offset: int) -> None:
-        api = self._client.api.using(repeatable=True, retry=self._waits_for_leader, patient=self._is_patient)
-        await asyncio.to_thread(api.trim_partition, *self._place, {"before_offset": start_offset})
+        api = self._client.api.using(repeatable=True, retry=self._waits_for_leader, patient=self._waits_for_cluster)
+        await asyncio.to_thread(api.trim_partition, *self._key, {"before_offset": start_offset})
 
     async def _write(self, expected_offset: int, end_offset: int | None, body: bytes | bytearray) -> Answer:
         call = CALLS.copy_batches(
-            *self._place, topic_id=self._topic_id, expected_offset=expected_offset, end_offset=end_offset
+            *self._key, topic_id=self._topic_id, expected_offset=expected_offset, end_offset=end_offset
         )
         try:
             return await self._request(call._replace(body=body))
@@ -165,10 +165,10 @@ class PartitionRoutes:
             retry=self._waits_for_leader,
             _retry_after_429=self._waits_for_leader,
             attempt_s=ATTEMPT_S,
-            patient=self._is_patient,
+            patient=self._waits_for_cluster,
         )
 
-    def _turn_to_leader(self, answer: Answer) -> None:
+    def _follow_leader(self, answer: Answer) -> None:
         """Send the next requests to the partition's leader, if it is one of the servers that the client was given."""
         client, url = self._client, answer.headers.get("x-leader-url")
         if any(server.url == url for server in client.servers):
@@ -184,10 +184,10 @@ class SingleAttempts(PartitionRoutes):
 
     def __init__(self, client: HttpClient, *, topic_name: str, topic_id: str, partition: int) -> None:
         super().__init__(client, topic_name=topic_name, topic_id=topic_id, partition=partition, waits_for_leader=False)
-        self._is_patient = False
+        self._waits_for_cluster = False
         self.leader_id: int | None = None
         """The partition's leader according to the last answer that named it, or None."""
 
-    def _turn_to_leader(self, answer: Answer) -> None:
+    def _follow_leader(self, answer: Answer) -> None:
         if (text := answer.headers.get("x-leader-id", "")).isdecimal():
             self.leader_id = int(text)

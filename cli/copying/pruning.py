@@ -149,7 +149,7 @@ class Pruning:
         return self._done
 
     async def _checked_files_of(self, newest: Checkpoint) -> set[str]:
-        """Return the keys of all files that the new checkpoint needs. Raises Failure if one is missing or cut short.
+        """Return the keys of all files that the new checkpoint needs. Raises Failure if one is missing or truncated.
 
         The check comes before any deletion, because this checkpoint is about to replace the older checkpoints.
         """

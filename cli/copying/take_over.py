@@ -122,7 +122,7 @@ async def _finish_earlier_run(
 def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> list[str]:
     """Make this cluster the owner of its store again, without taking anything that the last owner has written.
 
-    This is `--after-rehearsal`. The cluster's topics stay as they are. Return a message for each topic whose stored
+    This is `--after-rehearsal`. The cluster's topics stay as they are. Return a message for each topic whose uploaded
     records that owner has deleted.
     """
     plan = _plan(store, checkpoint, checkpoint.number) | {"after_rehearsal": True}
@@ -158,7 +158,7 @@ def _adopt(client: HttpClient, adoption: Adoption) -> AdoptionData:
 
 
 def _validate(client: HttpClient, adoption: Adoption) -> tuple[bool, list[str]]:
-    """Have the cluster check that it could adopt the stored topics.
+    """Have the cluster check that it could adopt the tiered topics.
 
     Return whether an interrupted run has already made the cluster the store's owner, and a message for each of the
     cluster's topics that can't be read from its start.
@@ -229,7 +229,7 @@ def _own_topics(
 ) -> set[str]:
     """Return the names of the checkpoint's topics that this cluster already has, so that they are not copied.
 
-    Topics are normally compared by id. But a take-over gives new ids to compacted topics and to topics without stored
+    Topics are normally compared by id. But a take-over gives new ids to compacted topics and to topics without uploaded
     records. So the name decides if this cluster is a former owner of the store, or if the topic has no records in the
     store. Any other topic with the same name belongs to an application, and the restore refuses it.
     """

@@ -25,8 +25,8 @@ def disk_findings(
     devices: dict[int, Path] = {}
     for directory in dict.fromkeys((*log_directories, metadata_directory)):
         try:
-            place = _existing(directory)
-            device, usage = place.stat().st_dev, shutil.disk_usage(place)
+            existing = _existing(directory)
+            device, usage = existing.stat().st_dev, shutil.disk_usage(existing)
         except OSError as error:
             yield Finding(
                 "disks", f"{directory} can't be read ({error.strerror})", "repair or replace the disk", node_id

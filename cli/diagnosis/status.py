@@ -150,7 +150,7 @@ def _put_first(document: Status, reasons: Sequence[Finding]) -> None:
 def _gather_remote(invocation: Invocation, directory: Path, client: HttpClient) -> Status:
     """Collect the status of a cluster over HTTP, trying its servers until one can list the nodes.
 
-    A server that answers but is not ready, for example because it is cut off from the others, is reported as a problem.
+    A server that answers but is not ready, for example because it is an isolated node, is reported as a problem.
     """
     documents: dict[str, Status] = {}
     failure: Failure | None = None

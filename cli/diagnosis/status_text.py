@@ -104,11 +104,11 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
         yield from _wrap(f"Automatic repair: {note}", indent="")
     for hint in document["hints"]:
         yield from _wrap(hint, indent="")
-    place = f"Data: {display_path(Path(document['data_dir']))}  " if document["data_dir"] else ""
-    place += f"Server: {document['server']}  " if document["server"] else ""
-    place += f"Cluster: {document['cluster_id']}"
+    where = f"Data: {display_path(Path(document['data_dir']))}  " if document["data_dir"] else ""
+    where += f"Server: {document['server']}  " if document["server"] else ""
+    where += f"Cluster: {document['cluster_id']}"
     summary = _summary(document)
-    yield from [summary + place] if len(summary + place) <= (terminal_columns() or 10_000) else [summary, place]
+    yield from [summary + where] if len(summary + where) <= (terminal_columns() or 10_000) else [summary, where]
 
 
 def _runbooks(document: Status) -> Iterator[str]:

@@ -10,7 +10,7 @@ STDERR: Final = 2
 READ_BYTES: Final = 2**20
 """A pipe holds no more than this, so one read gets all that a command has written before its exit."""
 LINE_BYTES_MAX: Final = 2**16
-"""Only the beginning of a longer line is kept. A cut at the front could leave a part of a password unmasked."""
+"""Only the beginning of a longer line is kept. Dropping its front could leave a part of a password unmasked."""
 DELAY_PREFIX: Final = b"KRAFT_DELAY_S="
 
 

@@ -23,7 +23,7 @@ ANSWER_S: Final = 30.0
 SPACE_PAUSE_S: Final = 0.5
 SPACE_WAIT_S: Final = 15.0
 """The command gives up if the queue has been too full to take back any letter's job for this long."""
-_PLACE: Final = re.compile(r"(?:(\d{1,9}):)?(\d{1,18})", re.ASCII)
+_LETTER: Final = re.compile(r"(?:(\d{1,9}):)?(\d{1,18})", re.ASCII)
 
 
 def letter_name(letter: DeadLetter | ChosenLetter) -> str:
@@ -82,7 +82,7 @@ def retry(*, name: str, letters: tuple[str, ...], dry_run: bool, discard: bool) 
     If a dead letter can't be retried, for example because its record is gone, the command lists and keeps it, and exits
     with code 1. After an interruption, run the command again.
     """  # noqa: D301 - click's mark for "keep these lines"
-    invocation, chosen = current(), [_parse_place(text) for text in dict.fromkeys(letters)]
+    invocation, chosen = current(), [_parse_letter(text) for text in dict.fromkeys(letters)]
     if len(chosen) > CHOSEN_MAX:
         raise click.UsageError(f"Name up to {CHOSEN_MAX} dead letters at once.")
     client = HttpClient.of(invocation)
@@ -101,8 +101,8 @@ def retry(*, name: str, letters: tuple[str, ...], dry_run: bool, discard: bool) 
     _check_rest(printable(name), kept, last, is_all=not chosen)
 
 
-def _parse_place(text: str) -> ChosenLetter:
-    if (match := _PLACE.fullmatch(text)) is None:
+def _parse_letter(text: str) -> ChosenLetter:
+    if (match := _LETTER.fullmatch(text)) is None:
         raise click.UsageError(f"{printable(text)}: expected a LETTER as --dry-run lists them, such as 17 or 2:17.")
     return {"offset": int(match[2]), "partition_id": int(match[1] or 0)}
 

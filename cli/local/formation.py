@@ -185,8 +185,8 @@ def with_contacts(cluster: LocalCluster, node_ids: Sequence[int], *, without: Co
     """Rewrite `controller.quorum.voters` in every node's file to list `node_ids`, and return the changed cluster.
 
     This is for a cluster that keeps its voters in the quorum's log, where the setting only says which nodes to contact
-    first. The list leaves out the nodes in `without`, and is cut to 1, 3 or 5 nodes as in a new cluster. A line that
-    the operator has edited is not changed.
+    first. The list leaves out the nodes in `without`, and is shortened to 1, 3 or 5 nodes as in a new cluster. A line
+    that the operator has edited is not changed.
     """
     staying = [node.node_id for node in cluster.nodes if node.node_id not in without]
     chosen = [node_id for node_id in node_ids if node_id in staying] or staying[:1]

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from subprocess import Popen
 
 POLL_INTERVAL_S: Final = 0.02
-PATIENCE_AFTER_EXIT_S: Final = 5.0
+WAIT_AFTER_EXIT_S: Final = 5.0
 STOP_TIMEOUT_S: Final = 10.0
 LOG_TAIL_BYTES: Final = 64 * 1024
 OUT_OF_SPACE: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
@@ -85,9 +85,9 @@ class Startup:
             del self.waiting[node]
 
 
-def check_ports(nodes: Sequence[LocalNode], *, advice: str, patience_s: float = 0.0) -> None:
-    """Raise Failure if one of the nodes' ports is in use, and does not become free within `patience_s`."""
-    deadline = time.monotonic() + patience_s
+def check_ports(nodes: Sequence[LocalNode], *, advice: str, timeout_s: float = 0.0) -> None:
+    """Raise Failure if one of the nodes' ports is in use, and does not become free within `timeout_s`."""
+    deadline = time.monotonic() + timeout_s
     for node in nodes:
         for name, port in (("HTTP", node.http_port), ("Kafka", node.kafka_port), ("peer", node.peer_port)):
             while not (free := is_free(port, node.bind_host)) and time.monotonic() < deadline:
@@ -135,7 +135,7 @@ def _wait(startup: Startup, *, timeout_s: float, all_or_none: bool, status_line:
         if startup.ended:
             if all_or_none or not startup.waiting:
                 raise _ended_failure(startup.ended)
-            deadline = min(deadline, time.monotonic() + PATIENCE_AFTER_EXIT_S)
+            deadline = min(deadline, time.monotonic() + WAIT_AFTER_EXIT_S)
         if not startup.waiting:
             return
         held = [reason for reasons in startup.waiting.values() for reason in reasons if RECOVER_COMMAND in reason]

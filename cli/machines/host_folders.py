@@ -52,7 +52,7 @@ from cli.security.machine_addresses import LOOPBACK_HOSTS
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 
-PLACES: Final = {
+NODE_DIRS: Final = {
     "node.directory": DATA,
     "log.dirs": f"{DATA}/data",
     "metadata.log.dir": f"{DATA}/metadata",
@@ -118,11 +118,11 @@ def add(cluster: LocalCluster, hosts: Sequence[Host]) -> LocalCluster:
     """Write folders for further hosts, whose nodes join the running cluster."""
     authority = read_authority(cluster)
     first_id = 1 + max(node.node_id for node in cluster.nodes)
-    places = [f"{key}={escaped(value)}" for key, value in _settings(cluster.nodes[0]).items() if key in PLACES]
+    paths = [f"{key}={escaped(value)}" for key, value in _settings(cluster.nodes[0]).items() if key in NODE_DIRS]
     for node_id, host in enumerate(hosts, start=first_id):
         with _appearing(cluster.directory / host.folder) as building:
             node = replace(_node(node_id, host, building.parent, voters_count=0), directory=building)
-            _write_node(cluster, node, [*common_settings(cluster), *places])
+            _write_node(cluster, node, [*common_settings(cluster), *paths])
             certify_node(node, authority, _certified(host))
     grown = _reread(cluster.directory)
     _write_client_settings(grown, read_client_properties(client_settings_file(cluster)).password or "")
@@ -235,9 +235,9 @@ def _certified(host: Host) -> list[str]:
 
 def _write_node(cluster: LocalCluster, node: LocalNode, common: Sequence[str]) -> None:
     """Write the node's settings, its unit and its installer."""
-    chosen = PLACES | {key: value for key, _, value in (line.partition("=") for line in common) if key in PLACES}
+    chosen = NODE_DIRS | {key: value for key, _, value in (line.partition("=") for line in common) if key in NODE_DIRS}
     own = normalise_settings([*node_settings(cluster, node), *(f"{key}={value}" for key, value in chosen.items())])
-    shared = [line for line in common if line.partition("=")[0] not in PLACES]
+    shared = [line for line in common if line.partition("=")[0] not in NODE_DIRS]
     title = f"# Node {node.node_id} on {node.host}, by `kraft init`. Restart the node after a change."
     text = "\n".join([title, *own, "", "# the same for all nodes", *shared, ""])
     node.config_file.write_text(text, encoding="utf-8")
@@ -245,7 +245,7 @@ def _write_node(cluster: LocalCluster, node: LocalNode, common: Sequence[str]) -
 
 
 def _write_service_files(cluster: LocalCluster, node: LocalNode) -> None:
-    chosen = PLACES | _settings(node)
+    chosen = NODE_DIRS | _settings(node)
     voters_count = sum(other.is_voter for other in cluster.nodes)
     directories = [
         folder

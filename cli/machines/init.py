@@ -15,7 +15,7 @@ from cli.terminal.setting_units import parse_setting
 
 FOLDER: Final = "kraft-hosts"
 ANSWER_S: Final = 5.0
-PLACES: Final = ("log.dirs", "metadata.log.dir")
+DIRECTORY_SETTINGS: Final = ("log.dirs", "metadata.log.dir")
 """The directory settings that `--set` may give here, although `kraft up` refuses them. All hosts get the same paths."""
 
 
@@ -99,11 +99,11 @@ def _check_settings(invocation: Invocation, settings: Sequence[str]) -> None:
 
     for setting in settings:
         key, _, value = setting.partition("=")
-        if key.strip() in PLACES and not all(path.strip().startswith("/") for path in value.split(",")):
+        if key.strip() in DIRECTORY_SETTINGS and not all(path.strip().startswith("/") for path in value.split(",")):
             raise Failure(f"--set {setting}: a path on the hosts, which begins with /", ExitCode.USAGE)
-        if key.strip() in PLACES and " " in value.strip():
+        if key.strip() in DIRECTORY_SETTINGS and " " in value.strip():
             raise Failure(f"--set {setting}: a path without blanks", ExitCode.USAGE)
-    others = [setting for setting in settings if setting.partition("=")[0].strip() not in PLACES]
+    others = [setting for setting in settings if setting.partition("=")[0].strip() not in DIRECTORY_SETTINGS]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("KAFKA_")}
     for warning in check_settings(others, environment):
         invocation.notice(f"kraft: {warning}")
@@ -145,11 +145,11 @@ def _report(
 
 
 def _summary(cluster: LocalCluster, added: Sequence[LocalNode], renewed: Sequence[LocalNode]) -> list[str]:
-    place = display_path(cluster.directory)
+    folder = display_path(cluster.directory)
     lines = []
     if renewed:
-        lines.append(f"Renewed the certificates of {', '.join(node.host for node in renewed)} in {place}.")
+        lines.append(f"Renewed the certificates of {', '.join(node.host for node in renewed)} in {folder}.")
     if added:
         named = ", ".join(f"{node.host} (node {node.node_id})" for node in added)
-        lines.append(f"Wrote {place} for {count(len(added), 'host')}: {named}.")
-    return lines or [f"{place} has {count(len(cluster.nodes), 'host')}, and all certificates are valid for a year."]
+        lines.append(f"Wrote {folder} for {count(len(added), 'host')}: {named}.")
+    return lines or [f"{folder} has {count(len(cluster.nodes), 'host')}, and all certificates are valid for a year."]

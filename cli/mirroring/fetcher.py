@@ -252,7 +252,7 @@ def _adjust_waits(answered: Iterable[tuple[_Asked, PartitionData]], wait_ms: int
     """Wait longer for the partitions whose records have not come in time, until they have caught up.
 
     A long wait costs nothing while a partition is behind, because the source answers as soon as it has read records.
-    An early answer without a partition's records means only that other partitions have taken its turn.
+    An early answer without a partition's records means only that the source has served other partitions first.
     """
     longer_ms = next((step_ms for step_ms in REMOTE_WAITS_MS if step_ms > wait_ms), REMOTE_WAITS_MS[-1])
     for asked, data in answered:

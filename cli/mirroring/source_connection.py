@@ -56,7 +56,7 @@ class SourceConnection:
         self._broker_id = broker_id
         self._connection: LeaderConnection | None = None
         self._versions: dict[int, int] = {}
-        self._turn = asyncio.Lock()
+        self._request_lock = asyncio.Lock()
 
     def version(self, api_key: ApiKey) -> int:
         """Return the version of an API that this connection uses, or -1 if the two sides have no version in common.
@@ -71,7 +71,7 @@ class SourceConnection:
         `request` may be a function that builds the request for the negotiated version. The request must be safe to
         repeat, because it is sent again if an existing connection turns out to be closed.
         """
-        async with self._turn:
+        async with self._request_lock:
             if self._connection is not None:
                 try:
                     return await self._exchange(api_key, request, timeout_s)

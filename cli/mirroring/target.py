@@ -36,12 +36,12 @@ class _ClientPool:
     def __init__(self, model: HttpClient, first: Server | None) -> None:
         self._model = model
         self._first = first
-        self._turns = asyncio.Semaphore(CLIENTS)
+        self._free_slots = asyncio.Semaphore(CLIENTS)
         self._idle: list[HttpClient] = []
 
     @contextlib.asynccontextmanager
     async def client(self) -> AsyncIterator[HttpClient]:
-        async with self._turns:
+        async with self._free_slots:
             client = self._idle.pop() if self._idle else self._new_client()
             try:
                 yield client

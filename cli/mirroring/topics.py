@@ -31,7 +31,7 @@ from wire.messages import ApiKey, config_resources
 from wire.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 
 SETTINGS_AT_ONCE: Final = 200
-"""The most topics in one request for settings. Each round sends one such request for the mirrored topics, in turns."""
+"""The most topics in one request for settings. Each round sends one, and rotates through the mirrored topics."""
 _UNMARKED_INTERNAL: Final = frozenset({"__remote_log_metadata"})
 """Kafka's internal topics that its metadata does not mark as internal."""
 _EXISTING: Final = "Skipped, since they exist here and are not mirrors of the source's topics"

@@ -122,7 +122,7 @@ TOPICS: Final = (_Column("TOPIC", lambda row: row["topic_name"], to_right=False)
 
 
 def lines(report: Row, *, space: Space | None = None, order: str = "traffic") -> list[str]:
-    """Return the report's lines. With `space`, they are cut to fit that many columns and rows."""
+    """Return the report's lines. With `space`, they are truncated to fit that many columns and rows."""
     columns = sys.maxsize if space is None else space.columns
     shown = _summary(report, columns, reasons_max=len(report["reasons"]) if space is None else max(2, space.rows // 4))
     topics = sorted(

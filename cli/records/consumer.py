@@ -333,7 +333,7 @@ class TopicConsumer:
         if partition not in self.unreadable:
             notice(f"kraft: {self.topic} partition {partition}: {reason}; retrying")
         self.unreadable[partition] = reason
-        # This node may be cut off from the partition's leader, while another node reaches it.
+        # This node's link to the partition's leader may be blocked, while another node reaches the leader.
         self._failing_since_s = min(self._failing_since_s, time.monotonic())
         if time.monotonic() > self._failing_since_s + STAY_S:
             self._client.next_server()

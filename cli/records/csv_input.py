@@ -212,14 +212,14 @@ class CsvReader:
             if '"' in texts[0] and not self._header_has_quotes and _NEEDLESS_QUOTES.search(texts[0]):
                 self._notice_once("quotes", f"line {row.number}: the quotes around a cell are removed. {choice}")
             return
-        place = f"line {row.number}: a quote joins the lines up to {row.number + len(texts) - 1} into one row"
+        location = f"line {row.number}: a quote joins the lines up to {row.number + len(texts) - 1} into one row"
         widths = {text.count(separator) + 1 for text in texts if text.strip(BLANKS)}
         if separator not in ",;" and any(separator in cell for cell in row.cells):
             if min(widths) >= len(self._names):
-                raise Failure(f"{place}, but they look like rows of their own. {choice}")
-            self._notice_once("joined", f"{place}, and a cell has the separator in it. {choice}")
+                raise Failure(f"{location}, but they look like rows of their own. {choice}")
+            self._notice_once("joined", f"{location}, and a cell has the separator in it. {choice}")
         elif widths == {len(self._names)}:
-            self._notice_once("joined", f"{place}, although each has the header's number of cells. {choice}")
+            self._notice_once("joined", f"{location}, although each has the header's number of cells. {choice}")
 
     def _notice_once(self, subject: str, text: str) -> None:
         if subject not in self._noticed:

@@ -43,8 +43,8 @@ class DecodedRecords:
                     decoded[part, index], record[part] = JsonBytes(msgspec.json.encode(data["data"])), None
                 elif "error" in data and (cause := (part, data.get("schema_id"))) not in self._reported:
                     self._reported.add(cause)
-                    place = f"the {part} at offset {record['offset']} of {topic}-{partition}"
-                    self._notice(printable(f"Not decoded, as later ones may be: {place}: {data['error']}."))
+                    location = f"the {part} at offset {record['offset']} of {topic}-{partition}"
+                    self._notice(printable(f"Not decoded, as later ones may be: {location}: {data['error']}."))
         parsed = parse_records(topic, partition, records)
         keys = [decoded.get(("key", index), key) for index, key in enumerate(parsed.keys)]
         values = [decoded.get(("value", index), value) for index, value in enumerate(parsed.values)]

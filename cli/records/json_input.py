@@ -25,7 +25,7 @@ Besides whitespace, that is the byte-order marks of concatenated files, the sepa
 the end-of-file mark of DOS.
 """
 _TOKEN_REST: Final = re.compile(r"[^\s,\]]*")
-_CUT_TOKEN: Final = re.compile(r"[^\r\n]{0,12}\Z")
+_PARTIAL_TOKEN: Final = re.compile(r"[^\r\n]{0,12}\Z")
 """Matches a short rest at the end of the text, which may be a number, word or escape that is not complete yet."""
 _decode_fields: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -131,10 +131,10 @@ class JsonReader:
         try:
             _, end = _find_value(text, self._position)
         except json.JSONDecodeError as error:
-            is_cut = error.msg.startswith("Unterminated string") or error.pos == len(text)
-            if may_go_on and (is_cut or _CUT_TOKEN.match(text, error.pos)):
+            is_truncated = error.msg.startswith("Unterminated string") or error.pos == len(text)
+            if may_go_on and (is_truncated or _PARTIAL_TOKEN.match(text, error.pos)):
                 return None
-            if is_cut:
+            if is_truncated:
                 raise self._fault("the input ends before the element does") from None
             raise self._not_json(error.pos, error.msg.removesuffix(" at")) from None
         except RecursionError:
@@ -171,8 +171,8 @@ class JsonReader:
                 self._notice(f"the input is one object, so it is one record: jq '{path}' picks the list in it")
 
     def _not_json(self, position: int, cause: str) -> Failure:
-        place = self._text[position : position + 30].partition("\n")[0]
-        return self._fault(f"not JSON at {place!r}: {cause}", position)
+        excerpt = self._text[position : position + 30].partition("\n")[0]
+        return self._fault(f"not JSON at {excerpt!r}: {cause}", position)
 
     def _fault(self, cause: str, position: int | None = None) -> Failure:
         line = self._dropped_lines + self._text.count("\n", 0, self._position if position is None else position) + 1

@@ -55,7 +55,7 @@ class LaterProducer(Producer):
     def _get_identities(self) -> None:
         """Take no producer id, because each request has its own `Idempotency-Key`."""
 
-    def _place(self, run: Run) -> dict[int | None, Run]:
+    def _split_by_partition(self, run: Run) -> dict[int | None, Run]:
         return {NO_PARTITION: run}
 
     def _send(self, partition: int, lines: Run) -> None:

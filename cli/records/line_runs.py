@@ -89,8 +89,8 @@ class Run:
 
 
 @dataclass(slots=True)
-class RunCutter:
-    """Collects records and cuts them into runs. A run ends with the record that reaches RUN_BYTES or RUN_RECORDS."""
+class RunSplitter:
+    """Collects records and splits them into runs. A run ends with the record that reaches RUN_BYTES or RUN_RECORDS."""
 
     _parts: list[Run] = field(default_factory=list)
     _records: int = 0

@@ -13,7 +13,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
 from cli.records.file_kinds import PRINTED_RECORD, binary_advice
-from cli.records.line_runs import RUN_RECORDS, Line, Run, RunCutter
+from cli.records.line_runs import RUN_RECORDS, Line, Run, RunSplitter
 from cli.records.text_encoding import Converter, advice
 from cli.terminal.failure import ExitCode, Failure
 
@@ -164,18 +164,18 @@ def runs(
     to need another option.
     """
     source = Input(descriptor, delimiter, encoding)
-    cutter, count = RunCutter(), 0
+    splitter, count = RunSplitter(), 0
     while not source.is_over:
         texts = source.read()
         if texts and count == 0 and (hint := parser.advice(texts[0], delimiter, encoding)) is not None:
             notice(hint)
         for start in range(0, len(texts), RUN_RECORDS):
             for records in _parse(parser, count + start + 1, texts[start : start + RUN_RECORDS]):
-                yield from cutter.add(records)
+                yield from splitter.add(records)
         count += len(texts)
         fault = source.fault
-        if not cutter.is_empty and (fault is not None or not source.has_more):
-            yield cutter.take()
+        if not splitter.is_empty and (fault is not None or not source.has_more):
+            yield splitter.take()
         if fault is not None:
             raise Failure(f"line {count + 1} {fault}")
 

@@ -54,9 +54,9 @@ class Folder:
 
         for found in iterate_folder(self._storage, self.log.folder) if self.log.segments else ():
             if (batch := found.batch) is None:
-                place = f"{display_path(Path(found.path))} at byte {found.position:,}"
+                location = f"{display_path(Path(found.path))} at byte {found.position:,}"
                 is_torn = self.end_offset >= self.log.recovery_point >= 0
-                self.damage.append(f"{place}: {found.size_bytes:,} bytes are not an intact batch: {found.reason}")
+                self.damage.append(f"{location}: {found.size_bytes:,} bytes are not an intact batch: {found.reason}")
                 # The markers of the open transactions may have been in the damaged bytes.
                 leave_open(self.end_offset)
                 continue
@@ -131,7 +131,7 @@ class Cursor:
 
 
 class Export:
-    """One run of `kraft log export` over several folders. `damage` collects the places that could not be read."""
+    """One run of `kraft log export` over several folders. `damage` collects the locations that could not be read."""
 
     def __init__(self, storage: Storage, *, from_offset: int, with_open: bool, notice: Callable[[str], None]) -> None:
         self.damage: list[str] = []
@@ -152,7 +152,7 @@ class Export:
             folders = [Folder(self._storage, log) for log in same_partition]
             for index in range(len(folders)):
                 yield from self._records_of(folders, index)
-            self.damage += dict.fromkeys(place for folder in folders for place in folder.damage)
+            self.damage += dict.fromkeys(location for folder in folders for location in folder.damage)
 
     def _records_of(self, folders: Sequence[Folder], index: int) -> Iterator[ConsumedRecord]:
         folder, left_out = folders[index], 0

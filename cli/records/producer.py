@@ -135,7 +135,7 @@ class Producer:
         self._partitions = self._choose(listed)
         self._look_up_due_s = time.monotonic() + LEADERS_AGE_S_MIN
         # start at a random partition: small inputs must not all go to partition 0
-        self._turn = time.monotonic_ns() // 1000 % len(self._partitions)
+        self._rotation = time.monotonic_ns() // 1000 % len(self._partitions)
         self._acknowledged: list[Run] = []  # the parts of the unfinished run
         self._identities = self._get_identities()
         self._sequencers: dict[int, Sequencer] = {}
@@ -164,7 +164,7 @@ class Producer:
         self._acknowledged.clear()
         self._unfinished = run
         refusal: _RecordRefusal | None = None
-        for partition, all_lines in self._place(run).items():
+        for partition, all_lines in self._split_by_partition(run).items():
             lines = all_lines if refusal is None else all_lines[: bisect_left(all_lines.numbers, refusal.number)]
             try:
                 if lines and partition is None:
@@ -185,7 +185,7 @@ class Producer:
         parts = [*self._acknowledged, *([self.doubt.lines] if with_doubtful and self.doubt else [])]
         return self._finished.after(self._unfinished.numbers, (number for part in parts for number in part.numbers))
 
-    def _place(self, run: Run) -> dict[int | None, Run]:
+    def _split_by_partition(self, run: Run) -> dict[int | None, Run]:
         """Divide the run by partition. The key None has the records that may go to any partition in `_partitions`."""
         partitions: Sequence[int | None]
         if self._options.partition is not None:
@@ -232,8 +232,8 @@ class Producer:
         """Write the records to the next partition in turn, and wait for it if it loses its leader meanwhile."""
         if self._options.partition is None and self._partitions_count > 1 and time.monotonic() >= self._look_up_due_s:
             self._look_up_leaders()
-        self._turn = (self._turn + 1) % len(self._partitions)
-        self._send(self._partitions[self._turn], lines)
+        self._rotation = (self._rotation + 1) % len(self._partitions)
+        self._send(self._partitions[self._rotation], lines)
 
     def _look_up_leaders(self) -> None:
         """Find out again which partitions take records, because a batch can't change its partition once it is sent."""

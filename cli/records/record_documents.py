@@ -84,7 +84,7 @@ class DocumentFormat:
         _check_fields(document, _OWN_FIELDS)
         key, value = (_own_content(name, document.get(name), text) for name in ("key", "value"))
         headers = tuple((name, _own_content("the value of a header", one, None)) for name, one in _headers(document))
-        return Line(number, key, value, headers, *_place(document, "timestamp", "partition_id"))
+        return Line(number, key, value, headers, *_metadata(document, "timestamp", "partition_id"))
 
 
 def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -155,7 +155,7 @@ def _stream_line(number: int, document: dict[str, Any], text: str) -> Line:
 
     _check_fields(document, _STREAM_FIELDS)
     headers = tuple((name, _from_base64("the value of a header", one)) for name, one in _headers(document))
-    return Line(number, content("key"), content("value"), headers, *_place(document, "timestamp", "partition_id"))
+    return Line(number, content("key"), content("value"), headers, *_metadata(document, "timestamp", "partition_id"))
 
 
 def _kcat_line(number: int, document: dict[str, Any], text: str, errors: str) -> Line:
@@ -173,7 +173,7 @@ def _kcat_line(number: int, document: dict[str, Any], text: str, errors: str) ->
         (_header_name(name), _encode("the value of a header", value, errors))
         for name, value in zip(flat[::2], flat[1::2], strict=True)
     )
-    return Line(number, content("key"), content("payload"), headers, *_place(document, "ts", "partition"))
+    return Line(number, content("key"), content("payload"), headers, *_metadata(document, "ts", "partition"))
 
 
 def _headers(document: dict[str, Any]) -> list[tuple[str, Any]]:
@@ -210,7 +210,7 @@ def _from_base64(name: str, text: Any) -> bytes | None:
         raise ValueError(f"{name} is not valid base64") from None
 
 
-def _place(document: dict[str, Any], timestamp: str, partition: str) -> tuple[int | None, int | None]:
+def _metadata(document: dict[str, Any], timestamp: str, partition: str) -> tuple[int | None, int | None]:
     """Return the record's timestamp and partition, read from the document's fields with these names, and check them."""
     limits = {timestamp: (-_TIMESTAMP_MS_MAX, _TIMESTAMP_MS_MAX), partition: (0, 2**31 - 1)}
     for name, (minimum, maximum) in limits.items():

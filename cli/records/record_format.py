@@ -167,8 +167,8 @@ def json_document(record: ConsumedRecord) -> bytes:
 
 def json_documents(records: ConsumedRecords, separator: str) -> bytes:
     """Return what `json_document` gives for each record, joined by the separator. This is faster for many records."""
-    place = json_text({"topic_name": records.topic, "partition_id": records.partition}).removesuffix("}")
-    form = place.replace("%", "%%") + ', "offset": %d, "timestamp": %d, "key": %s, "value": %s, "headers": %s}'
+    location = json_text({"topic_name": records.topic, "partition_id": records.partition}).removesuffix("}")
+    form = location.replace("%", "%%") + ', "offset": %d, "timestamp": %d, "key": %s, "value": %s, "headers": %s}'
     headers = map(json_text, map(json_headers, records.headers)) if any(records.headers) else repeat("[]")
     keys, values = _json_texts(records.keys), _json_texts(records.values)
     documents = map(form.__mod__, zip(records.offsets, records.timestamps_ms, keys, values, headers, strict=False))

@@ -1,4 +1,4 @@
-"""The place at which `kraft produce` goes on after a failure, and its text for `--resume-at`. The module is pure.
+"""The position at which `kraft produce` resumes after a failure, and its text for `--resume-at`. The module is pure.
 
 Records with keys go to several partitions, so a failure can leave records written that come after the first missing
 one. The text names each of them by its line. It therefore stays right if the operator corrects a key, or if the topic

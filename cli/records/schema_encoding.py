@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.cell_types import CellTypes, cell_types
-from cli.records.line_runs import Run, RunCutter
+from cli.records.line_runs import Run, RunSplitter
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 
@@ -65,10 +65,10 @@ class SchemaEncoder:
                     break
                 encoded: dict[str, Any] = {self._part: base64.b64decode(result["data"])}
                 lines[index] = line._replace(**encoded)
-            cutter = RunCutter()
-            yield from cutter.add(Run.of(lines))
-            if not cutter.is_empty:
-                yield cutter.take()
+            splitter = RunSplitter()
+            yield from splitter.add(Run.of(lines))
+            if not splitter.is_empty:
+                yield splitter.take()
             if failure is not None:
                 raise failure
 

@@ -106,8 +106,8 @@ class CsvTable:
                 value = msgspec.json.encode(fields) if fields else None
                 self._wider_records += bool(fields)
             headers = json_text(json_headers(record.headers)) if record.headers else None
-            place = (record.topic, str(record.partition), str(record.offset), str(record.timestamp_ms))
-            rows.append(self._row([*place, _text_of(record.key), _text_of(value), headers, *cells]))
+            origin = (record.topic, str(record.partition), str(record.offset), str(record.timestamp_ms))
+            rows.append(self._row([*origin, _text_of(record.key), _text_of(value), headers, *cells]))
         if self._kept_rows is None:
             return self._header() + self._lines(rows)
         self._kept_rows.add(len(self._fields), rows)
@@ -175,7 +175,7 @@ def _text_of_json(content: bytes) -> str | None:
 def _text_of(content: bytes | None) -> str | None:
     """Return the cell text of a key or value, or `{"base64": ...}` if its bytes are not UTF-8 or contain a NUL.
 
-    A NUL is treated as binary because pandas would cut the cell off there.
+    A NUL is treated as binary because pandas would truncate the cell there.
     """
     if content is None:
         return None

@@ -53,10 +53,10 @@ def trim(*, name: str, before: str, partitions: tuple[int, ...]) -> None:
     point = _point(before)
     client = HttpClient.of(invocation)
     wanted = partitions or [row["partition_id"] for row in client.api.list_partitions(name)["data"]]
-    cuts = [_cut(client, name, partition, point) for partition in sorted(set(wanted))]
-    if invocation.may_ask and (records := sum(cut.before - cut.earliest for cut in cuts)):
+    ranges = [_find_range(client, name, partition, point) for partition in sorted(set(wanted))]
+    if invocation.may_ask and (records := sum(one.before - one.earliest for one in ranges)):
         invocation.confirm(f"Delete the oldest {count(records, 'record')} of topic {name}?")
-    print_rows(invocation, COLUMNS, [_trim(client, cut) for cut in cuts])
+    print_rows(invocation, COLUMNS, [_trim(client, one) for one in ranges])
 
 
 def _point(text: str) -> Point:
@@ -69,7 +69,7 @@ def _point(text: str) -> Point:
     return span.start
 
 
-class _Cut(NamedTuple):
+class _TrimRange(NamedTuple):
     """The offsets to delete from one partition: from `earliest` up to, but not including, `before`."""
 
     topic: str
@@ -78,7 +78,7 @@ class _Cut(NamedTuple):
     before: int
 
 
-def _cut(client: HttpClient, topic: str, partition: int, point: Point) -> _Cut:
+def _find_range(client: HttpClient, topic: str, partition: int, point: Point) -> _TrimRange:
     known = client.api.list_partition_offsets(
         topic, partition, timestamp=point.value if point.kind == "timestamp" else None
     )
@@ -96,9 +96,9 @@ def _cut(client: HttpClient, topic: str, partition: int, point: Point) -> _Cut:
                 raise Failure(
                     f"partition {known['partition_id']} ends at {latest}: {before} is beyond it", ExitCode.FAILURE
                 )
-    return _Cut(topic, partition, earliest, max(earliest, min(before, latest)))
+    return _TrimRange(topic, partition, earliest, max(earliest, min(before, latest)))
 
 
-def _trim(client: HttpClient, cut: _Cut) -> _Trimmed:
-    answer = client.api.using(repeatable=True).trim_partition(cut.topic, cut.partition, {"before_offset": cut.before})
-    return {**answer, "deleted": max(0, answer["log_start_offset"] - cut.earliest)}
+def _trim(client: HttpClient, one: _TrimRange) -> _Trimmed:
+    answer = client.api.using(repeatable=True).trim_partition(one.topic, one.partition, {"before_offset": one.before})
+    return {**answer, "deleted": max(0, answer["log_start_offset"] - one.earliest)}

@@ -132,14 +132,14 @@ class RegistryReader:
         settings = [self._settings(subject) for subject in (owners if is_wanted else [GLOBAL, *owners])]
         waiting = [reference for schema in self._schemas.values() for reference in schema.source.references]
         for reference in waiting:
-            place = reference.subject, reference.version
-            if place not in self._versions and place not in self._left_out:
+            version_key = reference.subject, reference.version
+            if version_key not in self._versions and version_key not in self._left_out:
                 try:
-                    waiting += self._add(*place, is_deleted=False)
+                    waiting += self._add(*version_key, is_deleted=False)
                 except RequestFailure as failure:
                     if failure.status != HTTPStatus.NOT_FOUND:
                         raise
-                    self._left_out[place] = "a schema refers to it, but that registry does not have it"
+                    self._left_out[version_key] = "a schema refers to it, but that registry does not have it"
         return RegistryCopy(
             schemas=[*self._schemas.values()],
             versions=[*self._versions.values()],

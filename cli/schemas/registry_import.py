@@ -24,17 +24,17 @@ def importable_copy(client: HttpClient, foreign: ForeignCopy) -> RegistryCopy:
     for part in parts_of(_without_left_out(foreign)):
         if _fault_in(client, part) is not None:
             # A refusal is about the first fault only, so each version of this part is checked alone.
-            for place, single in single_versions(part):
-                if place not in foreign.left_out and (fault := _fault_in(client, single)) is not None:
-                    foreign.left_out[place] = fault
+            for version_key, single in single_versions(part):
+                if version_key not in foreign.left_out and (fault := _fault_in(client, single)) is not None:
+                    foreign.left_out[version_key] = fault
     copy = _without_left_out(foreign)
     imported_ids = {schema.schema_id for schema in copy.schemas}
-    for place, reason in foreign.left_out.items():
+    for version_key, reason in foreign.left_out.items():
         # The id of a left-out version can be in use here, because each context of the other registry counts its own
         # ids, and because this cluster may have given out the id before the import.
-        if (schema_id := foreign.ids.get(place)) and (schema_id in imported_ids or _has_id(client, schema_id)):
+        if (schema_id := foreign.ids.get(version_key)) and (schema_id in imported_ids or _has_id(client, schema_id)):
             warning = f"Its id {schema_id} is in use here, so its records may be read with a wrong schema"
-            foreign.left_out[place] = f"{reason.removesuffix('.')}. {warning}"
+            foreign.left_out[version_key] = f"{reason.removesuffix('.')}. {warning}"
     return copy
 
 

@@ -82,9 +82,9 @@ def fit(text: str, columns: int) -> str:
 
 
 def clip(line: str, columns: int) -> str:
-    """Cut a line that may contain colour codes to `columns` visible columns.
+    """Truncate a line that may contain colour codes to `columns` visible columns.
 
-    All colour codes are kept, also those after the cut, so that the code that resets the colour is not lost.
+    All colour codes are kept, also those in the dropped part, so that the code that resets the colour is not lost.
     """
     if len(line) <= columns and line.isascii():
         return line

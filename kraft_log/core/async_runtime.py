@@ -24,8 +24,8 @@ except ModuleNotFoundError as missing:
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
-SENDING_TURNS: Final = 3
-"""How many turns of the event loop aiohttp needs to write a request with a body to an open connection."""
+SENDING_ITERATIONS: Final = 3
+"""How many iterations of the event loop aiohttp needs to write a request with a body to an open connection."""
 SPARE_TASKS: Final = 64
 """How many tasks `spawn` starts at least, before it looks for those that have ended."""
 
@@ -62,7 +62,7 @@ class _Signal:
         return waiter if timeout_s is None else self._wait_at_most(waiter, timeout_s)
 
     async def _wait_at_most(self, waiter: asyncio.Future[None], timeout_s: float) -> None:
-        # `asyncio.wait` would need a second future, and one more turn of the loop.
+        # `asyncio.wait` would need a second future, and one more iteration of the loop.
         timer = self._loop.call_later(timeout_s, _wake, waiter)
         try:
             await waiter
@@ -78,7 +78,7 @@ def _wake(waiter: asyncio.Future[None]) -> None:
 
 
 class _BrokenConnectionError(Exception):
-    """Carries aiohttp's error about a broken connection past the place where aiohttp would repeat the request."""
+    """Carries aiohttp's error about a broken connection past the code in which aiohttp would repeat the request."""
 
     def __init__(self, error: aiohttp.ClientError) -> None:
         self.error = error
@@ -107,7 +107,7 @@ class _SentRequest:
 
     async def let_leave(self) -> None:
         # A loop over the records of a page need not await anything that would let the task run.
-        for _ in range(SENDING_TURNS):
+        for _ in range(SENDING_ITERATIONS):
             await asyncio.sleep(0)
 
     async def receive(self, timeout_s: float) -> Answer | None:

@@ -240,7 +240,7 @@ class BlockingRuntime:
         time.sleep(seconds)  # noqa: ASYNC251 - this runtime blocks
 
     async def let_others_run(self) -> None:
-        """Do nothing, because other threads run without being given a turn."""
+        """Do nothing, because other threads run even if this thread does not yield."""
 
     def signal(self) -> _Signal:
         """Return a new signal, which is not set. Waiting for it blocks the thread."""

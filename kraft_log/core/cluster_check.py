@@ -42,7 +42,7 @@ CONFIRMED_S: Final = 60.0
 CHECK_TIMEOUT_S: Final = 1.0
 """The longest wait for an address that the request itself does not need, and that may have been down for long."""
 
-_Place = tuple[str, int, str]
+_Endpoint = tuple[str, int, str]
 """A host, a port and a path. One proxy may publish several clusters under different paths."""
 S = TypeVar("S", bound=Address)
 S_contra = TypeVar("S_contra", bound=Address, contravariant=True)
@@ -75,16 +75,16 @@ class ClusterCheck(Generic[S]):
         self.changes_count = 0
         self.replacement: str | None = None
         """A sentence about the last time that another cluster has taken the given addresses, if that has happened."""
-        self._given = {_place(server): server for server in given}
-        self._ports: dict[_Place, int] = {}
+        self._given = {_endpoint(server): server for server in given}
+        self._ports: dict[_Endpoint, int] = {}
         """The port that has answered for each given address that had none."""
         self._on_change = on_change
-        self._working: set[tuple[str, _Place]] = set()
+        self._working: set[tuple[str, _Endpoint]] = set()
         """The addresses, each with its scheme, from which a node's own response has ever come."""
-        self._confirmed_s: dict[_Place, float] = {}
+        self._confirmed_s: dict[_Endpoint, float] = {}
         """The learned addresses, each with the time at which it last answered as a node of this cluster."""
         self._next_look_s = math.inf
-        self._looks_count = 0
+        self._checks_count = 0
         self._changing = threading.Lock()
 
     def learn(self, cluster_id: str, servers: Iterable[S]) -> None:
@@ -95,42 +95,42 @@ class ClusterCheck(Generic[S]):
         if _differ(listed, self.identity):
             self._next_look_s = -math.inf  # either the list is outdated, or an older node has taken a given address
             return
-        for place in map(_place, servers):
-            if place not in self._given:
-                self._confirmed_s.setdefault(place, -math.inf)
+        for endpoint in map(_endpoint, servers):
+            if endpoint not in self._given:
+                self._confirmed_s.setdefault(endpoint, -math.inf)
                 self._next_look_s = min(self._next_look_s, monotonic() + CONFIRMED_S)
 
     def keep_port(self, server: S, port: int) -> None:
         """Use this port from now on for a given address that had none, unless another request has found its port."""
         with self._changing:
-            self._ports.setdefault(_place(server), port)
-            self._given = {_place(known): known for known in map(self.with_known_port, self._given.values())}
+            self._ports.setdefault(_endpoint(server), port)
+            self._given = {_endpoint(known): known for known in map(self.with_known_port, self._given.values())}
 
     def with_known_port(self, server: S) -> S:
         """Return the server with the port that `keep_port` has chosen for it, if there is one."""
-        port = self._ports.get(_place(server)) if server.guesses_port else None
+        port = self._ports.get(_endpoint(server)) if server.guesses_port else None
         return server if port is None else server._replace(port=port, guesses_port=False)
 
     def knows(self, server: S) -> bool:
         """Whether the server was given, or was learned from the present cluster."""
-        return _place(self.with_known_port(server)) in self._given or _place(server) in self._confirmed_s
+        return _endpoint(self.with_known_port(server)) in self._given or _endpoint(server) in self._confirmed_s
 
     def has_worked(self, server: S) -> bool:
         """Whether a node's own response has ever come from this address."""
-        return (server.scheme, _place(server)) in self._working
+        return (server.scheme, _endpoint(server)) in self._working
 
     def mark_working(self, server: S) -> None:
         """Note that a node's own response has come from this address."""
-        self._working.add((server.scheme, _place(server)))
+        self._working.add((server.scheme, _endpoint(server)))
 
     async def admit(self, server: S, ask: Question[S], *, timeout_s: float, last_silence_s: float) -> None:
         """Raise NoAnswerError or QuestionThrottledError unless a request may be sent to this server."""
-        now_s, place = monotonic(), _place(server)
+        now_s, endpoint = monotonic(), _endpoint(server)
         if now_s >= self._next_look_s:
-            await self._look_at_given(ask)
-        if self._is_confirmed(place, now_s, last_silence_s):
+            await self._check_given(ask)
+        if self._is_confirmed(endpoint, now_s, last_silence_s):
             return
-        confirmed_s = self._confirmed_s.get(place)
+        confirmed_s = self._confirmed_s.get(endpoint)
         identity = self.identity
         try:
             found = None if confirmed_s is None else _identity_in(await ask(server, timeout_s))
@@ -143,28 +143,28 @@ class ClusterCheck(Generic[S]):
         with self._changing:
             if found is None or _differ(found, identity) or identity != self.identity:
                 raise self.not_a_node(server, found)
-            self._confirmed_s[place] = now_s
+            self._confirmed_s[endpoint] = now_s
 
     def admits_at_once(self, server: S, *, last_silence_s: float) -> bool:
         """Whether `admit` would allow a request to this server without asking any address."""
         now_s = monotonic()
-        return now_s < self._next_look_s and self._is_confirmed(_place(server), now_s, last_silence_s)
+        return now_s < self._next_look_s and self._is_confirmed(_endpoint(server), now_s, last_silence_s)
 
-    def _is_confirmed(self, place: _Place, now_s: float, last_silence_s: float) -> bool:
-        return place in self._given or self._confirmed_s.get(place, -math.inf) > max(
+    def _is_confirmed(self, endpoint: _Endpoint, now_s: float, last_silence_s: float) -> bool:
+        return endpoint in self._given or self._confirmed_s.get(endpoint, -math.inf) > max(
             now_s - CONFIRMED_S, last_silence_s
         )
 
     def note_answer(self, server: S, answer: Answer) -> None:
         """Take the cluster's identity from an answer, if that has more of it than the client knows."""
-        if (found := answer.headers.get("kraft-cluster")) is not None and _place(server) in self._given:
+        if (found := answer.headers.get("kraft-cluster")) is not None and _endpoint(server) in self._given:
             with self._changing:
                 if self.identity == UNKNOWN or found.startswith(f"{self.identity}/"):
                     self.identity = found
 
     async def on_misdirected(self, server: S, ask: Question[S], *, timeout_s: float, expected: str) -> None:
         """Follow to the cluster of a server that has refused a request for `expected`, or raise NoAnswerError."""
-        if _place(server) not in self._given:
+        if _endpoint(server) not in self._given:
             raise self.not_a_node(server)
         # If the other cluster refuses the login, the caller's request reports that next.
         found = _identity_in(await ask(server, timeout_s)) or UNKNOWN
@@ -178,12 +178,12 @@ class ClusterCheck(Generic[S]):
             reason = "it leads to another cluster, which has the same id but was formed separately"
         return NotANodeError(server, reason, is_sent=False)
 
-    async def _look_at_given(self, ask: Question[S]) -> None:
+    async def _check_given(self, ask: Question[S]) -> None:
         """Ask one of the given addresses for its cluster, because the requests may all go to learned addresses."""
         self._next_look_s = monotonic() + CONFIRMED_S
         servers, former = [*self._given.values()], self.identity
-        server = servers[self._looks_count % len(servers)]
-        self._looks_count += 1
+        server = servers[self._checks_count % len(servers)]
+        self._checks_count += 1
         with contextlib.suppress(NoAnswerError, QuestionThrottledError):
             answer = await ask(server, CHECK_TIMEOUT_S)
             self.note_answer(server, answer)
@@ -198,7 +198,7 @@ class ClusterCheck(Generic[S]):
         given address is overloaded, nothing can be decided, so its QuestionThrottledError is raised.
         """
         for other in self._given.values():
-            if _place(other) != _place(server):
+            if _endpoint(other) != _endpoint(server):
                 with contextlib.suppress(NoAnswerError):
                     if _proves(await ask(other, CHECK_TIMEOUT_S), former):
                         return False
@@ -255,5 +255,5 @@ def _cluster_id(identity: str) -> str:
     return unquote(identity.partition("/")[0])
 
 
-def _place(server: Address) -> _Place:
+def _endpoint(server: Address) -> _Endpoint:
     return server.host, server.port, server.prefix

@@ -127,7 +127,7 @@ class Instance:
         """When the last attempt was sent whose answer has shown whether a rebalance waits for the instance."""
         self.silent_since_s = math.inf
         """Since when the member has waited for an answer without getting one, or else infinity."""
-        self.is_patient = True
+        self.keeps_trying = True
         """Whether a request keeps trying while no node accepts a connection. Any thread may switch that off."""
         self._cluster = cluster
         self._reading = reading
@@ -368,8 +368,8 @@ class Instance:
                 may_repeat = is_passing and (call.is_repeatable or doubt is None)
                 pause_s = error.retry_after_s + jitter_s() if error.retry_after_s else PAUSE_S
                 # A deletion never gives up early, because the group would wait for the instance's timeout.
-                is_patient = self.is_patient or call.method == "DELETE"
-                until_s = deadline_s if is_patient else min(deadline_s, self.silent_since_s + HURRIED_RETRIES_S)
+                keeps_trying = self.keeps_trying or call.method == "DELETE"
+                until_s = deadline_s if keeps_trying else min(deadline_s, self.silent_since_s + HURRIED_RETRIES_S)
                 if not may_repeat or monotonic() + pause_s > until_s:
                     if doubt is None or doubt is error:
                         raise

@@ -140,7 +140,7 @@ class JobLocks:
             self.wake()
 
     def wake(self) -> None:
-        """Make `run` look at all jobs again."""
+        """Make `run` check all jobs again."""
         self._has_news.set()
 
     def close(self) -> None:
@@ -243,7 +243,7 @@ class JobLocks:
                 self._lose(held, failure.message)
         self._forget(settled)
         if any(failure.error_code == RETRIABLE for failure in failures.values()):
-            self._session.change_node()  # this node may be cut off from the others
+            self._session.change_node()  # this node may be isolated from the others
 
     def _on_failed_request(self, error: Exception, request: AcknowledgeRequest, jobs: list[HeldJob]) -> None:
         """Prepare the next attempt after a request has failed as a whole, or give up the locks that it was for."""

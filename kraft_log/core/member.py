@@ -47,8 +47,8 @@ HEARTBEAT_S: Final = 1.0
 CONFIRMED_S: Final = 5.0
 """For how long after the coordinator's last confirmation the member hands out polled records.
 
-A new coordinator waits at least 6 s for the members of the old one. So a member that was paused or cut off stops before
-another member gets its partitions.
+A new coordinator waits at least 6 s for the members of the old one. So a member that was paused or isolated stops
+before another member gets its partitions.
 """
 POLL_S: Final = 1.0
 POLL_RECORDS: Final = 2_000
@@ -144,7 +144,7 @@ class Member:
 
     def stop(self) -> None:
         """End the wait for records, and all waits for an unreachable cluster. A signal handler may call this."""
-        self._is_hurried, self._instance.is_patient = True, False
+        self._is_hurried, self._instance.keeps_trying = True, False
 
     # ---- entering and leaving
 
@@ -219,7 +219,7 @@ class Member:
         """Mark the records in hand as finished, and wait for up to `count` more. The caller must not change the result.
 
         Once there is a record, it waits up to `fill_s` for the others. The result is empty if the member is stopped, or
-        after `timeout_s`. With `awaits_answer`, the timeout does not cut a request short, so that an unreachable
+        after `timeout_s`. With `awaits_answer`, the timeout does not interrupt a request, so that an unreachable
         cluster raises an error and is not mistaken for an empty topic.
         """
         self._check_entered()

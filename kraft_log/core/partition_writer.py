@@ -106,7 +106,7 @@ class PartitionWriter:
         self._mutex = threading.Lock()
         self._waiting: deque[PendingWrite] = deque()
         self._last: PendingWrite | None = None
-        self._turn = 0
+        self._sender_number = 0
         """The number of the latest sender. An interrupted `add` may have left an earlier one, which must not send."""
         self._sequencer = Sequencer(
             session, lambda spent, by_s: session.before_write(topic, identities.after(spent, by_s)), topic, partition
@@ -117,8 +117,8 @@ class PartitionWriter:
         with self._mutex:
             # The sender is started first, so that nothing is queued if no thread can be started.
             if self.stalls_s == math.inf:
-                self._turn += 1
-                self._session.runtime.spawn(self._send_all(self._turn))
+                self._sender_number += 1
+                self._session.runtime.spawn(self._send_all(self._sender_number))
                 self.stalls_s = monotonic() + STALLED_S
             # Python runs a signal handler only after a call, so these three lines take effect together.
             self._last = write
@@ -130,8 +130,8 @@ class PartitionWriter:
         if (last := self._last) is not None:
             await last.ended.wait()
 
-    async def _send_all(self, turn: int) -> None:
-        while writes := self._take(turn):
+    async def _send_all(self, sender_number: int) -> None:
+        while writes := self._take(sender_number):
             try:
                 if plain := [write for write in writes if write.needs_schema]:
                     await self._apply_schema(plain)
@@ -148,7 +148,7 @@ class PartitionWriter:
             # many requests and syncs.
             await self._session.runtime.let_others_run()
 
-    def _take(self, turn: int) -> list[PendingWrite]:
+    def _take(self, sender_number: int) -> list[PendingWrite]:
         """Remove and return the writes for the next request. If there are none, mark the writer as idle."""
         writes: list[PendingWrite] = []
         size, count, now_s = 0, 0, monotonic()
@@ -156,7 +156,7 @@ class PartitionWriter:
         # timeout would leave the outcome unknown for all writes in the request.
         too_late_s = now_s + min(STALLED_S, self._session.timeout_s / 4)
         with self._mutex:
-            if turn != self._turn:
+            if sender_number != self._sender_number:
                 return []
             while self._waiting:
                 write = self._waiting[0]

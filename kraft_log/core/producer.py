@@ -59,7 +59,7 @@ class _Topic:
         self.writers: dict[int, PartitionWriter] = {}
         self._session = session
         self._identities = identities
-        self._turn = int.from_bytes(os.urandom(2))  # so that short programs do not all write to partition 0
+        self._rotation = int.from_bytes(os.urandom(2))  # so that short programs do not all write to partition 0
 
     def count_bytes(self, size: int) -> None:
         with self._mutex:
@@ -77,12 +77,12 @@ class _Topic:
         The records join the current writer if records are already waiting there and more fit into its next request.
         Otherwise they go to the next partition that is not stalled.
         """
-        writer = self.writer(self._turn % count)
+        writer = self.writer(self._rotation % count)
         if 0 < writer.waiting_bytes < REQUEST_BYTES_MAX and now_s < writer.stalls_s:
             return writer
         for _ in range(count):
-            self._turn += 1
-            if now_s < (writer := self.writer(self._turn % count)).stalls_s:
+            self._rotation += 1
+            if now_s < (writer := self.writer(self._rotation % count)).stalls_s:
                 break
         return writer
 
@@ -193,8 +193,8 @@ class Producer:
     async def _size(self, topic: _Topic, records_bytes: int) -> int:
         """Return the topic's number of partitions. Concurrent sends share one look-up, and keep their order.
 
-        All waiting sends continue in the same turn of the event loop, so that their records share a request. With a
-        lock around the look-up, each would be sent alone.
+        All waiting sends continue in the same iteration of the event loop, so that their records share a request. With
+        a lock around the look-up, each would be sent alone.
         """
         session = self._session
         if (count := session.known_size(topic.name, monotonic())) is not None and not topic.waiters:

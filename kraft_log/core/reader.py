@@ -198,7 +198,7 @@ class Reader:
         If retention deletes records of such a partition meanwhile, the reader moves to the new start without an error.
         """
         self._behind: deque[int] = deque()
-        """The partitions that have not reached their end yet, in the order of their turns. Empty with `follow`."""
+        """The partitions that have not reached their end yet, in the order they are read. Empty with `follow`."""
         self._failing_since_s: dict[int, float] = {}
         self._at_node_since_s = math.inf
         """When a partition first failed since the last change of the node, or infinity."""
@@ -352,7 +352,7 @@ class Reader:
     async def _locate(self, request: ConsumeRequest) -> list[_Partition]:
         """Make the first read, and then ask only for the offsets of each partition that it has failed to read.
 
-        A leader that is cut off refuses a read at a partition's end, which must not keep the reader from the others.
+        An isolated leader refuses a read at a partition's end, which must not keep the reader from the others.
         """
         answer = await self._session.request(self._consume_call(request, 0))
         parts, self._topic_id = self._parse_partitions(answer), answer.headers.get(TOPIC_ID)
@@ -474,7 +474,7 @@ class Reader:
         now_s = monotonic()
         if now_s > self._failing_since_s.setdefault(partition, now_s) + self._session.timeout_s:
             raise Unavailable(message)
-        # This node may be cut off from the partition's leader, while another node reaches it.
+        # This node's link to the partition's leader may be blocked, while another node reaches the leader.
         self._at_node_since_s = min(self._at_node_since_s, now_s)
         if now_s > max(self._failing_since_s[partition], self._at_node_since_s) + STAY_S:
             self._session.change_node()

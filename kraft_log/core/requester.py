@@ -316,8 +316,8 @@ class Requester(Generic[S]):
         """
         if not self.cluster.has_worked(server):
             return False
-        now_s, patience_s = monotonic(), self.timeout_s - min(LAST_ATTEMPTS_S, self.timeout_s / 2)
-        return now_s < self._unrouted_s.setdefault(str(server), now_s) + patience_s
+        now_s, limit_s = monotonic(), self.timeout_s - min(LAST_ATTEMPTS_S, self.timeout_s / 2)
+        return now_s < self._unrouted_s.setdefault(str(server), now_s) + limit_s
 
     def _may_be_tls_port(self, server: S) -> bool:
         """Whether plain HTTP is only a guess for this address, which no node's response has confirmed yet."""

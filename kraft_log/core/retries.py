@@ -103,8 +103,8 @@ class Attempts:
     def connect_s(self, now_s: float) -> float:
         """Return how long the next attempt may take to connect.
 
-        While other nodes remain to be tried, it gets at most half of the time that is left, in case its node is cut
-        off.
+        While other nodes remain to be tried, it gets at most half of the time that is left, in case its node is
+        unreachable.
         """
         share = 2 if len(self._silences) + 1 < self._servers_count else 1
         return max(WAIT_S_MIN, min(CONNECT_S, (self._deadline_s - now_s) / share))
@@ -113,7 +113,7 @@ class Attempts:
         """Return how long the next attempt may wait for its answer.
 
         Even a single address gets a limit, because it may be a load balancer that has chosen a frozen node. It may also
-        be a slow node, so the limit grows with each timeout, and has doubled when every address has had its turn.
+        be a slow node, so the limit grows with each timeout, and has doubled when every address has been tried.
         """
         usual_s, left_s = ANSWER_S_MAX, self._deadline_s - now_s
         if self._is_repeatable and not self._call.is_write:
@@ -147,7 +147,7 @@ class Attempts:
                 # A load balancer gets its second attempt at once, because the nodes' own addresses may be out of reach.
                 is_first_of_proxy = isinstance(silence, ProxyFailureError) and len(self._silences) == 1
                 return Next(0.0, changes_node=not is_first_of_proxy)
-            if self._is_patient(has_connected=has_connected) and now_s + PAUSE_S < self._deadline_s:
+            if self._keeps_trying(has_connected=has_connected) and now_s + PAUSE_S < self._deadline_s:
                 self._silences.clear()
                 return Next(PAUSE_S, changes_node=True)
         # A node's earlier refusal explains more than a timeout does.
@@ -155,7 +155,7 @@ class Attempts:
             raise self._answer_error(self._last_answer) from None
         raise self._silence_error()
 
-    def _is_patient(self, *, has_connected: bool) -> bool:
+    def _keeps_trying(self, *, has_connected: bool) -> bool:
         """Whether to go on although every address has failed.
 
         Unless the caller has decided that, it depends on whether an address behaves like a load balancer, which may
@@ -188,7 +188,7 @@ class Attempts:
             pause_s += max(0.0, min(jitter_s, (self._deadline_s - now_s - pause_s) / 2))
             wants_retry = self._options.get("_retry_after_429", wants_retry)
         if may_retry and (wants_retry or self.is_in_doubt) and now_s + pause_s < self._deadline_s:
-            # After a 503 another node is asked, because this node may be cut off from the others.
+            # After a 503 another node is asked, because this node may be isolated from the others.
             return Next(pause_s, changes_node=answer.status != ABOVE_QUOTA)
         raise self._answer_error(answer)
 

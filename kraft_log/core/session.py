@@ -266,17 +266,17 @@ def usable_nodes(
     over a network.
     """
 
-    def place(host: str, port: int) -> tuple[str, int]:
+    def endpoint(host: str, port: int) -> tuple[str, int]:
         return "localhost" if host in LOOPBACK_HOSTS else host.lower(), port
 
-    by_place = {place(server.host, server.port): server for server in given}
-    known = next((by_place[at] for address in listeners.values() if (at := place(*address)) in by_place), None)
+    by_endpoint = {endpoint(server.host, server.port): server for server in given}
+    known = next((by_endpoint[at] for address in listeners.values() if (at := endpoint(*address)) in by_endpoint), None)
     if known is None:
         return {}
     is_local = known.host in LOOPBACK_HOSTS
     stays_local = is_local and has_login and known.scheme == "http"
     return {
-        node_id: by_place.get(place(host, port), Server(known.scheme, host, port))
+        node_id: by_endpoint.get(endpoint(host, port), Server(known.scheme, host, port))
         for node_id, (host, port) in listeners.items()
         if (is_local if host in LOOPBACK_HOSTS else not stays_local)
     }

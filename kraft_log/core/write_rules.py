@@ -107,7 +107,7 @@ class Sequencer:
         """`identity_after` is `Identities.after`, or a function that calls it."""
         self._sender = sender
         self._identity_after = identity_after
-        self._place = topic, partition
+        self._key = topic, partition
         self._identity: Identity | None = None
         self._sequence: int | None = None
         """The number of the next record, or None if the next batch needs a new producer epoch."""
@@ -136,7 +136,7 @@ class Sequencer:
         call, headers = build(Stamp(*self._identity, sequence), max(1, int(min(attempt_s, left_s) * 900)))
         try:
             answer = await self._sender.request(
-                call, self._place, headers=headers, repeatable=True, patient=True, attempt_s=attempt_s, timeout_s=left_s
+                call, self._key, headers=headers, repeatable=True, patient=True, attempt_s=attempt_s, timeout_s=left_s
             )
         except KraftError as error:
             if may_restart and isinstance(error, Refused) and error.code in (OUT_OF_ORDER_SEQUENCE, FENCED_PRODUCER):

@@ -1,8 +1,8 @@
 """What requests cost the nodes of this checkout, beside those of another one (`scripts.bench.kafka --against PATH`).
 
-Both run at the same time and are sent the same requests, one after the other, in short rounds by turns: what neighbours
-on the machine take away meanwhile falls on both. CPU is user and system time: of the loop (its process's first thread)
-for one node, and of all threads of all nodes for three.
+Both run at the same time and are sent the same requests, one after the other, in short alternating rounds: what
+neighbours on the machine take away meanwhile falls on both. CPU is user and system time: of the loop (its process's
+first thread) for one node, and of all threads of all nodes for three.
 """
 
 import itertools

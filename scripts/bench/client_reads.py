@@ -25,7 +25,7 @@ def measure(node: Node, *, rounds: int) -> list[dict[str, object]]:
     with Client(f"127.0.0.1:{node.port}") as blocking:
         blocking.create_topic(TOPIC, partitions=1)
         blocking.send_many(TOPIC, [VALUE] * RECORDS)
-        rates = asyncio.run(_by_turns(node, blocking, rounds))
+        rates = asyncio.run(_alternate(node, blocking, rounds))
     theirs = rates.pop("aiokafka")
     lines: list[dict[str, object]] = []
     for name, ours in rates.items():
@@ -42,7 +42,7 @@ def measure(node: Node, *, rounds: int) -> list[dict[str, object]]:
     return lines
 
 
-async def _by_turns(node: Node, blocking: Client, rounds: int) -> dict[str, list[float]]:
+async def _alternate(node: Node, blocking: Client, rounds: int) -> dict[str, list[float]]:
     rates: dict[str, list[float]] = {}
     kafka = f"127.0.0.1:{kafka_port(node.directory)}"
     async with AsyncClient(f"127.0.0.1:{node.port}") as kraft:

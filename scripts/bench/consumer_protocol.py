@@ -19,7 +19,7 @@ from wire.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from wire.messages.find_coordinator import FindCoordinatorRequest
 from wire.schema import Message
 
-PATIENCE_S: Final = 240.0
+TIMEOUT_S: Final = 240.0
 JOINING_S: Final = 5.0
 """The members of a group start within this time, so that their heartbeats are spread over an interval."""
 RETRIABLE: Final = {
@@ -108,7 +108,7 @@ async def start_group(port: int, topic: str, *, members: int, partitions: int) -
 
 
 async def until(condition: Callable[[], bool], interval_s: float) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not condition():  # noqa: ASYNC110 - the interval is the precision
             await asyncio.sleep(interval_s)
 
@@ -125,7 +125,7 @@ async def until_shared(members: Sequence[Member], partitions: int, *, after_epoc
 
 
 async def rebalances(server: Server, *, members: int, partitions: int, rounds: int) -> dict[str, float]:
-    """Members leave and join by turns; returns the worst of the rounds."""
+    """Members alternately leave and join; returns the worst of the rounds."""
     await create_topic(server.port, "moving", partitions)
     group = await start_group(server.port, "moving", members=members, partitions=partitions)
     given_up, waits_s, totals_s = 0, [], []

@@ -42,8 +42,8 @@ def sizes(cores: int) -> list[int]:
 def produce(bootstrap: tuple[str, int], leader: int, seconds: float) -> tuple[float, float]:
     """Produce to one node, the `leader`th; returns the bytes a second and this process's CPU seconds."""
     leaders = Leaders(bootstrap, TOPIC)
-    place = sorted(leaders.partitions)[leader]
-    leaders.partitions = {place: leaders.partitions[place]}
+    address = sorted(leaders.partitions)[leader]
+    leaders.partitions = {address: leaders.partitions[address]}
     before_s = time.process_time()
     rate = produce_for(leaders, batch_of(BATCH_BYTES), acks=1, in_flight=IN_FLIGHT, seconds=seconds)
     return rate, time.process_time() - before_s

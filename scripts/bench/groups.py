@@ -52,7 +52,7 @@ IDLE_MIB_MAX: Final = 60.0
 SUBSCRIBED: Final = b"\0\0\0\0\0\1\0\4read\xff\xff\xff\xff"
 ASSIGNED: Final = b"\0\0\0\0\0\1\0\4read\0\0\0\1\0\0\0\0\xff\xff\xff\xff"
 SETTINGS: Final = ("group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1")
-PATIENCE_S: Final = 120.0
+TIMEOUT_S: Final = 120.0
 REBALANCE_TIMEOUT_MS: Final = 60_000
 
 
@@ -155,7 +155,7 @@ async def until_settled(members: Sequence[Member], after: int) -> None:
         generations = {member.generation for member in members}
         return len(generations) == 1 and min(generations) > after
 
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not is_settled():  # noqa: ASYNC110 - the interval is the precision
             await asyncio.sleep(0.002)
 
@@ -189,7 +189,7 @@ def prepare(node: Node) -> None:
     """Create the topic, and wait until the coordinator is ready."""
     create(node, TOPIC, partitions=1)
     with KafkaConnection("127.0.0.1", kafka_port(node.directory)) as connection:
-        deadline_s = time.monotonic() + PATIENCE_S
+        deadline_s = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline_s:
             connection.ask(ApiKey.FIND_COORDINATOR, 6, FindCoordinatorRequest(coordinator_keys=["any"]))
             answer = connection.ask(ApiKey.OFFSET_FETCH, 7, OffsetFetchRequest("any", None))
@@ -281,8 +281,8 @@ def measure_consumer_protocol(server: Server, *, members: int) -> dict[str, floa
     return found | {"idle": asyncio.run(consumer_protocol.idle_percent(server, members=members, seconds=20))}
 
 
-def measure_longest_turn(directory: str | None, *, members: int) -> dict[str, float]:
-    """The longest callback and turn of a node's loop while it assigns 10,000 partitions, in ms of CPU time."""
+def measure_longest_iteration(directory: str | None, *, members: int) -> dict[str, float]:
+    """The longest callback and iteration of a node's loop while it assigns 10,000 partitions, in ms of CPU time."""
     with cluster(directory=directory, settings=SETTINGS) as made:
         made.stop()
         (path := made.directory / "node-1" / "probe").write_bytes(bytes(probe.FIGURES_BYTES))
@@ -294,9 +294,9 @@ def measure_longest_turn(directory: str | None, *, members: int) -> dict[str, fl
         asyncio.run(consumer_protocol.create_topic(port, "large", LARGE_PARTITIONS))
         while not 0 < figures[probe.WAITS_SINCE] < time.monotonic() - 0.1:  # until it has opened all logs
             time.sleep(0.01)
-        figures[probe.TURN] = figures[probe.CALLBACK] = 0.0
+        figures[probe.ITERATION] = figures[probe.CALLBACK] = 0.0
         asyncio.run(consumer_protocol.large_assignments(port, members=members, partitions=LARGE_PARTITIONS))
-        return {"callback": 1000 * figures[probe.CALLBACK], "turn": 1000 * figures[probe.TURN]}
+        return {"callback": 1000 * figures[probe.CALLBACK], "turn": 1000 * figures[probe.ITERATION]}
 
 
 def measure_different_subscriptions(*, members: int) -> float:
@@ -323,7 +323,7 @@ def compare_consumer_protocol(directory: str | None, *, members: int, alone: boo
                     theirs = measure_consumer_protocol(server, members=members)
         except AbsentError as absent:
             print(f"Kafka is absent. Get it {absent}", file=sys.stderr)
-    ours |= measure_longest_turn(directory, members=members)
+    ours |= measure_longest_iteration(directory, members=members)
     ours["different"] = measure_different_subscriptions(members=members)
     rows = {
         "given up": ("100 members, 300 partitions: given up by others when one leaves", 0),

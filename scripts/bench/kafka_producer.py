@@ -67,12 +67,12 @@ class Leaders:
         assert isinstance(answer, MetadataResponse), answer
         found = answer.topics[0]
         assert not found.error_code, found
-        places = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
+        addresses = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
         self.topic_id: UUID = found.topic_id
         self.partitions: dict[tuple[str, int], list[int]] = {}
         for partition in found.partitions:
-            assert partition.leader_id in places, partition
-            self.partitions.setdefault(places[partition.leader_id], []).append(partition.partition_index)
+            assert partition.leader_id in addresses, partition
+            self.partitions.setdefault(addresses[partition.leader_id], []).append(partition.partition_index)
 
 
 def produce_request(topic_id: UUID, partitions: Sequence[int], batch: bytes, acks: int) -> ProduceRequest:
@@ -96,8 +96,8 @@ def produce_for(leaders: Leaders, batch: bytes, *, acks: int, in_flight: int, se
     connections: dict[KafkaConnection, ProduceRequest] = {}
     sizes: dict[KafkaConnection, int] = {}
     selector = selectors.DefaultSelector()
-    for place, partitions in leaders.partitions.items():
-        connection = KafkaConnection(*place)
+    for address, partitions in leaders.partitions.items():
+        connection = KafkaConnection(*address)
         connections[connection] = produce_request(leaders.topic_id, partitions, batch, acks)
         sizes[connection] = len(batch) * len(partitions)
         selector.register(connection.socket, selectors.EVENT_READ, connection)
@@ -132,13 +132,13 @@ def latencies_s(leaders: Leaders, batch: bytes, *, acks: int, per_s: float, seco
     Open loop: a slow answer does not delay the next request.
     """
     selector = selectors.DefaultSelector()
-    turns: list[tuple[KafkaConnection, ProduceRequest]] = []
+    rotation: list[tuple[KafkaConnection, ProduceRequest]] = []
     opened = []
-    for place, partitions in leaders.partitions.items():
-        connection = KafkaConnection(*place)
+    for address, partitions in leaders.partitions.items():
+        connection = KafkaConnection(*address)
         opened.append(connection)
         selector.register(connection.socket, selectors.EVENT_READ, connection)
-        turns += [(connection, produce_request(leaders.topic_id, [p], batch, acks)) for p in partitions]
+        rotation += [(connection, produce_request(leaders.topic_id, [p], batch, acks)) for p in partitions]
     due: dict[KafkaConnection, deque[float]] = {connection: deque() for connection in opened}
     found: list[float] = []
     began_s = time.perf_counter()
@@ -152,7 +152,7 @@ def latencies_s(leaders: Leaders, batch: bytes, *, acks: int, per_s: float, seco
                 key.data.sent_s.popleft()
                 found.append(time.perf_counter() - due[key.data].popleft())
         if sent < count and time.perf_counter() >= next_s:
-            connection, request = turns[sent % len(turns)]
+            connection, request = rotation[sent % len(rotation)]
             due[connection].append(next_s)
             connection.send(ApiKey.PRODUCE, PRODUCE_VERSION, request)
             sent += 1

@@ -1,6 +1,6 @@
 """`kraft produce` and `kraft consume` of short lines, beside kcat (which must be installed).
 
-One node and a topic of three partitions. The commands run by turns, and each figure is the median of the rounds. Both
+One node and a topic of three partitions. The commands take turns, and each figure is the median of the rounds. Both
 write with acks=all and a producer id, and both read what kcat wrote. What they print is compared with the input.
 """
 

@@ -4,7 +4,7 @@ Throughput: 100 KiB batches over the Kafka listener to 6 partitions, spread over
 rounds of both sides alternate and the ratio is the median of the rounds'. fdatasync is on for both (flush.messages=1):
 RF 3 acks=all waits for it on all three nodes, RF 1 acks=1 is answered before it.
 Latency: single records of 1 KiB at a steady rate, RF 3 acks=all, beside bare fdatasyncs of as much at the same rate on
-the same disk, measured in turns. All three nodes and the producer share this machine.
+the same disk, measured alternately. All three nodes and the producer share this machine.
 """
 
 import os

@@ -1,6 +1,6 @@
 """What the schema registry costs: a known schema by its id, a registration in a full registry, and validation.
 
-The sides of a ratio are measured in turns. Ratios are of the node's CPU time, which neighbours change least.
+The sides of a ratio are measured alternately. Ratios are of the node's CPU time, which neighbours change least.
 """
 
 import json
@@ -38,7 +38,7 @@ Row = dict[str, object]
 
 def schema_text(number: int) -> str:
     """Ten fields, which are compatible with those of every other number."""
-    fields = [{"name": f"field_{number + place}", "type": "long", "default": 0} for place in range(10)]
+    fields = [{"name": f"field_{number + position}", "type": "long", "default": 0} for position in range(10)]
     return json.dumps({"type": "record", "name": "Order", "fields": fields})
 
 

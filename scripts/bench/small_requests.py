@@ -146,12 +146,12 @@ def measure(
         server = stack.enter_context(bare_server(checkouts[0].one[0].directory.parent))
         bare = wrk.Load({server: [_write("bare", 0)]}, RECEIPT, [server])
         return [
-            _line(ROWS[name], rounds, *_by_turns([bare, *[one.load(name, ROWS[name]) for one in checkouts]], rounds))
+            _line(ROWS[name], rounds, *_alternate([bare, *[one.load(name, ROWS[name]) for one in checkouts]], rounds))
             for name in names
         ]
 
 
-def _by_turns(loads: Sequence[wrk.Load], rounds: int) -> list[Costs]:
+def _alternate(loads: Sequence[wrk.Load], rounds: int) -> list[Costs]:
     """Return the costs of each load. A first round warms up, and each shows how many requests the next one needs."""
     costs: list[Costs] = [{} for _ in loads]
     counts = [COUNT_MIN for _ in loads]

@@ -1,7 +1,7 @@
 """Streams of records: a search without a hit, its end, what searches add to a produce, and the memory of open streams.
 
-Writes `--records` records of 100 bytes, searches all of them, then measures single produces with acks=all in turns of
-`--seconds`: alone; beside two searches on the same node; beside eight; and beside two that must look
+Writes `--records` records of 100 bytes, searches all of them, then measures single produces with acks=all in periods
+of `--seconds`: alone; beside two searches on the same node; beside eight; and beside two that must look
 at each record, since each batch has their text.
 """
 

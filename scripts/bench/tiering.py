@@ -101,8 +101,8 @@ def measure_copies(node: Node, batch: bytes, megabytes: int) -> list[Row]:
         return count * PARTITIONS * len(batch)
 
     def read_apart(number: int) -> int:
-        share, place = end_offset * PARTITIONS // READERS, number // PARTITIONS
-        return read(leaders, number % PARTITIONS, place * share, (place + 1) * share)
+        share, position = end_offset * PARTITIONS // READERS, number // PARTITIONS
+        return read(leaders, number % PARTITIONS, position * share, (position + 1) * share)
 
     rows = [timed(node, "upload", upload)]
     while any(path.stat().st_size for path in node.directory.glob("data/large-*/*.log")):
@@ -116,15 +116,15 @@ def measure_copies(node: Node, batch: bytes, megabytes: int) -> list[Row]:
 
 
 def measure_writes(node: Node, batch: bytes, *, rounds: int, seconds: float) -> list[Row]:
-    def write(name: str, is_stored: str) -> tuple[float, float]:
-        leaders, cpu_s = new_topic(node, name, remote_storage_enable=is_stored), node.cpu_seconds()
+    def write(name: str, is_tiered: str) -> tuple[float, float]:
+        leaders, cpu_s = new_topic(node, name, remote_storage_enable=is_tiered), node.cpu_seconds()
         rate = produce_for(leaders, batch, acks=-1, in_flight=5, seconds=seconds)
         cpu_s = node.cpu_seconds() - cpu_s
         kraft(node, "topic", "delete", name)
         return rate / 1e6, cpu_s * 1e9 / (rate * seconds)
 
     pairs = [(write(f"local-{at}", "false"), write(f"stored-{at}", "true")) for at in range(rounds)]
-    share = statistics.median(stored[0] / local[0] for local, stored in pairs)
+    share = statistics.median(tiered[0] / local[0] for local, tiered in pairs)
     rows = [
         row(what, statistics.median(one[0] for one in side), "MB/s", None, statistics.median(one[1] for one in side))
         for what, side in zip(("writes", "writes beside uploads"), zip(*pairs, strict=True), strict=True)

@@ -33,12 +33,12 @@ class Writer:
         self.topic_id = Leaders(self.address, topic).topic_id
         self.end_offsets = [0] * partitions
         self._connection = stack.enter_context(KafkaConnection(*self.address))
-        self._turns: Iterator[int] = itertools.cycle(range(partitions))
+        self._rotation: Iterator[int] = itertools.cycle(range(partitions))
         self._batch = bytes(build_batch([(None, bytes(1024), (), time.time_ns() // 1_000_000)]))
 
     def write(self) -> int:
         """Write a record, and return its partition."""
-        partition = next(self._turns)
+        partition = next(self._rotation)
         request = produce_request(self.topic_id, [partition], self._batch, -1)
         check(self._connection.ask(ApiKey.PRODUCE, PRODUCE_VERSION, request))
         self.end_offsets[partition] += 1

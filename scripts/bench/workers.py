@@ -4,7 +4,7 @@
     python -m scripts.bench.workers --processes
     python -m scripts.bench.workers --against PATH --idle
 
-All workers use one node of this checkout, one after the other and by turns. A job notes the time and does nothing else,
+All workers use one node of this checkout, one at a time and in rotation. A job notes the time and does nothing else,
 so a rate leaves out the start and the end of the worker. With `--processes` each job computes for about 20 ms.
 
 With `--idle`, each checkout has three nodes of its own, at which its workers wait for jobs, both at the same time. The

@@ -37,18 +37,18 @@ class SiteError(Exception):
     """The site can't be built, or would be wrong."""
 
 
-def place_of(source: Path) -> Path:
+def page_path_of(source: Path) -> Path:
     """Return where a file or folder of the repository goes among the site's pages."""
-    place = source.relative_to(DOCS) if source.is_relative_to(DOCS) else "project" / source.relative_to(PROJECT)
+    relative = source.relative_to(DOCS) if source.is_relative_to(DOCS) else "project" / source.relative_to(PROJECT)
     if source.is_dir():
-        return place / "index.md"
+        return relative / "index.md"
     if source.name == "README.md":
-        return place.with_name("index.md")
-    return place.with_suffix(".md") if source.suffix in LISTED_SUFFIXES else place
+        return relative.with_name("index.md")
+    return relative.with_suffix(".md") if source.suffix in LISTED_SUFFIXES else relative
 
 
 def _address_of(source: Path) -> str:
-    return re.sub(r"(\bindex)?\.md$", "", str(place_of(source)))
+    return re.sub(r"(\bindex)?\.md$", "", str(page_path_of(source)))
 
 
 def navigation() -> Navigation:
@@ -59,7 +59,7 @@ def navigation() -> Navigation:
             levels[len(heading[1]) :] = [[]]
             levels[-2].append({heading[2]: levels[-1]})
         elif item := re.match(r"(?:-|\d+\.) \[([^]]+)\]\(([^)#]+)\)", line):
-            levels[-1].append({item[1]: str(place_of((DOCS / item[2]).resolve()))})
+            levels[-1].append({item[1]: str(page_path_of((DOCS / item[2]).resolve()))})
     return levels[0]
 
 
@@ -86,10 +86,10 @@ def _gather(folder: Path) -> dict[Path, str]:
             raise SiteError(f"{source} links to {link['target']}, which is not in the repository")
         if target not in sources:
             sources.append(target)
-        return "](" + os.path.relpath(place_of(target), place_of(source).parent)
+        return "](" + os.path.relpath(page_path_of(target), page_path_of(source).parent)
 
     for source in sources:  # `follow` makes the list longer
-        copy = folder / place_of(source)
+        copy = folder / page_path_of(source)
         copy.parent.mkdir(parents=True, exist_ok=True)
         if copy.suffix == ".md":
             pages[source] = CODE_OR_LINK.sub(partial(follow, source), _markdown_of(source))

@@ -15,7 +15,7 @@ from scripts.bench.aged.old_node import Cost, OldNode
 from scripts.bench.aged.states import KINDS, Work
 from scripts.bench.nodes import cluster
 
-TURN_MS_MAX: Final = 100
+ITERATION_MS_MAX: Final = 100
 NOISE_MS: Final = 20
 """Work that takes less CPU time in all counts as this much, because the idle node's own time varies by as much."""
 SETTINGS: Final = ("log.retention.check.interval.ms=1000", "log.cleaner.backoff.ms=1000")
@@ -47,8 +47,8 @@ def compare(small: tuple[Work, Cost], large: tuple[Work, Cost]) -> dict[str, obj
         "large": large_ms,
         "ratio": large_ms / small_ms,
         "bound": report.bound(large_ms / small_ms, at_most=work.growth_max),
-        "longest iteration, ms": round(cost.turn_ms),
-        "its bound": report.bound(cost.turn_ms, at_most=TURN_MS_MAX),
+        "longest iteration, ms": round(cost.iteration_ms),
+        "its bound": report.bound(cost.iteration_ms, at_most=ITERATION_MS_MAX),
         "writer's median, ms": cost.writer_ms,
     }
 

@@ -31,7 +31,7 @@ class Cost(NamedTuple):
 
     cpu_ms: float
     """The CPU time of all threads, without what the idle node and the writer need in the same time."""
-    turn_ms: float
+    iteration_ms: float
     """The CPU time of the longest iteration of the event loop."""
     writer_ms: float
     """The median latency of the writer."""
@@ -102,7 +102,7 @@ class OldNode:
         is_over = threading.Event()
         with ThreadPoolExecutor(1) as thread:
             writing = thread.submit(self._keep_writing, is_over)
-            self._figures[probe.TURN] = 0.0
+            self._figures[probe.ITERATION] = 0.0
             began_s, began_cpu_s = time.monotonic(), self.node.cpu_seconds()
             try:
                 work()
@@ -110,7 +110,7 @@ class OldNode:
                 cpu_s, seconds = self.node.cpu_seconds() - began_cpu_s, time.monotonic() - began_s
                 is_over.set()
             writer_ms = statistics.median(writing.result())
-        return Cost(1000 * (cpu_s - self._idle_share * seconds), 1000 * self._figures[probe.TURN], writer_ms)
+        return Cost(1000 * (cpu_s - self._idle_share * seconds), 1000 * self._figures[probe.ITERATION], writer_ms)
 
     def _keep_writing(self, is_over: threading.Event) -> list[float]:
         latencies_ms: list[float] = []

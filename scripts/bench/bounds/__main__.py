@@ -1,6 +1,6 @@
 """Does one request stop a node? Sends the worst request of each route and API to a node under a cap of 1 GiB.
 
-Bounds: no turn of the event loop takes more than 100 ms of CPU time, and no request more memory than 64 MiB and ten
+Bounds: no iteration of the event loop takes over 100 ms of CPU time, and no request more memory than 64 MiB and ten
 times its size. The node checks ACLs, and has many topics, partitions, groups and ACLs. Linux with glibc.
 """
 
@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 from scripts.bench import report
 from scripts.bench.bounds.http_cases import C, HttpCase, http_cases, wide_changes
 from scripts.bench.bounds.kafka_cases import VALUES, WIDE, KafkaCase, build, kafka_cases
-from scripts.bench.bounds.probe import FIGURES_BYTES, TURN, WAITS_SINCE, WHOLE_COLLECTION, WITHOUT_COLLECTOR
+from scripts.bench.bounds.probe import FIGURES_BYTES, ITERATION, WAITS_SINCE, WHOLE_COLLECTION, WITHOUT_COLLECTOR
 from scripts.bench.nodes import Node, cluster
 from wire.answer_errors import error_codes
 from wire.codec import TooManyEntriesError
@@ -104,13 +104,13 @@ class Target:
         self._settle()
         Path(f"/proc/{self._node.pid}/clear_refs").write_text("5", encoding="ascii")  # forgets the peak
         before = self._peak_bytes()
-        self._figures[TURN] = self._figures[WITHOUT_COLLECTOR] = 0.0
+        self._figures[ITERATION] = self._figures[WITHOUT_COLLECTOR] = 0.0
         try:
             outcome = send()
         except TimeoutError:
             outcome = NO_ANSWER
         self._settle()
-        hold_ms, taken = 1000 * self._figures[TURN], self._peak_bytes() - before
+        hold_ms, taken = 1000 * self._figures[ITERATION], self._peak_bytes() - before
         is_within = outcome != NO_ANSWER and hold_ms <= HOLD_MS_MAX and taken <= 64 * MIB + 10 * len(body)
         return {
             "request": case.name,

@@ -1,4 +1,4 @@
-"""A node under a cap of 1 GiB that notes the longest turn of its event loop, in CPU time of the loop's thread.
+"""A node under a cap of 1 GiB that notes the longest iteration of its event loop, in CPU time of the loop's thread.
 
 It keeps its figures as doubles in the file `probe` of its directory, which the bench reads and sets to 0. SIGUSR2 makes
 it return its free memory to the kernel.
@@ -20,15 +20,15 @@ from kraft_bundle import put_packages_first
 from kraft_bundle.server import main
 
 CAP_BYTES: Final = 1 << 30
-TURN, WITHOUT_COLLECTOR, WHOLE_COLLECTION, WAITS_SINCE, CALLBACK = range(5)
-"""The longest turn; the longest without the garbage collector's time; the longest collection of frozen objects, which a
-timer begins and which counts for no turn; since when the loop has had nothing to do, or 0; the longest callback, which
-is measured only if the file has a negative number there at the start."""
+ITERATION, WITHOUT_COLLECTOR, WHOLE_COLLECTION, WAITS_SINCE, CALLBACK = range(5)
+"""The longest iteration; the longest without the garbage collector's time; the longest collection of frozen objects,
+which a timer begins and which counts for no iteration; since when the loop has had nothing to do, or 0; the longest
+callback, which is measured only if the file has a negative number there at the start."""
 FIGURES_BYTES: Final = 5 * 8
 
 
 def measure(figures: "memoryview[float]") -> None:
-    """A turn lasts from one wait for the sockets to the next."""
+    """An iteration lasts from one wait for the sockets to the next."""
     put_packages_first()
     from api import garbage_collection  # noqa: PLC0415 - only importable now
 
@@ -45,9 +45,9 @@ def measure(figures: "memoryview[float]") -> None:
         nonlocal began_s, collector_s
         if threading.get_ident() != loop_thread:
             return select(selector, timeout)
-        turn_s = thread_time() - began_s
-        figures[TURN] = max(figures[TURN], turn_s)
-        figures[WITHOUT_COLLECTOR] = max(figures[WITHOUT_COLLECTOR], turn_s - collector_s)
+        iteration_s = thread_time() - began_s
+        figures[ITERATION] = max(figures[ITERATION], iteration_s)
+        figures[WITHOUT_COLLECTOR] = max(figures[WITHOUT_COLLECTOR], iteration_s - collector_s)
         figures[WAITS_SINCE] = 0.0 if timeout == 0 else monotonic()
         events = select(selector, timeout)
         figures[WAITS_SINCE] = 0.0

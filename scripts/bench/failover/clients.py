@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from broker.coordination.host import key_hash
-from scripts.bench.failover.workload import PACE_S, PATIENCE_S, Workload
+from scripts.bench.failover.workload import PACE_S, TIMEOUT_S, Workload
 from scripts.bench.raw_http import Connection, partition_records
 
 TOPIC: Final = "orders"
@@ -66,14 +66,14 @@ def offsets_topic(settings: dict[str, Any]) -> Any:
     """Return the description of the offsets topic, whose leaders coordinate the groups."""
     with contextlib.closing(Consumer(settings | {"group.id": "first"})) as first, contextlib.suppress(KafkaException):
         # This creates the offsets topic. Kafka may answer with an error while its coordinator still starts.
-        first.committed([TopicPartition(TOPIC, 0)], PATIENCE_S)
-    return AdminClient(settings).list_topics(timeout=PATIENCE_S).topics["__consumer_offsets"]
+        first.committed([TopicPartition(TOPIC, 0)], TIMEOUT_S)
+    return AdminClient(settings).list_topics(timeout=TIMEOUT_S).topics["__consumer_offsets"]
 
 
 def start_coordinated(workload: Workload, settings: dict[str, Any]) -> None:
     """Start groups, queues and transactions. Each kind has a coordinator on each node, so every kill hits one."""
-    Producer(settings | {"transactional.id": "first"}).init_transactions(PATIENCE_S)
-    topics = AdminClient(settings).list_topics(timeout=PATIENCE_S).topics
+    Producer(settings | {"transactional.id": "first"}).init_transactions(TIMEOUT_S)
+    topics = AdminClient(settings).list_topics(timeout=TIMEOUT_S).topics
     groups, transactions = offsets_topic(settings), topics["__transaction_state"]
     for name in one_for_each_node("readers", groups):
         workload.start(
@@ -129,14 +129,14 @@ def _commit(workload: Workload, settings: dict[str, Any], succeed: Callable[[], 
 def _transact(workload: Workload, settings: dict[str, Any], succeed: Callable[[], None]) -> None:
     """Each transaction writes to all three partitions."""
     producer = Producer(settings)
-    producer.init_transactions(PATIENCE_S)
+    producer.init_transactions(TIMEOUT_S)
     while workload.goes_on(after_s=2 * PACE_S):
         producer.begin_transaction()
         for partition in range(3):
             producer.produce(OTHER_TOPIC, VALUE, partition=partition)
         try:
-            producer.commit_transaction(PATIENCE_S)
+            producer.commit_transaction(TIMEOUT_S)
         except KafkaException:
-            producer.abort_transaction(PATIENCE_S)
+            producer.abort_transaction(TIMEOUT_S)
         else:
             succeed()

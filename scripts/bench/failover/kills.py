@@ -15,7 +15,7 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 from scripts.bench.failover import clients
-from scripts.bench.failover.workload import PATIENCE_S, Workload
+from scripts.bench.failover.workload import TIMEOUT_S, Workload
 from scripts.bench.nodes import cluster
 from scripts.bench.peers import kafka_servers
 from scripts.bench.peers.processes import running
@@ -53,14 +53,14 @@ def create_topics(settings: dict[str, Any], *, other_partitions: int = 3) -> Non
     admin = AdminClient(settings)
     partitions = {clients.TOPIC: 3, clients.QUIET_TOPIC: 1, clients.OTHER_TOPIC: other_partitions}
     topics = [NewTopic(name, count, 3) for name, count in partitions.items()]
-    for creation in admin.create_topics(topics, request_timeout=PATIENCE_S, operation_timeout=PATIENCE_S).values():
+    for creation in admin.create_topics(topics, request_timeout=TIMEOUT_S, operation_timeout=TIMEOUT_S).values():
         creation.result()
     settle(settings)
 
 
 def settle(settings: dict[str, Any]) -> None:
     """Return when all replicas are in sync and the preferred ones lead, so that each kill hits a leader."""
-    admin, deadline_s = AdminClient(settings), time.monotonic() + PATIENCE_S
+    admin, deadline_s = AdminClient(settings), time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline_s:
         with contextlib.suppress(KafkaException):
             topics = admin.list_topics(timeout=10).topics
@@ -70,7 +70,7 @@ def settle(settings: dict[str, Any]) -> None:
                     return
                 admin.elect_leaders(ElectionType.PREFERRED).result()
         time.sleep(0.2)
-    fail(f"the replicas are not in sync within {PATIENCE_S:g} s")
+    fail(f"the replicas are not in sync within {TIMEOUT_S:g} s")
 
 
 def of_kraft(rounds: int, *, directory: str | None, settings: Sequence[str], partitions: int | None = None) -> Pauses:
@@ -130,8 +130,8 @@ def of_kafka(rounds: int, *, directory: str | None) -> Pauses:
     with scratch(directory) as (folder, stack), Workload() as workload:
         folders, ports, command = kafka_servers.prepared_kafka(folder, nodes=3)
         servers, client = Servers(stack, [command] * 3, folders), client_settings(ports)
-        admin, deadline_s = AdminClient(client), time.monotonic() + PATIENCE_S
-        while len(admin.list_topics(timeout=PATIENCE_S).brokers) < 3 and time.monotonic() < deadline_s:
+        admin, deadline_s = AdminClient(client), time.monotonic() + TIMEOUT_S
+        while len(admin.list_topics(timeout=TIMEOUT_S).brokers) < 3 and time.monotonic() < deadline_s:
             time.sleep(0.2)
         create_topics(client)
         clients.start_producers(workload, client)

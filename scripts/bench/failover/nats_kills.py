@@ -16,7 +16,7 @@ from typing import Any, Final
 from cli.local.ports import free_ports
 from scripts.bench.failover.clients import QUEUE, VALUE
 from scripts.bench.failover.kills import Pauses, Servers, kill_in_turn, scratch
-from scripts.bench.failover.workload import PACE_S, PATIENCE_S, Workload
+from scripts.bench.failover.workload import PACE_S, TIMEOUT_S, Workload
 from scripts.bench.peers.nats import nats_program
 from scripts.bench.peers.pump import connect, fail
 
@@ -50,7 +50,7 @@ class _Client:
 
 def _ask(port: int, subject: str, document: object, until: Callable[[Any], bool] = lambda _: True) -> Any:
     """Repeat a request to the API until it succeeds with an answer that passes `until`."""
-    deadline_s = time.monotonic() + PATIENCE_S
+    deadline_s = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline_s:
         with contextlib.suppress(OSError), (client := _Client(port, "_INBOX.api")).socket:
             client.publish(f"$JS.API.{subject}", json.dumps(document))
@@ -67,7 +67,7 @@ def _has_caught_up(answer: Any) -> bool:
 def _settle(port: int) -> None:
     for index, stream in enumerate(STREAMS):
         for kind, name in (("STREAM", stream), ("CONSUMER", f"{stream}.workers")):
-            deadline_s = time.monotonic() + PATIENCE_S
+            deadline_s = time.monotonic() + TIMEOUT_S
             while _ask(port, f"{kind}.INFO.{name}", {}, _has_caught_up)["cluster"]["leader"] != f"n{index}":
                 if time.monotonic() > deadline_s:
                     fail(f"NATS does not let server {index} lead {name}")

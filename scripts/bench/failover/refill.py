@@ -28,7 +28,7 @@ RECORD_BYTES: Final = 1024
 BULK_RECORD_BYTES: Final = 16 * 1024
 REFILL_S_MAX: Final = 30.0
 P99_MS_MAX: Final = 25.0
-PATIENCE_S: Final = 120.0
+REFILL_TIMEOUT_S: Final = 120.0
 
 
 class SteadyProducer:
@@ -90,12 +90,12 @@ def replicas(node: Node, partition: int) -> list[ReplicaData]:
 def wait_in_sync(made: Cluster) -> float:
     """Seconds until every partition has all its replicas in sync."""
     began_s = time.perf_counter()
-    while time.perf_counter() - began_s < PATIENCE_S:
+    while time.perf_counter() - began_s < REFILL_TIMEOUT_S:
         found = [replicas(made.nodes[0], partition) for partition in range(PARTITIONS)]
         if all(len(some) == 3 and all(one["is_in_sync"] for one in some) for some in found):
             return time.perf_counter() - began_s
         time.sleep(0.02)
-    raise SystemExit(f"bench: not in sync within {PATIENCE_S} s")
+    raise SystemExit(f"bench: not in sync within {REFILL_TIMEOUT_S} s")
 
 
 def write_bulk(bootstrap: str, size_bytes: int) -> float:

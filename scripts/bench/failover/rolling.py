@@ -106,9 +106,9 @@ def measure(rounds: int, *, directory: str | None, settings: Sequence[str]) -> l
                 workload.start(steady if is_steady else partial(_come_and_go, workload, member, group, ledger, stops_s))
         clients.start_producers(workload, client)
         workload.wait_until_steady(for_s=STAY_S[1])  # the first rebalances are over then
-        for turn in range(3 * rounds):
+        for restart in range(3 * rounds):
             stops_s.append(time.perf_counter())
-            made.signal(signal.SIGTERM, [made.nodes[turn % 3]])
+            made.signal(signal.SIGTERM, [made.nodes[restart % 3]])
             made.start()
             settle(client)
             workload.wait_until_steady(for_s=STAY_S[0])

@@ -16,7 +16,7 @@ from scripts.bench.peers.pump import fail
 
 PACE_S: Final = 0.04
 """The time between two attempts of an activity, and so the resolution of the figures."""
-PATIENCE_S: Final = 120.0
+TIMEOUT_S: Final = 120.0
 CLOSE_S: Final = 5.0
 """A client may wait long for a dead node while it closes, and the servers must be stopped all the same."""
 
@@ -57,12 +57,12 @@ class Workload:
 
     def wait_until_steady(self, *, for_s: float) -> None:
         """Return when every activity has had a success, and one more `for_s` later."""
-        deadline_s = time.perf_counter() + PATIENCE_S
+        deadline_s = time.perf_counter() + TIMEOUT_S
         for lead_s in (0, for_s):
             since_s = time.perf_counter() + lead_s
             while late := [row for row, series in self.rows.items() if any(times[-1:] < [since_s] for times in series)]:
                 if time.perf_counter() > deadline_s:
-                    fail(f"no success within {PATIENCE_S:g} s: {', '.join(late)}")
+                    fail(f"no success within {TIMEOUT_S:g} s: {', '.join(late)}")
                 time.sleep(0.02)
 
     def pauses_s(self, *, since_s: float) -> dict[str, float]:

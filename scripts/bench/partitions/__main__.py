@@ -14,7 +14,7 @@ batch is tiny. A row is named by its number of partitions, and `-highest` means 
 - `java-64k`, `java-512k`: the highest rate of such records in 3 partitions.
 - `failover`: the longest wait of a record when a node is killed, and the next start of that node.
 - `limit`: the highest rate in 1,000 partitions for 25 s, which must move no leader.
-- `stop`, `delete`: with 1,000 busy partitions, a clean stop and the next start, and the longest turn of a node's loop
+- `stop`, `delete`: with 1,000 busy partitions, a clean stop and the next start, and a node's longest loop iteration
   when their topic is deleted.
 
 A latency counts from the moment at which the record was due, so a client that falls behind can't hide it. With
@@ -55,12 +55,12 @@ def measure(
     """Return the runs of each side. The sides take turns, and each is the first in every other pair."""
     runs: list[list[Figures]] = [[] for _ in sides]
     with ExitStack() as stack:
-        turns = [(stack.enter_context(row.prepare(side, java)), own) for side, own in zip(sides, runs, strict=True)]
+        rotation = [(stack.enter_context(row.prepare(side, java)), own) for side, own in zip(sides, runs, strict=True)]
         for _ in range(min(pairs, row.pairs_max or pairs)):
-            for run, own in turns:
+            for run, own in rotation:
                 os.sync()  # else the pages that one run has left would be written during the next one
                 own.append(run(seconds))
-            turns.reverse()
+            rotation.reverse()
     return runs
 
 

@@ -50,9 +50,9 @@ def clean_stop(side: Side, java: JavaClient) -> dict[str, float]:
 
 
 def deletion(side: Side, java: JavaClient) -> dict[str, float]:
-    """Delete a topic of 1,000 partitions right after a load. Return the longest turn of a node's loop.
+    """Delete a topic of 1,000 partitions right after a load. Return the longest iteration of a node's loop.
 
-    The turn is measured from outside, as the longest wait for `/healthz`, so it includes calls that wait for the disk.
+    The iteration is measured from outside, as the longest wait for `/healthz`, so it includes waits for the disk.
     """
     topic, is_over = side.topic(1_000), threading.Event()
     java.write(side.port, topic, per_s=PER_S, seconds=BUSY_S)

@@ -41,9 +41,9 @@ def missing_requirement() -> str | None:
 
 
 @contextmanager
-def limited_volume(place: Path, limits: Limits) -> Iterator[Volume]:
-    """Mount a new volume on the empty folder `place`. Its own files lie beside that folder."""
-    backing, served = (place.with_name(f".{place.name}.{ending}") for ending in ("backing", "served"))
+def limited_volume(mount_point: Path, limits: Limits) -> Iterator[Volume]:
+    """Mount a new volume on the empty folder `mount_point`. Its own files lie beside that folder."""
+    backing, served = (mount_point.with_name(f".{mount_point.name}.{ending}") for ending in ("backing", "served"))
     with ExitStack() as undo:
         for file in (backing, served):
             file.touch(exist_ok=False)
@@ -58,8 +58,8 @@ def limited_volume(place: Path, limits: Limits) -> Iterator[Volume]:
         cache = volume.device / "queue/write_cache"
         undo.callback(cache.write_text, cache.read_text(encoding="ascii"))
         cache.write_text("write through", encoding="ascii")  # such volumes have no cache that needs a flush
-        undo.callback(_unmount, place)
-        _run("mount", "-o", "noatime", device, place)
+        undo.callback(_unmount, mount_point)
+        _run("mount", "-o", "noatime", device, mount_point)
         yield volume
 
 
@@ -87,10 +87,10 @@ def _detach(served: Path) -> None:
         _run("losetup", "--detach", device)
 
 
-def _unmount(place: Path) -> None:
-    """Unmount the place if it is mounted. If it is still in use, the kernel finishes that after its last user."""
-    if subprocess.run(["umount", place], capture_output=True, check=False, start_new_session=True).returncode:
-        subprocess.run(["umount", "--lazy", place], capture_output=True, check=False, start_new_session=True)
+def _unmount(mount_point: Path) -> None:
+    """Unmount the folder if it is mounted. If it is still in use, the kernel finishes that after its last user."""
+    if subprocess.run(["umount", mount_point], capture_output=True, check=False, start_new_session=True).returncode:
+        subprocess.run(["umount", "--lazy", mount_point], capture_output=True, check=False, start_new_session=True)
 
 
 def _run(*words: str | Path, descriptors: Sequence[int] = ()) -> str:

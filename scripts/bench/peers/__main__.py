@@ -1,7 +1,7 @@
 """Kraft beside Apache Kafka, NATS JetStream, Redis streams, RabbitMQ streams and a loop in C: ratios, CPU, memory.
 
 Starts each server that is on this machine in a temporary folder on 127.0.0.1, and names those that are not, with the
-way to get them. All sides of a row get the same load, by turns, in short rounds. Kraft and Kafka have the same client
+way to get them. All sides of a row get the same load in short alternating rounds. Kraft and Kafka have the same client
 library, settings and bytes. The servers and the load share the machine: run it on a quiet one. It prints Markdown.
 With `--against`, another checkout of Kraft takes the place of all other servers.
 

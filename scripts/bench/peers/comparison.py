@@ -1,4 +1,4 @@
-"""Measures the sides of a row by turns, and sets Kraft beside each of the others.
+"""Measures the sides of a row alternately, and sets Kraft beside each of the others.
 
 The ratio is that of the two medians that the table shows. The lowest and highest ratio of a single round, in which
 other load on the machine falls on both sides, show how far to trust it.
@@ -77,7 +77,7 @@ def compare(row: Row, *, rounds: int, seconds: float, warm_up_s: float = WARM_UP
             _warm_up(side, min(seconds, 1), warm_up_s * max(1, len(side.server.pids)))
     taken = [[_take(side, seconds, settle_s=SETTLE_S) for side in row.sides] for _ in range(rounds)]
     for index, side in enumerate(row.sides[1:], start=1):
-        pairs = [(turns[0], turns[index]) for turns in taken]
+        pairs = [(samples[0], samples[index]) for samples in taken]
         yield _line(row, side, pairs)
 
 
@@ -117,8 +117,8 @@ def _line(row: Row, side: Side, pairs: Sequence[tuple[_Taken, _Taken]]) -> Line:
         for ours, theirs in pairs
         if ours.measured.work and theirs.measured.work and ours.cpu_s and theirs.cpu_s
     ]
-    values = [statistics.median(pair[place].measured.value for pair in pairs) for place in (0, 1)]
-    memory = [max(pair[place].memory_bytes for pair in pairs) / MIB for place in (0, 1)]
+    values = [statistics.median(pair[position].measured.value for pair in pairs) for position in (0, 1)]
+    memory = [max(pair[position].memory_bytes for pair in pairs) / MIB for position in (0, 1)]
     syncs = {(True, True): "both", (False, False): "neither", (True, False): "Kraft"}
     others = [theirs for _, theirs in pairs]
     remark = f" (JIT {_jit_share(others):.0%})" if row.warms_up and not _is_warm(others) else ""

@@ -29,9 +29,9 @@ KEPT_BYTES: Final = 1 << 28
 NEVER: Final = 2**63 - 1
 FETCH_VERSION: Final = 17
 FIELD_NAMES: Final = (b"customer_id", b"order_number", b"amount_in_cents", b"warehouse", b"quantity", b"status_code")
-PRODUCE_PLACES: Final = (0, 1, 2, 3, 31, 32)
+PRODUCE_POSITIONS: Final = (0, 1, 2, 3, 31, 32)
 """The size of the answer and the error code of its partition."""
-FETCH_PLACES: Final = (0, 1, 2, 3, 13, 14)
+FETCH_POSITIONS: Final = (0, 1, 2, 3, 13, 14)
 """The size of the answer and its error code."""
 
 
@@ -93,7 +93,7 @@ def produce(
     with connect_to(server) as connection:
         first, answer = ask(connection, ApiKey.PRODUCE, PRODUCE_VERSION, produce_request(topic_id, [0], batch, acks))
         check(answer)
-        count = EqualFrames(first, PRODUCE_PLACES)
+        count = EqualFrames(first, PRODUCE_POSITIONS)
         done = pump(connection, request, count, in_flight=in_flight, seconds=seconds, requests_max=most)
     return Work(done.amount * records, done.seconds)
 
@@ -109,7 +109,7 @@ def fetch(server: Server, topic: str, *, end_offset: int, seconds: float) -> Wor
         assert isinstance(answer, FetchResponse), answer
         step = sum(batch.record_count for batch in whole_batches(answer.responses[0].partitions[0].records))
         requests = [encoded_fetch(topic_id, {0: offset}) for offset in range(0, end_offset - 2 * step, step)]
-        done = pump(connection, requests, EqualFrames(first, FETCH_PLACES), in_flight=2, seconds=seconds)
+        done = pump(connection, requests, EqualFrames(first, FETCH_POSITIONS), in_flight=2, seconds=seconds)
     return Work(done.amount * step, done.seconds)
 
 
@@ -125,7 +125,7 @@ def encoded_fetch(topic_id: UUID, offsets: Mapping[int, int], *, max_bytes: int 
 
 
 def whole_batches(records: object) -> Iterator[RecordBatch]:
-    """Return the whole batches among the records of a fetched partition: Kafka cuts the last one off in the middle."""
+    """Return the whole batches among the records of a fetched partition: Kafka truncates the last one."""
     return iterate_batches(records if isinstance(records, memoryview) else b"")
 
 
@@ -215,7 +215,7 @@ def consume_by_library(server: Server, topic: str, *, seconds: float) -> Work:
 
 
 def latency_ms(server: Server, topic: str, *, quantile: float, per_s: float, seconds: float) -> float:
-    """The latency of single records of 1 KiB with acks=all at a steady rate, in all partitions by turns."""
+    """The latency of single records of 1 KiB with acks=all at a steady rate, rotating through the partitions."""
     leaders = Leaders(("127.0.0.1", server.port), topic)
     found = sorted(latencies_s(leaders, batch_of(1, 1024), acks=-1, per_s=per_s, seconds=seconds))
     return 1000 * found[int(len(found) * quantile)]

@@ -35,8 +35,8 @@ def kraft(folder: Path, *, nodes: int, checkout: Path | None = None) -> Iterator
     with cluster(nodes, directory=str(folder), settings=settings, kraft=_command(checkout)) as made:
         pids = [node.pid for node in made.nodes]
         first = made.nodes[0]
-        place = "" if checkout is None else f"in {checkout}"
-        yield Server(name="Kraft", version=place, pids=pids, port=kafka_port(first.directory), other_port=first.port)
+        location = "" if checkout is None else f"in {checkout}"
+        yield Server(name="Kraft", version=location, pids=pids, port=kafka_port(first.directory), other_port=first.port)
 
 
 @contextmanager
@@ -51,8 +51,8 @@ def kraft_with_tls(folder: Path, *, checkout: Path | None = None) -> Iterator[Se
         text += f"\nkafka.ssl.certificate={chain}\nkafka.ssl.key={chain}\nkafka.ssl.authorities={authority}\n"
         file.write_text(text, encoding="utf-8")
         made.start()
-        place, pids = "" if checkout is None else f"in {checkout}", [made.nodes[0].pid]
-        yield Server(name="Kraft", version=place, pids=pids, port=port, tls_port=tls_port, authority=authority)
+        location, pids = "" if checkout is None else f"in {checkout}", [made.nodes[0].pid]
+        yield Server(name="Kraft", version=location, pids=pids, port=port, tls_port=tls_port, authority=authority)
 
 
 @contextmanager

@@ -50,11 +50,11 @@ def pump(
     each: int = 1,
     requests_max: int = 1 << 62,
 ) -> Work:
-    """Send a request, or several by turns, again and again; returns the number of answers. Each has `each` answers."""
-    turns = itertools.cycle([request] if isinstance(request, bytes) else request)
+    """Send a request, or several in rotation, repeatedly; returns the number of answers. Each has `each` answers."""
+    cycle = itertools.cycle([request] if isinstance(request, bytes) else request)
 
     def send(count: int) -> None:
-        connection.sendall(request * count if isinstance(request, bytes) else b"".join(itertools.islice(turns, count)))
+        connection.sendall(request * count if isinstance(request, bytes) else b"".join(itertools.islice(cycle, count)))
 
     sent, done = min(in_flight, requests_max), 0
     began_s = ended_s = time.perf_counter()
@@ -82,19 +82,19 @@ def repeat(one_pass: Callable[[], Work], seconds: float) -> Work:
 
 
 class EqualFrames:
-    """Counts answers that are as long as the first, and have the same bytes at some places, such as an error code's."""
+    """Counts answers that are as long as the first and have the same bytes at some positions, such as an error code."""
 
-    def __init__(self, first: bytes, places: Sequence[int]) -> None:
+    def __init__(self, first: bytes, positions: Sequence[int]) -> None:
         self._size = len(first)
-        self._expected = [(place, first[place : place + 1]) for place in places]
+        self._expected = [(position, first[position : position + 1]) for position in positions]
         self._begun_bytes = 0
         """Of an answer that is not complete."""
 
     def __call__(self, data: bytes) -> int:
         """Copies no answer: for large ones that would take longer than the server needs."""
-        for place, byte in self._expected:
-            if data[(place - self._begun_bytes) % self._size :: self._size].strip(byte):
-                fail(f"an answer differs from the first one, at byte {place}: {data[:100]!r}")
+        for position, byte in self._expected:
+            if data[(position - self._begun_bytes) % self._size :: self._size].strip(byte):
+                fail(f"an answer differs from the first one, at byte {position}: {data[:100]!r}")
         count, self._begun_bytes = divmod(self._begun_bytes + len(data), self._size)
         return count
 
