@@ -23,10 +23,10 @@ PROBES_MAX: Final = 16
 FOR_NODES_MAX: Final = 64
 """The most overflow connections that are kept for other nodes' HTTP requests, whose number clients can drive up.
 
-Brokers that have logged in on a Kafka port need no such place, because each opens only a few connections.
+Brokers that have logged in on a Kafka port need no such slot, because each opens only a few connections.
 """
 REPORTED_S: Final = 10.0
-"""For how long health names a limit after a connection has exceeded it, even if a place is free again."""
+"""For how long health names a limit after a connection has exceeded it, even if a slot is free again."""
 ADDRESSES_NAMED: Final = 3
 
 Evict = Callable[[], None]
@@ -35,7 +35,7 @@ Evict = Callable[[], None]
 
 @dataclass(slots=True, eq=False)
 class Slot:
-    """The place of one connection in the count."""
+    """One connection's entry in the count."""
 
     address: str
     refusal: str | None
@@ -63,7 +63,7 @@ class ConnectionCount:
         self._unidentified: dict[Slot, Evict] = {}
         self._probes: dict[Slot, Evict] = {}
         self._listings: dict[Slot, Evict] = {}
-        """The listings of `kraft status`, and changes of the limits. They use the places that probes leave free."""
+        """The listings of `kraft status`, and changes of the limits. They use the slots that probes leave free."""
         self._for_nodes: set[Slot] = set()
         self._full_s = self._limited_s = -math.inf
         self._limited_address: str | None = None
@@ -118,7 +118,7 @@ class ConnectionCount:
         return True
 
     def keep_for_node(self, slot: Slot) -> bool:
-        """Let another node's overflow connection stay until it ends. Return False if there is no place for it."""
+        """Let another node's overflow connection stay until it ends. Return False if there is no slot for it."""
         if slot in self._unidentified and len(self._for_nodes) < FOR_NODES_MAX:
             del self._unidentified[slot]
             self._for_nodes.add(slot)

@@ -22,7 +22,7 @@ from typing import Final
 SLOW_S: Final = 0.01
 """The CPU time above which a collection counts as slow, so that its survivors are frozen.
 
-That holds for a young generation too, whose survivors a full collection would soon visit again, often in the same turn.
+That holds for a young generation too, whose survivors a full collection would revisit, often in the same iteration.
 """
 YOUNG_OBJECTS: Final = 4_000
 """The growth in the number of objects that starts a collection of the youngest generation.

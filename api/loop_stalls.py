@@ -30,7 +30,7 @@ FRAMES_MAX: Final = 12
 _RUN_CALLBACK: Final = asyncio.Handle._run.__code__  # noqa: SLF001 - asyncio has no hook
 
 
-class _Place(NamedTuple):
+class _Location(NamedTuple):
     """The code that the loop's thread runs. It has only names, because values could be records or passwords."""
 
     callback: str | None
@@ -44,8 +44,8 @@ class LoopStalls:
 
     def __init__(self) -> None:
         self._due_s = self._sampled_s = self._cpu_s = 0.0
-        self._places = Counter[_Place]()
-        """The milliseconds that the present stall has spent in each place."""
+        self._locations = Counter[_Location]()
+        """The milliseconds that the present stall has spent at each location."""
         self._is_hang_logged = False
         self._quiet_until_s = self._logged_s = 0.0
         self._left_out = 0
@@ -58,10 +58,10 @@ class LoopStalls:
             while True:
                 self._due_s = self._sampled_s = monotonic() + CHECK_S
                 self._cpu_s, self._is_hang_logged = thread_time(), False
-                self._places.clear()
+                self._locations.clear()
                 signal.setitimer(signal.ITIMER_REAL, CHECK_S + SAMPLE_S, SAMPLE_S)
                 await asyncio.sleep(CHECK_S)
-                if self._places:
+                if self._locations:
                     signal.setitimer(signal.ITIMER_REAL, 0)
                     self._on_late()
         finally:
@@ -70,7 +70,7 @@ class LoopStalls:
 
     def _on_alarm(self, _number: int, frame: FrameType | None) -> None:
         now_s = monotonic()
-        self._places[_place_of(frame)] += round(1000 * (now_s - self._sampled_s))
+        self._locations[_location_of(frame)] += round(1000 * (now_s - self._sampled_s))
         self._sampled_s = now_s
         if now_s - self._due_s >= HANG_S and not self._is_hang_logged:
             self._is_hang_logged = True
@@ -89,21 +89,21 @@ class LoopStalls:
         self._quiet_until_s, self._logged_s, self._left_out = now_s + QUIET_S, late_s, 0
 
     def _fields(self, now_s: float) -> dict[str, object]:
-        """Return the stall's length, and the place in which it has spent most of its time."""
-        ((place, _),) = self._places.most_common(1)
+        """Return the stall's length, and the location at which it has spent most of its time."""
+        ((location, _),) = self._locations.most_common(1)
         late_ms, cpu_ms = round(1000 * (now_s - self._due_s)), round(1000 * (thread_time() - self._cpu_s))
-        return {"late_ms": late_ms, "cpu_ms": cpu_ms, "callback": place.callback, "stack": list(place.stack)}
+        return {"late_ms": late_ms, "cpu_ms": cpu_ms, "callback": location.callback, "stack": list(location.stack)}
 
 
-def _place_of(frame: FrameType | None) -> _Place:
+def _location_of(frame: FrameType | None) -> _Location:
     stack: list[str] = []
     while frame is not None:
         if (code := frame.f_code) is _RUN_CALLBACK:
-            return _Place(_name_of(frame.f_locals.get("self")), tuple(stack))
+            return _Location(_name_of(frame.f_locals.get("self")), tuple(stack))
         if len(stack) < FRAMES_MAX:
             stack.append(f"{frame.f_globals.get('__name__')}:{frame.f_lineno} {code.co_qualname}")
         frame = frame.f_back
-    return _Place(None, tuple(stack[:1]))
+    return _Location(None, tuple(stack[:1]))
 
 
 def _name_of(handle: object) -> str:

@@ -87,7 +87,7 @@ def _file(pem: Pem) -> Iterator[Path]:
 def _lines(text: str) -> str:
     """Return PEM text with the line breaks that OpenSSL needs.
 
-    A value from a configuration file is a single line, or has a backslash and an "n" in the place of each line break.
+    A value from a configuration file is a single line, or has a backslash and an "n" in place of each line break.
     """
     found = []
     for kind, content in _BLOCK.findall(text.replace("\\n", "\n")):

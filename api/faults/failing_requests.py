@@ -109,7 +109,7 @@ class FailingRequests:
             if key is ApiKey.FETCH:
                 return self._fetched(handle(caller, header, request), request, header.api_version)
             if key is ApiKey.METADATA and not request.topics:
-                # The request names no topic, so its answer has no place for an error.
+                # The request names no topic, so its answer has no field for an error.
                 return handle(caller, header, request)
             if (error := self._take(key)) is None:
                 return handle(caller, header, request)

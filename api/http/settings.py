@@ -61,7 +61,7 @@ class HttpSettings:
     fetch_timeout_s: float = 1.5
     """How long after its own timeout a fetch is answered at the latest, whatever happens to the leader (L1)."""
     admin_timeout_s: float = 30.0
-    """How long an admin request waits for the controller, unless this node is out of touch (L6).
+    """How long an admin request waits for the controller, unless the controller is unreachable (L6).
 
     The default is that of Kafka's `request.timeout.ms`. An election in the quorum takes one or two seconds of it.
     """
@@ -70,7 +70,7 @@ class HttpSettings:
     former_leader_wait_s: float = 2.0
     """How long a forwarded write still waits for a broker that has lost its leadership.
 
-    A broker that has not answered by then is taken to be paused, cut off or down.
+    A broker that has not answered by then is taken to be paused, isolated or down.
     """
     unknown_topic_wait_s: float = 0.25
     """How long a request waits for an unknown topic, because nodes learn of a new topic some milliseconds apart."""

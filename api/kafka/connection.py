@@ -510,7 +510,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._fail(error)
 
     def _answer_soon(self) -> None:
-        """Write the ready answers in the next turn of the loop, so that all answers of this turn leave together."""
+        """Write the ready answers in the next loop iteration, so that all answers of this iteration leave together."""
         if not self._answers_soon:
             self._answers_soon = True
             asyncio.get_running_loop().call_soon(self._write_answers)

@@ -20,7 +20,7 @@ for consumers, which join all their patterns into one.
 MEMORY_BYTES_MAX: Final = 256 * 1024
 """The most memory for a compiled pattern. It also bounds the time to compile, and to match a character of a name."""
 TURN_CPU_S: Final = 0.02
-"""The CPU time of one turn of matching. Between turns the thread is free for other work, and a request can end."""
+"""The CPU time of one step of matching. Between steps the thread is free for other work, and a request can end."""
 TOTAL_CPU_S: Final = 5.0
 
 Matcher = Callable[[bytes], object]
@@ -34,21 +34,21 @@ async def matching_names(pattern: str, names: Iterable[str]) -> set[str]:
     """
     matches = await asyncio.to_thread(_compile, pattern)
     rest, found, cpu_s = iter(names), set[str](), 0.0
-    while (turn_s := await asyncio.to_thread(_match_some, matches, rest, found)) is not None:
-        cpu_s += turn_s
+    while (step_s := await asyncio.to_thread(_match_some, matches, rest, found)) is not None:
+        cpu_s += step_s
         if cpu_s > TOTAL_CPU_S:
             raise _invalid(f"the pattern takes more than {TOTAL_CPU_S:g} s for all names: use a simpler one")
     return found
 
 
 def _match_some(matches: Matcher, names: Iterator[str], found: set[str]) -> float | None:
-    """Match names for one turn, and add the matches to `found`. Return the turn's CPU seconds, or None when done."""
+    """Match names for one step, and add the matches to `found`. Return the step's CPU seconds, or None when done."""
     began_s = time.thread_time()
     for name in names:
         if matches(name.encode()):
             found.add(name)
-        if (turn_s := time.thread_time() - began_s) >= TURN_CPU_S:
-            return turn_s
+        if (step_s := time.thread_time() - began_s) >= TURN_CPU_S:
+            return step_s
     return None
 
 

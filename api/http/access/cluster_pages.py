@@ -1,6 +1,6 @@
 """Lets a console page that another node of this cluster has served use this node's API.
 
-When a node goes down, the console in the browser turns to another node. The page's origin is still the advertised
+When a node goes down, the console in the browser moves to another node. The page's origin is still the advertised
 address of the first node. Without TLS an attacker could serve pages at that origin too, by controlling the host name or
 by taking the port while the node is down.
 

@@ -54,10 +54,10 @@ class SequenceWindow:
 
     def accept(self, number: int) -> bool:
         """Record a sequence number (1 or higher). Return False if it was seen before, or is too old to be sure."""
-        place = number % WINDOW_SIZE
-        if number <= self._highest[place]:
+        slot = number % WINDOW_SIZE
+        if number <= self._highest[slot]:
             return False
-        self._highest[place] = number
+        self._highest[slot] = number
         return True
 
 

@@ -134,7 +134,7 @@ async def _write(node: Node, instance: ConsumerInstance, asked: CommitConsumed, 
     """Write the offsets as pending in the transaction, provided that the group's offsets still equal `committed`."""
     ends = {one: consumed.end for one, consumed in _ranges_of(asked).items()}
 
-    # The earlier checks were followed by awaits, so this repeats them in the same turn of the loop as the write.
+    # The earlier checks were followed by awaits, so this repeats them in the same loop iteration as the write.
     def precondition() -> None:
         instance.check()
         if _stable_offsets(node, instance.group_id, ends) != committed or not instance.assignment >= ends.keys():

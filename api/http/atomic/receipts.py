@@ -43,9 +43,9 @@ def identity_of(batch: AtomicBatch) -> BatchIdentity | None:
     """
     if batch.sequence is None:
         return None
-    places = [(entry.topic_name, entry.named_partition) for entry in batch.entries]
+    destinations = [(entry.topic_name, entry.named_partition) for entry in batch.entries]
     offsets = batch.offsets and (batch.offsets.consumer_group_id, batch.offsets.partitions)
-    content = msgspec.msgpack.encode((places, fields_of(batch.entries, -1), offsets))
+    content = msgspec.msgpack.encode((destinations, fields_of(batch.entries, -1), offsets))
     return BatchIdentity(batch.sequence, hashlib.sha256(content).digest()[:DIGEST_BYTES])
 
 

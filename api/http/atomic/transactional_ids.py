@@ -99,7 +99,7 @@ class TransactionalIds:
         """
         self._used_count = 0
         """How many ids of the pool, counted from number 0, requests have used since the node started."""
-        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._slots = asyncio.Semaphore(AT_ONCE)
         self._tasks = node.tasks.child()
         self._recovery = self._start(self._recover())
 
@@ -120,7 +120,7 @@ class TransactionalIds:
                 if writer.is_busy and writer.producer is not None:
                     self._start(self._abort_in_time(writer, writer.producer))
             return
-        async with self._turns:
+        async with self._slots:
             while not self._free:
                 retries.reason = f"{POOL_SIZE} earlier atomic batches of this node are still ending"
                 await retries.pause()

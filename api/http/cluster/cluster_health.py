@@ -185,7 +185,7 @@ def _store_data(remote: RemoteState, waiting_bytes: int | None, now_ms: int) -> 
     return StoreData(
         checkpoint=None if remote.checkpoint is None else remote.checkpoint.number,
         checkpoint_age_ms=None if remote.checkpoint is None else max(0, now_ms - remote.checkpoint_ms),
-        size_bytes=sum(stored.size_bytes for topic in remote.topics.values() for stored in topic.values()),
+        size_bytes=sum(uploaded.size_bytes for topic in remote.topics.values() for uploaded in topic.values()),
         waiting_bytes=waiting_bytes,
     )
 

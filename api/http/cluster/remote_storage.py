@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from broker.remote.take_over import TakeOver
 
 DAMAGED_TOPICS_MAX: Final = 10_000
-WITHOUT_STORED_TOPIC: Final = (
+WITHOUT_TIERED_TOPIC: Final = (
     "no topic is tiered, so there is no checkpoint: "
     "give a URL for a backup, or set remote.storage.enable=true for topics"
 )
@@ -133,7 +133,7 @@ async def post_checkpoint(context: Context) -> CheckpointData:
     The checkpoint covers every committed record of the tiered topics, except in `stale_partitions`.
     """
     if not context.node.remote.stored_topics:
-        raise ApiError(409, EXISTS, WITHOUT_STORED_TOPIC)
+        raise ApiError(409, EXISTS, WITHOUT_TIERED_TOPIC)
     with audited({"change": "write a checkpoint"}):
         written = await context.node.remote.service.checkpoints.write_now()
     return CheckpointData(**structs.asdict(written))

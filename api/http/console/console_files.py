@@ -49,7 +49,7 @@ MEDIA_TYPES: Final = {
     ".svg": "image/svg+xml",
 }
 PAGE_HEADERS: Final = {
-    # `connect-src` allows any host, because the page turns to other nodes when this node is down. It can't list their
+    # `connect-src` allows any host, because the page moves to other nodes when this node is down. It can't list their
     # addresses, which only users who have logged in may see.
     "Content-Security-Policy": "default-src 'self'; connect-src 'self' http: https:; object-src 'none'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",

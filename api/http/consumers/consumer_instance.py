@@ -168,8 +168,8 @@ class ConsumerInstance:
     def is_lost(self) -> bool:
         """Whether the instance is unusable: it has ended, its coordinator has changed, or records are gone (G4)."""
         moved = self.is_over or self._shard.is_over or (self._membership is not None and self._membership.is_over)
-        is_cut = self._shard.offsets.cuts.restarts[self.group_id] != self._restarts_count
-        return moved or is_cut or not self._shard.leads or self._is_a_topic_recreated()
+        has_log_loss = self._shard.offsets.cuts.restarts[self.group_id] != self._restarts_count
+        return moved or has_log_loss or not self._shard.leads or self._is_a_topic_recreated()
 
     def _is_a_topic_recreated(self) -> bool:
         """Whether a new topic has taken the name of a topic whose offsets the instance or its client may hold (S17)."""

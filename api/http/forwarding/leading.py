@@ -5,7 +5,7 @@ about it spreads. A forwarded request is never forwarded again. If another repli
 failover until its own timeout. Otherwise it waits only for `leader_wait_s`, because the only replica may stay away for
 a long time. A write that the leader's disk has refused waits for the handover, if a replica can take over (S19).
 
-A node that is out of touch with the controller waits for no leader, so that its clients move on (L6).
+A node that can't reach the controller waits for no leader, so that its clients move on (L6).
 
 Invariants: a request is retried only after a `StaleRouteError` or a disk's refusal, because nothing was done then. An
 idempotent write is also retried after an unknown outcome (S13). If one attempt had an unknown outcome and the request
@@ -131,7 +131,7 @@ def _retry_limit_s(target: Target, wait_s: float, write: WriteKind | None, last_
     context, topic, partition, _ = target
     now = _current_leader(target, write)
     if now != _current_leader(target, None):
-        # This node is cut off from the quorum, so it would not learn of a new leader however long it waited.
+        # This node is isolated from the quorum, so it would not learn of a new leader however long it waited.
         return min(wait_s, context.settings.leader_wait_s)
     if write is not None and now is not None and now != last_leader:
         return wait_s
@@ -173,7 +173,7 @@ def _others_may_lead(image: Image, topic: Topic, partition: int) -> bool:
 async def while_it_leads(target: Target, leader: Broker, *, longer_s: float) -> AsyncIterator[None]:
     """Interrupt the block with TimeoutError `longer_s` after `leader` has stopped leading the partition.
 
-    The block waits for that broker's answer. Without this limit, a broker that was paused or cut off after it got the
+    The block waits for that broker's answer. Without this limit, a broker that was paused or isolated after it got the
     request would delay the request until the request's own timeout.
     """
     loop = asyncio.get_running_loop()
@@ -181,13 +181,13 @@ async def while_it_leads(target: Target, leader: Broker, *, longer_s: float) -> 
     timer = Timer(loop)
     async with asyncio.timeout(None) as until:
 
-        def look() -> None:
+        def poll() -> None:
             if _current_leader(target, WriteKind.PLAIN) == leads:
-                timer.set_after(POLL_INTERVAL_S, look)
+                timer.set_after(POLL_INTERVAL_S, poll)
             else:
                 until.reschedule(loop.time() + longer_s)
 
-        timer.set_after(POLL_INTERVAL_S, look)
+        timer.set_after(POLL_INTERVAL_S, poll)
         try:
             yield
         finally:
@@ -218,7 +218,7 @@ async def _try(
             try:
                 return await locally(node.replica(topic.topic_id, partition), leader)
             except IsolatedLeaderError:
-                # Only the link to the controller may be cut. A reader that knows no other node is then still served.
+                # Perhaps only the controller link is blocked. A reader that knows no other node is then still served.
                 successor = node.presumed_leader(image, topic, partition)
                 if not may_forward or successor is None or successor.broker_id not in node.quorum.connected_ids:
                     raise
@@ -247,7 +247,7 @@ async def _try(
 
 
 def check_within_reach(context: Context, broker: Broker) -> None:
-    """Raise StaleRouteError if this node is out of touch and has no link to the broker."""
+    """Raise StaleRouteError if the controller is unreachable and this node has no link to the broker."""
     if context.node.lost_contact.is_beyond_reach(broker.broker_id):
         reason = f"node {context.node.broker_id} reaches neither the controller nor broker {broker.broker_id}"
         raise stale_route_error(f"{reason}: ask another node")

@@ -480,10 +480,10 @@ async def _moves(
         if moment is not None:
             return int(bounds["offset"])
         if wanted.shift is not None:
-            place = committed[one].offset + wanted.shift
+            offset = committed[one].offset + wanted.shift
         else:
-            place = given[one] if wanted.offset is None else wanted.offset
-        return int(max(earliest, min(latest, place)))
+            offset = given[one] if wanted.offset is None else wanted.offset
+        return int(max(earliest, min(latest, offset)))
 
     moving = [one for one in targets if wanted.shift is None or one in committed]
     return dict(zip(moving, await gather(map(move, moving)), strict=True))

@@ -1,6 +1,6 @@
 """The cluster's health as a metric, with one series for each condition.
 
-Every node reports its own view, because a node that is cut off or has a damaged log knows what the others do not.
+Every node reports its own view, because a node that is isolated or has a damaged log knows what the others do not.
 """
 
 from __future__ import annotations

@@ -36,15 +36,15 @@ async def store_families(node: Node, pace: Pace) -> list[Family]:
 
 async def _of_topics(node: Node, pace: Pace) -> list[Family]:
     """Return each topic's bytes in the store and bytes waiting for upload, over the partitions that this node leads."""
-    stored, waiting, named = Counter[str](), Counter[str](), named_topics(node.image)
+    uploaded, waiting, named = Counter[str](), Counter[str](), named_topics(node.image)
     for led in list(node.remote.service.leaders.partitions.values()):
         if (name := led.log.topic_name) in named and led.is_current and not led.replica.is_isolated:
-            stored[name] += led.stored.size_bytes
+            uploaded[name] += led.stored.size_bytes
             waiting[name] += led.waiting_bytes
         await pace.pause_if_due()
     sizes = Family("kafka_server_brokertopicmetrics_remotelogsizebytes")
     lags = Family("kafka_server_brokertopicmetrics_remotecopylagbytes")
-    for name, size_bytes in stored.items():
+    for name, size_bytes in uploaded.items():
         sizes.add(size_bytes, labels_of(topic=name))
         lags.add(waiting[name], labels_of(topic=name))
     return [sizes, lags]

@@ -2,7 +2,7 @@
 
 msgspec generates the schemas, and this module refines them:
 - Each field gets the docstring that stands under it in the source.
-- Each integer gets its width, because typed clients would otherwise cut offsets to 32 bits.
+- Each integer gets its width, because typed clients would otherwise truncate offsets to 32 bits.
 - The schema of an answer lists the fields that the answer always has as required.
 - A response allows unknown fields and enum values, so that a generated client survives an upgrade of the cluster.
 - A default in a request body moves into the field's description. If it stayed a `default`, generators for TypeScript

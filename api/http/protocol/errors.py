@@ -72,7 +72,7 @@ class Outcome(enum.StrEnum):
 PASSING_STATUSES: Final = (429, 503, 507)
 """The statuses of temporary errors, after which the same request may succeed. Their answers have `Retry-After`."""
 MESSAGE_CHARACTERS_MAX: Final = 2000
-"""The length at which an error's message is cut, because a message may quote a very long part of the request."""
+"""The length at which an error's message is truncated, because a message may quote a very long part of the request."""
 
 
 class ApiError(Exception):

@@ -70,7 +70,7 @@ class Decoder(Protocol[T_co]):
 
 
 async def decode(decoder: Decoder[T], body: bytes) -> T:
-    """Decode a JSON body that has no records. Raises ApiError (400) with the mistake and its place in the body."""
+    """Decode a JSON body that has no records. Raises ApiError (400) with the mistake and its location in the body."""
     body, pace = body.removeprefix(BYTE_ORDER_MARK), Pace()
     await list_limits.check_values(body, pace)
     value = await _decode(decoder, body, pace)
@@ -201,7 +201,7 @@ async def decode_lines(body: bytes, *, count_max: int) -> list[msgspec.Raw]:
 def _documents(body: bytes) -> Iterator[list[msgspec.Raw]]:
     """Yield the documents of an NDJSON body in lists, so that the caller can pause between the lists.
 
-    The body is first cut at line breaks, into pieces of many lines. If that fails, for example because a document spans
+    The body is first split at line breaks, into pieces of many lines. If that fails, such as when a document spans
     several lines, the documents are taken one by one until the rest is small.
     """
     text, start = memoryview(body), 0
@@ -300,7 +300,7 @@ def _explain_field(path: str, said: str, body_type: Any) -> str | None:
 
 
 def _shorten(text: str) -> str:
-    """Cut a text from the request to the length that an error message may repeat."""
+    """Shorten a text from the request to the length that an error message may repeat."""
     return text if len(text) <= SAID_BACK_MAX else f"{text[:SAID_BACK_MAX]}..."
 
 

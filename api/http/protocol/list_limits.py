@@ -118,6 +118,6 @@ def _count_items(decode: Callable[[bytes], object], body: bytes) -> None:
     try:
         decode(body)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        # Other errors are ignored here, because the real decoder stops at the same place and then explains the mistake.
+        # Other errors are ignored here, because the real decoder stops at the same byte and then explains the mistake.
         if f"length <= {RECORDS_AND_HEADERS_MAX}" in str(error):
             raise too_many_records_error() from None

@@ -57,7 +57,7 @@ async def send(request: web.Request, response: web.Response) -> None:
 def check_connected(request: web.Request) -> None:
     """Raise ConnectionError if the client has closed the connection.
 
-    With TLS, aiohttp itself would notice that only in the next turn of the event loop.
+    With TLS, aiohttp itself would notice that only in the next iteration of the event loop.
     """
     if request.transport is None or not can_send(request.transport):
         raise ConnectionResetError("the client has closed the connection")

@@ -1,4 +1,4 @@
-"""Finds the fields that are valid at a place in a request's body, for the error about an unknown field."""
+"""Finds the fields that are valid at a location in a request's body, for the error about an unknown field."""
 
 import re
 from collections.abc import Iterator

@@ -84,7 +84,7 @@ def _member(member: MemberMetadata, *, is_consumer: bool) -> dict[str, Any]:
 def _offset(committed: CommittedOffset) -> dict[str, Any]:
     """Return the fields of a committed offset for JSON.
 
-    `cut_epoch` and `is_own` are left out unless they are set, because they matter only for a log that was cut and for a
+    `cut_epoch` and `is_own` are left out unless they are set, because they matter only after a log loss and for a
     mirrored topic.
     """
     fields = committed._asdict()

@@ -1,8 +1,8 @@
 """Fetches record batches from the leader of a partition, on this node or on another node.
 
 A fetch returns only records below the high watermark (S12). It reads on past transaction markers and aborted records,
-and these do not end a long poll. A long poll ends early when the node drains, and fails when the leader is cut
-off (L6).
+and these do not end a long poll. A long poll ends early when the node drains, and fails when the leader is
+isolated (L6).
 
 Whatever happens to the leader, a fetch is answered at most `fetch_timeout_s` after its own timeout, including all
 retries (L1). A fetch of records that are only in the store may take `STORE_WAIT_MS` longer.
@@ -192,7 +192,7 @@ async def fetch_batches(
 
     `answer_by_s` is a deadline on the event loop's clock. By default it follows from the fetch's timeout. The fetch
     returns fewer bytes than `wanted.max_bytes` while the node holds many answers in memory, and at most
-    `PARTITION_BYTES_MAX`, because it reads them in one turn of the loop.
+    `PARTITION_BYTES_MAX`, because it reads them in one iteration of the loop.
     """
     max_bytes = min(wanted.max_bytes, context.in_flight.fetch_bytes_max, PARTITION_BYTES_MAX)
     if max_bytes and (max_bytes < wanted.max_bytes or max_bytes < wanted.min_bytes):
@@ -266,7 +266,7 @@ async def _fetch_in_time(
         return await _fetch_remotely(target, leader, in_time(), left_s)
 
     def in_time() -> FetchQuery:
-        """Return the fetch with its timeout cut to the time that is left, so that a retry does not wait longer."""
+        """Return the fetch with its timeout reduced to the time that is left, so that a retry does not wait longer."""
         if not wanted.timeout_ms:
             return wanted
         left_ms = max(int((answer_by_s - grace_s - now_s()) * 1000) + 1, 0)
@@ -282,12 +282,12 @@ def store_wait_s(
 
     Return 0 if the records are on the leader's disk.
     """
-    if not image.remote.topics or not (stored := image.remote.partition(topic.topic_id, partition)).is_freed:
+    if not image.remote.topics or not (uploaded := image.remote.partition(topic.topic_id, partition)).is_freed:
         return 0.0
     if timestamp_ms is not None:
-        is_in_store = timestamp_ms <= stored.freed_newest_ms
+        is_in_store = timestamp_ms <= uploaded.freed_newest_ms
     else:
-        is_in_store = offset == EARLIEST or (isinstance(offset, int) and offset < stored.local_start_offset)
+        is_in_store = offset == EARLIEST or (isinstance(offset, int) and offset < uploaded.local_start_offset)
     return STORE_WAIT_MS / 1000 if is_in_store else 0.0
 
 

@@ -1,7 +1,7 @@
 """Reads many partitions at once, for `records:consume` and for the consumer instances of groups.
 
 Each read begins with another partition, so that a busy partition does not use up the limits every time. A partition
-that can't be read has its error in the place of its batches, and does not delay the others.
+that can't be read has its error in place of its batches, and does not delay the others.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ Each fetch may exceed its share of the bytes by one batch, so this bounds the me
 """
 
 Key = TypeVar("Key")
-_turns: Final = itertools.count()
+_rotations: Final = itertools.count()
 
 
 class Position(NamedTuple):
@@ -59,15 +59,15 @@ async def read_available(
     With `lists_all` they are included without records, so that the client learns their offsets. `answer_by_s` is a
     deadline on the event loop's clock.
 
-    A large read takes several turns of the loop. Its bytes count as bytes in flight meanwhile, and the caller counts
-    them from then on.
+    A large read takes several iterations of the loop. Its bytes count as bytes in flight meanwhile, and the caller
+    counts them from then on.
     """
     results: dict[Key, Batches | ApiError] = {}
     left_bytes, held = limits.max_bytes, RequestBytes(context.in_flight)
 
-    async def fetch(key: Key, share_bytes: int, place: int) -> Batches | ApiError | None:
-        # The fetches of a round begin in the same turn. Each lets a turn pass for every step that those before it take.
-        for _ in range(min(place, place * share_bytes // STEP_BYTES)):
+    async def fetch(key: Key, share_bytes: int, index: int) -> Batches | ApiError | None:
+        # The fetches of a round begin together. Each skips one loop iteration for every step that those before it take.
+        for _ in range(min(index, index * share_bytes // STEP_BYTES)):
             await asyncio.sleep(0)
         if not left.count and not lists_all:
             return None
@@ -81,8 +81,8 @@ async def read_available(
         return result
 
     order = list(positions)
-    turn = next(_turns) % max(len(order), 1)
-    order = order[turn:] + order[:turn]
+    first = next(_rotations) % max(len(order), 1)
+    order = order[first:] + order[:first]
     try:
         for start in range(0, len(order), AT_ONCE):
             if not lists_all and (left_bytes <= 0 or not left.count):
@@ -90,7 +90,7 @@ async def read_available(
             keys = order[start : start + AT_ONCE]
             # Even the smallest fetch returns a whole batch, so nothing more is fetched once the limit is reached.
             each_bytes = max(left_bytes // len(keys), 1) if left_bytes > 0 else 0
-            fetched = await gather(fetch(key, each_bytes, place) for place, key in enumerate(keys))
+            fetched = await gather(fetch(key, each_bytes, index) for index, key in enumerate(keys))
             results.update((key, result) for key, result in zip(keys, fetched, strict=True) if result is not None)
             left_bytes -= sum(len(result.data) for result in fetched if isinstance(result, Batches))
     finally:
@@ -109,7 +109,7 @@ async def wait_for_any(
 ) -> dict[Key, Batches | ApiError]:
     """Wait until any partition has `min_bytes`, the timeout ends, or `until` is set. Return the finished fetches.
 
-    Each fetch counts the timeout from its own start, so that thousands of them do not end in the same turn of the loop.
+    Each fetch counts the timeout from its own start, so that thousands of them do not end in the same loop iteration.
     """
     wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
     fetches = (_fetch(context, at, FetchQuery(at.offset, None, *wanted), None) for at in positions.values())

@@ -107,7 +107,7 @@ class OnePass:
             self.next_offset = self._following_offset
 
     def _take_plain_batches(self) -> RecordBatch | None:
-        """Take batches in place until the step is over, or return the first that must be decompressed or cut."""
+        """Take batches in place until the step is over, or return the first that must be decompressed or sliced."""
         data, allowance = self._data, self._allowance
         while self._position + HEADER_BYTES <= len(data):
             position = self._position

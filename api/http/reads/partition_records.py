@@ -135,8 +135,8 @@ def _check_whole_batches(request: web.Request, query: RecordsQuery) -> None:
 
     Another node may send `max_records`, because that node takes the records out of the batches itself.
     """
-    cuts_batches = query.max_records is not None and not is_forwarded(request)
-    if cuts_batches or query.max_value_bytes is not None or query.format != "auto":
+    slices_batches = query.max_records is not None and not is_forwarded(request)
+    if slices_batches or query.max_value_bytes is not None or query.format != "auto":
         raise bad_request(
             f"max_records, max_value_bytes and format can't be combined with Accept: {RECORD_BATCH}, which returns "
             "whole batches: leave them out, and limit the response with max_bytes"

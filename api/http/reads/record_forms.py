@@ -1,4 +1,4 @@
-"""Chooses how keys and values are written for a reader: in which `format`, and cut to which length."""
+"""Chooses how keys and values are written for a reader: in which `format`, and truncated to which length."""
 
 from functools import partial
 from typing import Annotated, Any, Final, Literal, TypeAlias
@@ -68,8 +68,8 @@ _DECODERS: Final = {OFFSETS_TOPIC: _decode_group_record, TRANSACTIONS_TOPIC: dec
 def form_for(topic: str, name: ReadFormat, value_bytes_max: int | None) -> Form:
     """Return the function that writes this topic's keys and values in the format `name`.
 
-    The function cuts them to `value_bytes_max`, unless it decodes an internal topic. For a topic that is not such an
-    internal topic, `decoded` means the same as `auto`.
+    The function truncates them to `value_bytes_max`, unless it decodes an internal topic. For a topic that is not such
+    an internal topic, `decoded` means the same as `auto`.
     """
     if name == "decoded":
         if topic in _DECODERS:
@@ -81,10 +81,10 @@ def form_for(topic: str, name: ReadFormat, value_bytes_max: int | None) -> Form:
         return form
     if name == "json":
         raise bad_request("max_value_bytes can't be combined with format=json, because a cut value is not JSON")
-    return partial(_cut, form, value_bytes_max)
+    return partial(_truncated, form, value_bytes_max)
 
 
-def _cut(form: Form, bytes_max: int, content: bytes, offset: int) -> FetchedData:
+def _truncated(form: Form, bytes_max: int, content: bytes, offset: int) -> FetchedData:
     if len(content) <= bytes_max:
         return form(content, offset)
     found = form(whole_characters(content[:bytes_max]), offset)
@@ -93,7 +93,7 @@ def _cut(form: Form, bytes_max: int, content: bytes, offset: int) -> FetchedData
 
 
 def whole_characters(text: bytes) -> bytes:
-    """Remove an incomplete UTF-8 character from the end of `text`, so that a text which was cut stays valid."""
+    """Remove an incomplete UTF-8 character from the end of `text`, so that a truncated text stays valid."""
     for length in range(1, min(CHARACTER_BYTES_MAX, len(text) + 1)):
         byte = text[-length]
         if byte & 0xC0 != 0x80:

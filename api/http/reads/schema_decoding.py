@@ -26,7 +26,7 @@ RECORDS_AT_ONCE: Final = 500
 DECODED_BYTES_MAX: Final = 4 * 1024 * 1024
 """How much decoded JSON one answer may have. It needs its own limit, because a small payload can expand a lot."""
 
-_Place = tuple[int, bool]
+_Position = tuple[int, bool]
 """Identifies a key or value in a list of records: the record's index, and True for the key or False for the value."""
 
 
@@ -70,7 +70,7 @@ class RecordDecoder:
 
     async def _decode(self, topic: str, records: list[Record]) -> list[Record]:
         """Decode the records until the byte limit is used up, and return those that are done: at least the first."""
-        payloads: dict[SchemaKey, dict[_Place, bytes]] = {}
+        payloads: dict[SchemaKey, dict[_Position, bytes]] = {}
         for index, (_, _, key, value, headers) in enumerate(records):
             for content, is_key in ((key, True), (value, False)):
                 if content is not None and (frame := frame_of(content, headers, is_key=is_key)) is not None:
@@ -89,9 +89,9 @@ class RecordDecoder:
         ]
 
     async def _convert(
-        self, topic: str, records: list[Record], payloads: dict[SchemaKey, dict[_Place, bytes]]
-    ) -> dict[_Place, FramedBytes]:
-        results: dict[_Place, FramedBytes] = {}
+        self, topic: str, records: list[Record], payloads: dict[SchemaKey, dict[_Position, bytes]]
+    ) -> dict[_Position, FramedBytes]:
+        results: dict[_Position, FramedBytes] = {}
         try:
             schemas, unknown = await self._client.find_all(payloads), "does not exist, or this client may not read it"
         except RegistryError as error:

@@ -22,7 +22,7 @@ LISTINGS: Final = frozenset(
         "listKafkaAllPartitions",
     }
 )  # fmt: skip
-"""The routes that `kraft status` shares with ordinary clients, which therefore never take a probe's place."""
+"""The routes that `kraft status` shares with ordinary clients, which therefore never take a probe's slot."""
 PROBES: Final = LISTINGS | {"getLiveness", "getReadiness", "getCaughtUp", "getMetrics", "getKraftHealth"}
 """The names of the routes that watch a node: its probes, its metrics, and the routes that `kraft status` asks."""
 CONFIG_CHANGES: Final = frozenset(
@@ -31,7 +31,7 @@ CONFIG_CHANGES: Final = frozenset(
         "updateKafkaBrokerConfig", "updateKafkaBrokerConfigs", "deleteKafkaBrokerConfig",
     }
 )  # fmt: skip
-"""The routes that can change the limits, as health advises (H3). They never take a probe's place either.
+"""The routes that can change the limits, as health advises (H3). They never take a probe's slot either.
 
 The names of the settings may be in the body, so their handler must call `check_settings`.
 """
@@ -39,7 +39,7 @@ LIMITS: Final = frozenset({"max.connections", "max.connections.per.ip"})
 
 
 class OverflowSlot(NamedTuple):
-    """An overflow connection's place in the node's count."""
+    """An overflow connection's slot in the node's count."""
 
     connections: ConnectionCount
     slot: Slot

@@ -22,20 +22,20 @@ TOPICS_MAX: Final = 10_000
 
 class PartitionChoice:
     def __init__(self) -> None:
-        self._turns: dict[str, int] = {}
+        self._last_chosen: dict[str, int] = {}
         """The partition that was last chosen for each topic. The key is the name, which hashes faster than the id."""
 
     def next_partition(self, image: Image, topic: Topic) -> int:
         """Return the topic's next partition that has a leader, round robin. Return any partition if none has one."""
         count = len(topic.partitions)
-        first = self._turns.get(topic.name, -1) + 1
-        if len(self._turns) >= TOPICS_MAX:
+        first = self._last_chosen.get(topic.name, -1) + 1
+        if len(self._last_chosen) >= TOPICS_MAX:
             # This drops the entries of deleted topics. The other topics merely start again at partition 0.
-            self._turns.clear()
-        for turn in range(first, first + count):
-            if image.leader_of(topic, turn % count) is not None:
-                self._turns[topic.name] = turn % count
-                return turn % count
+            self._last_chosen.clear()
+        for candidate in range(first, first + count):
+            if image.leader_of(topic, candidate % count) is not None:
+                self._last_chosen[topic.name] = candidate % count
+                return candidate % count
         return first % count
 
     def assign(

@@ -44,7 +44,7 @@ class SecondCopy(enum.Enum):
     """
 
     HARMLESS = "is safe"
-    """It reads, or sets what the first copy has set. Only such a request is repeated without a look at its body."""
+    """It reads, or sets what the first copy has set. Only such a request is repeated without a check of its body."""
     FINDS_IT_DONE = "changes nothing"
     """It changes nothing, but responds differently, such as "exists already" or "does not exist"."""
     RECOGNIZED_BY_ID = "acts again without an id"

@@ -59,8 +59,8 @@ class RegistryOverHttp:
 
     def __init__(self, url: str) -> None:
         parts = urlsplit(url.rstrip("/"))
-        login, _, place = parts.netloc.rpartition("@")
-        self._url = parts._replace(netloc=place).geturl()
+        login, _, address = parts.netloc.rpartition("@")
+        self._url = parts._replace(netloc=address).geturl()
         self._headers = {"User-Agent": "kraft"} | ({"Authorization": _basic_login(login)} if login else {})
         self._session: aiohttp.ClientSession | None = None
 

@@ -16,7 +16,7 @@ _CURSOR: Final = re.compile(
 
 
 class LetterCursor(NamedTuple):
-    """The place in the topic of dead letters at which the next request continues."""
+    """The position in the topic of dead letters at which the next request continues."""
 
     partition: int = 0
     offset: int = 0
@@ -34,11 +34,11 @@ class LetterCursor(NamedTuple):
     is_of_discard: bool = False
 
     def text(self) -> str:
-        place = f"{self.partition}-{self.offset}-{'' if self.end_offset is None else self.end_offset}"
+        position = f"{self.partition}-{self.offset}-{'' if self.end_offset is None else self.end_offset}"
         if self.limits is None:
-            return place
+            return position
         limits = "".join(f",{key}:{limit}" for key, limit in self.limits.items())
-        return f"{place}{'d' if self.is_of_discard else 'r'}{limits}"
+        return f"{position}{'d' if self.is_of_discard else 'r'}{limits}"
 
 
 def limit_key(partition: SharedPartition) -> str:

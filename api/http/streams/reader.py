@@ -85,7 +85,7 @@ class StreamReader:
                 batches = await self._fetch(at, max_bytes, max_records)
             except ApiError as error:
                 if self._is_stuck(at, error.status):
-                    raise  # the end of the stream sends the client on to another node (L6)
+                    raise  # the end of the stream redirects the client to another node (L6)
                 if error.status == 503 and self._leader_id(at) in self._unreached_ids():
                     self._unread = dict.fromkeys(self._untried()) | self._unread
                 if (gap := self.on_error(at, error)) is not None:
@@ -111,7 +111,7 @@ class StreamReader:
         return leader_id in map(self._leader_id, self._failures) and not self._untried()
 
     def _untried(self) -> list[int]:
-        """Return the partitions that have not had a turn yet, although their leaders can be reached.
+        """Return the partitions that have not been tried yet, although their leaders can be reached.
 
         A stuck stream reads them before it ends, or a client that returns to this node would never get their records.
         """

@@ -42,7 +42,7 @@ REMOTE_WAIT_MS: Final = 3000
 """The timeout of a long poll at another node. It is short because other partitions may be waiting for their turn."""
 FAILED_PAUSE_S: Final = 0.2
 SHORT_WAIT_MS: Final = 100
-"""The timeout of a long poll at another node while all `REMOTE_WAITS_MAX` turns are taken."""
+"""The timeout of a long poll at another node while all `REMOTE_WAITS_MAX` slots are taken."""
 
 
 class Tail(NamedTuple):

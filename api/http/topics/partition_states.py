@@ -155,15 +155,15 @@ def _local_state(node: Node, topic: Topic, partition: int, replica: Replica) -> 
         followers_of(replica),
         replica.last_stable_offset,
         log.producers.has_transactions,
-        _stored_state(node, replica) if log.config.remote_storage_enable else None,
+        _remote_state(node, replica) if log.config.remote_storage_enable else None,
         replica.bytes_in,
         replica.bytes_out,
     )
 
 
-def _stored_state(node: Node, replica: Replica) -> StoredState:
-    log, stored = replica.log, node.remote.stored(replica.log)
-    return StoredState(stored.size_bytes, stored.end_offset, log.log_start_offset, node.remote.waiting_bytes(replica))
+def _remote_state(node: Node, replica: Replica) -> StoredState:
+    log, remote = replica.log, node.remote.stored(replica.log)
+    return StoredState(remote.size_bytes, remote.end_offset, log.log_start_offset, node.remote.waiting_bytes(replica))
 
 
 def followers_of(replica: Replica) -> list[FollowerState]:

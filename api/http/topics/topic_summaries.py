@@ -119,7 +119,7 @@ async def _led_topics(node: Node) -> _LedTopics:
 
 
 def _summary(image: Image, topic: Topic, led: LedTopic) -> TopicSummary:
-    partitions, stored = topic.partitions, image.remote.topics.get(topic.topic_id, {})
+    partitions, remote = topic.partitions, image.remote.topics.get(topic.topic_id, {})
     return TopicSummary(
         topic_name=topic.name,
         is_internal=is_internal(topic),
@@ -128,7 +128,7 @@ def _summary(image: Image, topic: Topic, led: LedTopic) -> TopicSummary:
         leaderless_partitions_count=sum(image.leader_of(topic, index) is None for index in range(len(partitions))),
         under_replicated_partitions_count=sum(partition.is_under_replicated for partition in partitions),
         size_bytes=led.size_bytes if led.partitions_count == len(partitions) else None,
-        remote_size_bytes=sum(one.size_bytes for one in stored.values()) if has_remote_storage(topic.configs) else None,
+        remote_size_bytes=sum(one.size_bytes for one in remote.values()) if has_remote_storage(topic.configs) else None,
         cleanup_policy=None,
         retention_ms=None,
         retention_bytes=None,

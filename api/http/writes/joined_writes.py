@@ -46,14 +46,14 @@ WRITE_BYTES_MAX: Final = 32 * 1024
 """The largest write that is joined with others. For a larger write, a batch of its own adds little cost."""
 JOINED_BYTES_MAX: Final = 512 * 1024
 JOINED_RECORDS_MAX: Final = 2_000
-QUIET_TURNS: Final = 3
-"""How many turns of the event loop without a new write end the collecting, while other appends are in flight.
+QUIET_ITERATIONS: Final = 3
+"""How many iterations of the event loop without a new write end the collecting, while other appends are in flight.
 
-aiohttp needs this many turns to get from a request's bytes to its handler. So after them, no request that has arrived
+aiohttp needs this many to get from a request's bytes to its handler. So after them, no request that has arrived
 is still on its way.
 """
-TURNS_MAX: Final = 12
-"""The most turns of the event loop for which writes are collected, even if new writes keep arriving."""
+ITERATIONS_MAX: Final = 12
+"""The most iterations of the event loop for which writes are collected, even if new writes keep arriving."""
 BUSY_WRITES: Final = 8
 """How many writes must be in flight before new writes are held. With fewer, a hold would join too few writes."""
 HOLD_S_MAX: Final = 0.03
@@ -174,28 +174,28 @@ class JoinedWrites:
         ):
             self._hold = asyncio.get_running_loop().call_later(HOLD_S_MAX, self._end_hold)
         else:
-            self._on_turn(1, QUIET_TURNS if self._tasks.count else 0, 0)
+            self._on_iteration(1, QUIET_ITERATIONS if self._tasks.count else 0, 0)
 
     def _end_hold(self) -> None:
         if self._hold is not None:
             self._hold.cancel()
             self._hold = None
             self._awaited.clear()
-            # One more quiet turn is needed, because the answers take a turn to leave before their clients can write
+            # One more quiet iteration is needed, as the answers take one to leave before their clients can write
             # again.
-            self._on_turn(1, QUIET_TURNS + 1, 0)
+            self._on_iteration(1, QUIET_ITERATIONS + 1, 0)
 
-    def _on_turn(self, turns: int, quiet_turns_wanted: int, quiet_turns: int) -> None:
-        """Start the appends of all waiting batches, or wait another turn of the loop if writes are still arriving.
+    def _on_iteration(self, iterations: int, quiet_count_wanted: int, quiet_count: int) -> None:
+        """Start the appends of all waiting batches, or wait another iteration of the loop if writes are still arriving.
 
         The appends start together, so that those for the same other node also share one write to the record link.
         """
-        quiet_turns = 0 if self._has_new_write else quiet_turns + 1
+        quiet_count = 0 if self._has_new_write else quiet_count + 1
         self._has_new_write = False
         # On an overloaded node writes never stop arriving, and twelve iterations would take a client's whole timeout.
-        turns_max = QUIET_TURNS if self._context.node.work_queue.is_in_use else TURNS_MAX
-        if quiet_turns < quiet_turns_wanted and turns < turns_max:
-            asyncio.get_running_loop().call_soon(self._on_turn, turns + 1, quiet_turns_wanted, quiet_turns)
+        iterations_max = QUIET_ITERATIONS if self._context.node.work_queue.is_in_use else ITERATIONS_MAX
+        if quiet_count < quiet_count_wanted and iterations < iterations_max:
+            asyncio.get_running_loop().call_soon(self._on_iteration, iterations + 1, quiet_count_wanted, quiet_count)
             return
         for joined in self._waiting:
             self._tasks.start(self._write(joined), "joined write", context=joined.first_request)

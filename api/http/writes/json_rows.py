@@ -55,8 +55,8 @@ def join_rows(columns: Sequence[Column], count: int, *, before: bytes, after: by
     row = [b""] * width
     row[::2] = [last + b"," + first, *inner]
     pieces = row * count
-    for place, texts in enumerate(varying):
-        pieces[2 * place + 1 :: width] = texts
+    for slot, texts in enumerate(varying):
+        pieces[2 * slot + 1 :: width] = texts
     pieces[0] = before + first
     pieces.append(last + after)
     return b"".join(pieces)

@@ -134,10 +134,10 @@ def _receipts(
     failures = [*mismatches, *(failure(entries.ids[index], error) for index, error in sorted(errors.items()))]
     if len(errors) == count:
         return encode(ProduceBatchResponse([], failures))
-    place = encode(produce.context.node.cluster_id), encode(produce.topic.name)
+    cluster_and_topic = encode(produce.context.node.cluster_id), encode(produce.topic.name)
     columns: list[Column] = [
         *(b'{"id":', json_column(entries.ids)),
-        b',"error_code":200,"cluster_id":%b,"topic_name":%b' % place,
+        b',"error_code":200,"cluster_id":%b,"topic_name":%b' % cluster_and_topic,
         *(b',"partition_id":', json_column(written.partitions)),
         *(b',"offset":', json_column(written.offsets)),
         *(b',"timestamp":', json_column(_times(produce, entries.timestamps_ms, written.append_times_ms))),

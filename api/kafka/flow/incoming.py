@@ -25,7 +25,7 @@ PRESSED_DEADLINE_S: Final = 5.0
 
 
 class IncomingRequests:
-    """Cuts the bytes of one connection into requests, and keeps their memory counted in `BytesInFlight`."""
+    """Splits the bytes of one connection into requests, and keeps their memory counted in `BytesInFlight`."""
 
     __slots__ = (
         "_account",
@@ -155,7 +155,7 @@ class IncomingRequests:
             exempt_bytes += begun_bytes
         self._hold(held_bytes, exempt_bytes)
         if is_large and not (self._has_whole_size or self._is_waiting or is_throttled or unhandled):
-            if self._account.requests.reserve(whole_bytes, self._has_turn, now_s=self._received_s):
+            if self._account.requests.reserve(whole_bytes, self._on_reserved, now_s=self._received_s):
                 self._has_whole_size = True
                 self._held_bytes += whole_bytes
             else:
@@ -177,10 +177,10 @@ class IncomingRequests:
         self._is_closed = True
         self._begun_bytes = 0
         self._wire.close()
-        self._account.requests.leave_queue(self._has_turn)
+        self._account.requests.leave_queue(self._on_reserved)
         self._hold(0, 0)
 
-    def _has_turn(self) -> None:
+    def _on_reserved(self) -> None:
         self._is_waiting = False
         self._has_whole_size = True
         self._held_bytes += self._wire.frame_bytes

@@ -73,7 +73,7 @@ class OutgoingAnswers:
         self._taken_s = 0.0
         self._is_paused = False
         self._is_step_due = False
-        """Whether a step has ended before the queue was empty, so that the next turn of the loop sends more."""
+        """Whether a step has ended before the queue was empty, so that the next iteration of the loop sends more."""
         self._is_closing = False
         self._is_for_follower = False
 
@@ -134,7 +134,7 @@ class OutgoingAnswers:
         self._send_more()
 
     def _end_step(self) -> None:
-        """Send nothing more in this turn of the loop, and go on in the next."""
+        """Send nothing more in this iteration of the loop, and continue in the next."""
         if not self._is_step_due:
             self._is_step_due = True
             self._loop.call_soon(self._next_step)

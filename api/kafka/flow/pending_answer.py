@@ -1,4 +1,4 @@
-"""The place of an answer in its connection's queue, while it is not ready or waits behind an earlier answer."""
+"""The slot of an answer in its connection's queue, while it is not ready or waits behind an earlier answer."""
 
 import asyncio
 from typing import TYPE_CHECKING, Any

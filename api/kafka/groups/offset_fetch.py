@@ -165,7 +165,7 @@ def _group(
         return OffsetFetchResponseGroup(query.group_id, error_code=refusal)
     unstable = shard.offsets.unstable_partitions(query.group_id) if stable else ()
     wanted = list(_topic_queries(image, version, offsets, query.topics))
-    if any(_waits_for_cut(shard, image, offsets, topic) for topic in wanted):
+    if any(_waits_for_log_loss(shard, image, offsets, topic) for topic in wanted):
         return OffsetFetchResponseGroup(query.group_id, error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
     topics = [
         OffsetFetchResponseTopics(topic.name, topic.topic_id, _partitions(offsets, unstable, topic)) for topic in wanted
@@ -173,7 +173,7 @@ def _group(
     return OffsetFetchResponseGroup(query.group_id, topics)
 
 
-def _waits_for_cut(shard: GroupShard, image: Image, offsets: GroupOffsets, query: _TopicQuery) -> bool:
+def _waits_for_log_loss(shard: GroupShard, image: Image, offsets: GroupOffsets, query: _TopicQuery) -> bool:
     topic = image.topic(query.name)
     if topic is None or not topic.cut_epochs:
         return False

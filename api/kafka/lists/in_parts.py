@@ -73,7 +73,7 @@ class InParts(ListRule):
 
 
 class _Division:
-    """Cuts one request into parts, and remembers its entries if repeated entries are to be dropped."""
+    """Splits one request into parts, and remembers its entries if repeated entries are to be dropped."""
 
     def __init__(self, part_entries: int, *, drops_repeats: bool) -> None:
         self._part_entries = part_entries

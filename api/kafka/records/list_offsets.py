@@ -115,16 +115,16 @@ def _with_epoch(replica: Replica, offset: int) -> _FoundOffset:
     return _FoundOffset(offset, -1, NO_EPOCH if epoch is None else epoch)
 
 
-def _stored_end(replica: Replica, timestamp: int) -> _FoundOffset:
+def _uploaded_end(replica: Replica, timestamp: int) -> _FoundOffset:
     """Return the last offset in tiered storage for LATEST_TIERED_TIMESTAMP, or else the next offset to be uploaded.
 
     Return NOTHING if the store has no records of the partition.
     """
-    if not replica.log.config.remote_storage_enable or not (stored := replica.store.stored(replica.log)).has_records:
+    if not replica.log.config.remote_storage_enable or not (uploaded := replica.store.stored(replica.log)).has_records:
         return NOTHING
     if timestamp == LATEST_TIERED_TIMESTAMP:
-        return _FoundOffset(stored.end_offset - 1, -1, stored.last_leader_epoch)
-    return _with_epoch(replica, stored.end_offset)
+        return _FoundOffset(uploaded.end_offset - 1, -1, uploaded.last_leader_epoch)
+    return _with_epoch(replica, uploaded.end_offset)
 
 
 class _OffsetFinder:
@@ -166,7 +166,7 @@ class _OffsetFinder:
             case -4:  # EARLIEST_LOCAL_TIMESTAMP
                 return _with_epoch(replica, max(replica.earliest_offset, replica.log.log_start_offset))
             case -5 | -6:  # LATEST_TIERED_TIMESTAMP, EARLIEST_PENDING_UPLOAD_TIMESTAMP
-                return _stored_end(replica, timestamp)
+                return _uploaded_end(replica, timestamp)
         if self._is_consumer and replica.end_once_synced > replica.high_watermark:
             self.unsynced.append(replica)
         if timestamp == LATEST_TIMESTAMP:

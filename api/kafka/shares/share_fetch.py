@@ -221,7 +221,7 @@ class _ShareFetch:
         return self._request.max_records
 
     def on_work(self) -> int:
-        """Try again to acquire records, because a queue has some, is closed or is cut off (`permits.Waiter`)."""
+        """Try again to acquire records, because a queue has some, is closed or is isolated (`permits.Waiter`)."""
         if self._future.cancelled():
             self.give_back()
             return 0
