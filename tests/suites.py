@@ -76,8 +76,8 @@ def mark_unsampled_cases(items: list[Any]) -> None:
         sampled = cases[0].get_closest_marker("sampled")
         (count,) = sampled.args
         kept = {number * len(cases) // count for number in range(count)}
-        for place, case in enumerate(reversed(cases)):
-            if place not in kept:
+        for position, case in enumerate(reversed(cases)):
+            if position not in kept:
                 case.add_marker("long")
                 case.add_marker(sampled.kwargs.get("rest", "ci"))
 

@@ -295,7 +295,7 @@ def test_a_skipped_test_says_why():
     none_of(unexplained())
 
 
-# --- purity and patience ---------------------------------------------------------------------------------------------
+# --- purity and timeouts ---------------------------------------------------------------------------------------------
 
 
 def test_pure_packages_take_time_and_chance_as_arguments():

@@ -1,4 +1,4 @@
-"""A large answer is read and sent over several turns of the loop, for Kafka and HTTP clients."""
+"""A large answer is read and sent over several iterations of the loop, for Kafka and HTTP clients."""
 
 import asyncio
 from itertools import pairwise
@@ -48,8 +48,8 @@ class EagerTransport(asyncio.Transport):
         return 0
 
 
-async def growth_by_turn(size, is_done) -> list[int]:
-    """Return by how much `size()` has grown so far, and in each further turn until `is_done()`."""
+async def growth_by_iteration(size, is_done) -> list[int]:
+    """Return by how much `size()` has grown so far, and in each further iteration until `is_done()`."""
     sizes = [0, size()]
     while not is_done():
         assert len(sizes) < 1000
@@ -67,7 +67,7 @@ async def test_a_kafka_client_that_reads_fast_gets_its_answers_in_steps_and_in_o
     answers.write(buffers)
     answers.write([b"the next answer"])
     answers.close()
-    growth = await growth_by_turn(lambda: len(transport.taken), transport.is_closing)
+    growth = await growth_by_iteration(lambda: len(transport.taken), transport.is_closing)
     assert max(growth) <= (WRITE_BYTES_MAX if is_direct else STEP_BYTES)
     assert b"".join(buffers) + b"the next answer" == transport.taken
     assert 0 == account.held_bytes
@@ -87,7 +87,7 @@ async def test_an_http_client_that_reads_fast_gets_its_answer_in_steps():
             transport.write(self.body or b"")
 
     task = asyncio.ensure_future(sending.send(SimpleNamespace(transport=transport, method="GET"), Response(body=body)))
-    assert STEP_BYTES == max(await growth_by_turn(lambda: len(transport.taken), task.done))
+    assert STEP_BYTES == max(await growth_by_iteration(lambda: len(transport.taken), task.done))
     assert body == transport.taken
 
 
@@ -102,5 +102,5 @@ async def test_an_http_read_of_many_partitions_takes_steps_and_counts_its_bytes_
     positions = {index: Position(None, index, 0) for index in range(8)}
     limits, left = ReadLimits(8 * MIB, MAX_INT32, READ_COMMITTED), RecordsLeft(MAX_INT32)
     task = asyncio.ensure_future(read_available(context, positions, limits, left, lists_all=True))
-    assert 1 == max(await growth_by_turn(lambda: len(held), task.done))
+    assert 1 == max(await growth_by_iteration(lambda: len(held), task.done))
     assert ([index * MIB for index in range(8)], 0) == (held, context.in_flight.held_bytes)

@@ -71,7 +71,7 @@ def test_any_node_takes_any_request_although_only_a_private_authority_vouches_fo
     assert (200, ["paid"]) == (status, [each["value"]["data"] for each in fetched["records"]])
 
 
-def test_who_speaks_plain_http_to_an_https_port_learns_nothing(cluster: SecureCluster) -> None:
+def test_a_client_that_speaks_plain_http_to_an_https_port_learns_nothing(cluster: SecureCluster) -> None:
     node = cluster.nodes[0]
     before = node.log()
     with socket.create_connection(("127.0.0.1", node.port), timeout=10) as connection:
@@ -86,8 +86,8 @@ def test_a_client_that_never_begins_its_handshake_holds_a_connection_no_longer_t
     cluster: SecureCluster,
 ) -> None:
     address = ("127.0.0.1", cluster.nodes[0].port)
-    patience_s = 30 * HEADER_TIMEOUT_MS / 1000
-    with socket.create_connection(address, timeout=patience_s) as silent, contextlib.suppress(ConnectionResetError):
+    timeout_s = 30 * HEADER_TIMEOUT_MS / 1000
+    with socket.create_connection(address, timeout=timeout_s) as silent, contextlib.suppress(ConnectionResetError):
         assert b"" == silent.recv(1)
 
 

@@ -124,7 +124,7 @@ async def test_a_listing_goes_on_after_a_failure_and_has_each_key_once(bucket):
     assert keys == [key async for key in store_at(bucket.url).list("topics/")]
 
 
-async def test_patience_ends_is_reported_once_and_returns_with_a_success(bucket, monkeypatch):
+async def test_an_exhausted_retry_limit_is_reported_once_and_reset_by_a_success(bucket, monkeypatch):
     monkeypatch.setattr(s3_store, "REPORTED_AFTER_S", 0)
     monkeypatch.setattr(s3_store, "UNREACHABLE_S", 0)
     delays = []

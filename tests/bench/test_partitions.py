@@ -31,17 +31,17 @@ def test_a_single_run_that_moves_leaders_is_not_hidden_by_the_median():
 @pytest.mark.long
 @pytest.mark.skipif(missing_requirement() is not None, reason=f"needs {missing_requirement()}")
 def test_a_volume_delays_real_syncs_and_is_removed_after_an_interrupt(tmp_path: Path):
-    (place := tmp_path / "volume").mkdir()
-    with contextlib.suppress(KeyboardInterrupt), limited_volume(place, Limits(100, 100, 0)) as volume:
+    (mount_point := tmp_path / "volume").mkdir()
+    with contextlib.suppress(KeyboardInterrupt), limited_volume(mount_point, Limits(100, 100, 0)) as volume:
         began_s, before = time.monotonic(), volume.writes_count()
-        with (place / "file").open("wb", buffering=0) as file:
+        with (mount_point / "file").open("wb", buffering=0) as file:
             for _ in range(20):
                 file.write(b"x")
                 os.fdatasync(file.fileno())
         writes_count = volume.writes_count() - before
         assert 20 <= writes_count <= 100 * (time.monotonic() - began_s + BURST_S)
         raise KeyboardInterrupt
-    assert [place] == list(tmp_path.rglob("*"))
+    assert [mount_point] == list(tmp_path.rglob("*"))
     assert str(tmp_path) not in Path("/proc/mounts").read_text()
     assert not [
         file for file in Path("/sys/block").glob("loop*/loop/backing_file") if str(tmp_path) in file.read_text()

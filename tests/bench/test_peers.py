@@ -14,10 +14,10 @@ from scripts.bench.peers.pump import EqualFrames, Lines
 from scripts.bench.peers.rabbitmq import CONFIRM, DELIVER, PUBLISH_ERROR, Records
 
 
-def counted(count, data: bytes, cuts: list[int]) -> int:
-    """The sum over the pieces between the cuts."""
-    places = sorted({0, len(data), *(cut for cut in cuts if cut < len(data))})
-    return sum(count(data[one:other]) for one, other in pairwise(places))
+def counted(count, data: bytes, splits: list[int]) -> int:
+    """The sum over the pieces between the splits."""
+    positions = sorted({0, len(data), *(split for split in splits if split < len(data))})
+    return sum(count(data[one:other]) for one, other in pairwise(positions))
 
 
 def frame(key: int, content: bytes) -> bytes:
@@ -31,10 +31,10 @@ DELIVERED = frame(DELIVER, b"\0" + b"\x50\0" + (2).to_bytes(2, "big") + (7).to_b
 
 
 @given(st.lists(st.integers(1, 200), max_size=9))
-def test_answers_are_counted_once_wherever_the_stream_is_cut(cuts):
-    assert 5 == counted(EqualFrames(FIRST, (0, 1, 2, 3, 8, 9)), b"\0\0\0\6\0\2xy\0\0" * 5, cuts)
-    assert 4 == counted(Lines(2), b"$15\r\n1766434000000-0\r\n" * 4, cuts)
-    assert 20 == counted(Records(), (CONFIRMED + DELIVERED) * 2, cuts)
+def test_answers_are_counted_once_wherever_the_stream_is_split(splits):
+    assert 5 == counted(EqualFrames(FIRST, (0, 1, 2, 3, 8, 9)), b"\0\0\0\6\0\2xy\0\0" * 5, splits)
+    assert 4 == counted(Lines(2), b"$15\r\n1766434000000-0\r\n" * 4, splits)
+    assert 20 == counted(Records(), (CONFIRMED + DELIVERED) * 2, splits)
 
 
 @pytest.mark.parametrize(

@@ -58,8 +58,8 @@ def set_aside(directory: Path) -> list[bytes]:
     storage = PosixStorage()
     return [
         record.value
-        for place in places(storage, str(directory))
-        for log in list_logs(storage, place)
+        for aside_folder in places(storage, str(directory))
+        for log in list_logs(storage, aside_folder)
         for found in iterate_folder(storage, log.folder)
         for record in found.batch.records()
     ]

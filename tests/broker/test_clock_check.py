@@ -158,7 +158,7 @@ async def append_now(node, topic):
     return await node.replica(topic.topic_id, 0).append(batch, acks=-1, timeout_ms=30_000)
 
 
-async def test_cut_tails_and_parts_of_segments_on_a_full_disk_go_only_by_a_clock_that_is_right(tmp_path, monkeypatch):
+async def test_truncated_tails_and_parts_of_segments_on_a_full_disk_go_only_by_a_right_clock(tmp_path, monkeypatch):
     async with one_compared_node(tmp_path, monkeypatch) as cluster:
         topic = await cluster.create(retention_ms="86400000", segment_ms=str(2 * MONTH_MS))
         (node,) = cluster.running_nodes
@@ -178,7 +178,7 @@ async def test_cut_tails_and_parts_of_segments_on_a_full_disk_go_only_by_a_clock
         monkeypatch.undo()
 
 
-async def test_a_node_that_is_behind_dates_cut_tails_by_the_majority(tmp_path, monkeypatch):
+async def test_a_node_that_is_behind_dates_truncated_tails_by_the_majority(tmp_path, monkeypatch):
     async with one_compared_node(tmp_path, monkeypatch) as cluster:
         topic = await cluster.create()
         (node,) = cluster.running_nodes

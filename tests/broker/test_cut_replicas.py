@@ -8,9 +8,9 @@ import pytest
 from logstore.log.compaction_basis import extend_basis
 from logstore.log.compaction_state import Basis
 from metadata.requests import ElectLeadersRequest, PartitionName
-from tests.broker.cut_replicas import CLEANS_SOON, COMPACTED, elect_the_first, put
 from tests.broker.nodes import Three, set_aside, three_nodes
 from tests.broker.replication.brokers import brokers, state_of
+from tests.broker.truncated_replicas import CLEANS_SOON, COMPACTED, elect_the_first, put
 from tests.clusters import create
 from tests.logstore.cleaning_harness import as_map, read_keyed
 from tests.waiting import until
@@ -55,7 +55,7 @@ def to_node(node_id: int) -> dict:
 
 @pytest.mark.long
 @pytest.mark.parametrize("left_count", [0, 1])
-async def test_s25_a_log_whose_start_has_passed_the_cut_is_copied_again(tmp_path: Path, left_count: int) -> None:
+async def test_s25_a_log_truncated_below_its_start_is_copied_again(tmp_path: Path, left_count: int) -> None:
     """The new leader writes beyond the old log's end, so an empty log would fit without a truncation."""
     async with three_nodes(tmp_path, *CLEANS_SOON) as three:
         topic_id = await create(three.nodes[1], "t", replication_factor=3)
@@ -75,7 +75,7 @@ async def test_s25_a_log_whose_start_has_passed_the_cut_is_copied_again(tmp_path
 
 
 @pytest.mark.parametrize("basis_end_offset", [2, 3])
-async def test_s25_a_follower_copies_again_only_for_a_cut_below_its_basis(tmp_path: Path, basis_end_offset) -> None:
+async def test_s25_a_follower_recopies_only_if_truncated_below_its_basis(tmp_path: Path, basis_end_offset) -> None:
     async with brokers(tmp_path, 2) as (one, two):
         for broker, values in ((one, (b"a", b"b")), (two, (b"a", b"b", b"lost"))):
             replica = broker.lead(state_of((broker.broker_id,)), min_in_sync_replicas=1)

@@ -13,8 +13,8 @@ BROKERS = {broker_id: SimpleNamespace(broker_id=broker_id, in_service=True) for 
 
 
 def named_by_broker_1(leader_id, *, serves_readers=False, is_isolated=True, linked_ids=()):
-    """Return whom broker 1 names while its session lasts, just after its end, and then in each turn."""
-    times_ms = [0, SESSION_MS, *(SESSION_MS + CONTROLLER_UNREACHABLE_MS + turn * TURN_MS for turn in range(6))]
+    """Return whom broker 1 names while its session lasts, just after its end, and then in each period."""
+    times_ms = [0, SESSION_MS, *(SESSION_MS + CONTROLLER_UNREACHABLE_MS + period * TURN_MS for period in range(6))]
     state = SimpleNamespace(leader=leader_id, replicas=(1, 3, 2), in_sync_replicas=(1, 2, 3))
     topic = SimpleNamespace(topic_id=None, partitions=[state])
     image = SimpleNamespace(brokers=BROKERS, leader_of=lambda *_: BROKERS[leader_id])
@@ -31,11 +31,11 @@ def named_by_broker_1(leader_id, *, serves_readers=False, is_isolated=True, link
     return named
 
 
-async def test_a_cut_off_leader_names_its_likely_successor_first_and_then_itself_in_every_second_turn():
+async def test_an_isolated_leader_names_its_likely_successor_first_and_then_itself_in_every_second_period():
     assert [1, 3, 3, 1, 2, 1, 3, 1] == named_by_broker_1(1, serves_readers=True)
 
 
-async def test_a_cut_off_coordinator_never_names_itself():
+async def test_an_isolated_coordinator_never_names_itself():
     assert [1, 3, 3, 2, 3, 2, 3, 2] == named_by_broker_1(1)
 
 

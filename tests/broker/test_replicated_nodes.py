@@ -88,7 +88,7 @@ async def test_a_lower_min_insync_replicas_takes_effect_at_once(tmp_path: Path) 
 @pytest.mark.long
 @pytest.mark.ci
 async def test_s2_unsynced_records_are_synced_when_flush_messages_becomes_1(tmp_path: Path) -> None:
-    """From then on a power cut loses no acknowledged record, not even one from before the change."""
+    """From then on a power failure loses no acknowledged record, not even one from before the change."""
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, flush_messages="1000")
         await three.send(topic_id, b"a")
@@ -142,19 +142,19 @@ async def test_s5_an_old_leader_truncates_records_that_no_other_replica_has(tmp_
     async with three_nodes(tmp_path, FOLLOWS_FOR_LONG) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         await three.send(topic_id, b"a")
-        cut_off = three.state(topic_id).leader
-        leader = await three.replica(cut_off, topic_id)
+        isolated = three.state(topic_id).leader
+        leader = await three.replica(isolated, topic_id)
         for broker_id, node in three.nodes.items():
-            if broker_id != cut_off:
+            if broker_id != isolated:
                 node._fetchers.unfollow(leader.key)
         for n in range(5):
             await leader.append(one(b"only here %d" % n), acks=ACKS_LEADER, timeout_ms=0)
         await until(lambda: leader.log.durable_end_offset == 6)
-        await three.stop(cut_off)
+        await three.stop(isolated)
         assert 1 == await three.send(topic_id, b"b")
-        await three.start(cut_off)
+        await three.start(isolated)
         await three.all_in_sync(topic_id)
-        await until(lambda: [b"a", b"b"] == values_of(three.nodes[cut_off].replica(topic_id, 0)))
+        await until(lambda: [b"a", b"b"] == values_of(three.nodes[isolated].replica(topic_id, 0)))
 
 
 @pytest.mark.long
@@ -268,14 +268,14 @@ async def test_s3_a_replica_on_a_failed_disk_does_not_rejoin_the_in_sync_replica
         await until(lambda: failed not in three.state(topic_id).in_sync_replicas)
         looks = 0
 
-        def look() -> bool:
+        def poll() -> bool:
             nonlocal looks
             looks += 1
             assert leader.wanted_in_sync_change() is None
             assert failed not in three.state(topic_id).in_sync_replicas
             return looks == 50
 
-        await until(look)
+        await until(poll)
 
 
 @pytest.mark.long

@@ -17,32 +17,32 @@ PIECE_S = steps.STEP_S / 25
 
 
 class Work:
-    """A clock that only work advances, with the longest turn of the loop by that clock."""
+    """A clock that only work advances, with the longest iteration of the loop by that clock."""
 
     def __init__(self):
-        self.now_s = self.longest_turn_s = 0.0
+        self.now_s = self.longest_iteration_s = 0.0
 
     def do(self, seconds=PIECE_S):
         self.now_s += seconds
 
     def run(self, work):
-        async def watch_turns():
+        async def watch_iterations():
             task = asyncio.ensure_future(work)
             while not task.done():
                 began_s = self.now_s
                 await asyncio.sleep(0)
-                self.longest_turn_s = max(self.longest_turn_s, self.now_s - began_s)
+                self.longest_iteration_s = max(self.longest_iteration_s, self.now_s - began_s)
             return task.result()
 
         with asyncio.Runner(loop_factory=NodeLoop) as runner:
-            return runner.run(watch_turns())
+            return runner.run(watch_iterations())
 
     async def pauses(self, work):
         """Await the work, and return whether the loop ran meanwhile."""
-        turns = []
-        asyncio.get_running_loop().call_soon(turns.append, 1)
+        iterations = []
+        asyncio.get_running_loop().call_soon(iterations.append, 1)
         await work
-        return bool(turns)
+        return bool(iterations)
 
 
 class Question(BrokerCall[int], frozen=True):
@@ -65,7 +65,7 @@ def test_many_short_lists_pause_as_one_long_list_does(work):
             await steps.collect(work.do() for _ in range(2))
 
     work.run(collect_many())
-    assert steps.STEP_S <= work.longest_turn_s <= steps.STEP_S + 2 * PIECE_S
+    assert steps.STEP_S <= work.longest_iteration_s <= steps.STEP_S + 2 * PIECE_S
 
 
 @pytest.mark.parametrize("error", [None, RefusedError, OutcomeUnknownError])
@@ -88,7 +88,7 @@ def test_a_series_of_calls_to_the_own_broker_pauses(work, error):
     handlers = CallHandlers()
     handlers.serve(Question, answer)
     assert list(range(500)) == work.run(ask_many())
-    assert work.longest_turn_s <= steps.STEP_S + 2 * PIECE_S
+    assert work.longest_iteration_s <= steps.STEP_S + 2 * PIECE_S
 
 
 def test_a_call_to_the_own_broker_begins_before_any_pause(work):
@@ -111,7 +111,7 @@ def test_a_call_to_the_own_broker_begins_before_any_pause(work):
     assert ["handled", "other work", "returned"] == events
 
 
-def test_a_short_list_does_not_pause_for_the_work_of_other_tasks_or_earlier_turns(work):
+def test_a_short_list_does_not_pause_for_the_work_of_other_tasks_or_earlier_iterations(work):
     async def busy():
         steps.Pace()
         work.do(100 * steps.STEP_S)
@@ -128,7 +128,7 @@ def test_a_short_list_does_not_pause_for_the_work_of_other_tasks_or_earlier_turn
     assert (False, False) == work.run(both())
 
 
-def test_many_busy_tasks_share_a_turn_and_all_make_progress(work):
+def test_many_busy_tasks_share_an_iteration_and_all_make_progress(work):
     done = [0] * 100
 
     async def busy(index):
@@ -139,7 +139,7 @@ def test_many_busy_tasks_share_a_turn_and_all_make_progress(work):
             await pace.pause_if_due()
 
     work.run(steps.gather(map(busy, range(100))))
-    assert work.longest_turn_s < 0.1
+    assert work.longest_iteration_s < 0.1
     assert min(done) >= 10
 
 

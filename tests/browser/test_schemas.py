@@ -34,8 +34,8 @@ def register(cluster, subject, schema, **more):
     return ask(cluster, "POST", f"/subjects/{quote(subject, safe='')}/versions", {"schema": schema, **more})["id"]
 
 
-def button(place, name):
-    return place.get_by_role("button", name=name, exact=True)
+def button(container, name):
+    return container.get_by_role("button", name=name, exact=True)
 
 
 async def test_one_checks_a_version_registers_it_and_sees_what_changed(tab, cluster):

@@ -17,7 +17,7 @@ class FakeReplication:
         self.cluster_id = "5L6g3nShT-eMCtK--X86sw"
         self.brokers: dict[int, dict[str, Any]] = {}
         self.placement: dict[tuple[str, int], dict[str, Any]] = {}
-        self.looks_per_move = 2
+        self.polls_per_move = 2
         """The number of requests that see a reassignment in progress."""
         self.throttle: int | None = None
         self.throttles: list[int | None] = []
@@ -75,7 +75,7 @@ class FakeReplication:
             "followers": [],
             "metadata": {"self": "http://..."},
             "replicas": {"related": "http://..."},
-        } | {name: value for name, value in placed.items() if name != "looks_left"}
+        } | {name: value for name, value in placed.items() if name != "polls_left"}
         expected = [r for r in row["replica_ids"] if r not in row["adding_replica_ids"]]
         row["is_under_replicated"] = not {*expected} <= {*row["in_sync_replica_ids"]}
         row["is_under_min_isr"] = len(row["in_sync_replica_ids"]) < row["min_in_sync_replicas"]
@@ -109,7 +109,7 @@ class FakeReplication:
             case ("POST", _) if path.endswith("/replicas:compare"):
                 return 200, self.comparisons.pop(0)
             case ("GET", "/topics/-/partitions/-/reassignment"):
-                return 200, {"data": self._look()}
+                return 200, {"data": self._poll()}
             case (_, "/replication-throttle"):
                 if method == "PUT":
                     self.throttle = document["bytes_per_s"]
@@ -181,22 +181,22 @@ class FakeReplication:
             "adding_replica_ids": [r for r in target if r not in original],
             "removing_replica_ids": [r for r in original if r not in target],
             "replica_ids": [*target, *(r for r in original if r not in target)],
-            "looks_left": self.looks_per_move,
+            "polls_left": self.polls_per_move,
         }
 
-    def _look(self) -> list[dict[str, Any]]:
+    def _poll(self) -> list[dict[str, Any]]:
         """Advance all reassignments by one step."""
         moving = []
         for (topic, index), placed in self.placement.items():
             if not placed.get("adding_replica_ids") and not placed.get("removing_replica_ids"):
                 continue
-            placed["looks_left"] -= 1
-            if placed["looks_left"] < 0:
+            placed["polls_left"] -= 1
+            if placed["polls_left"] < 0:
                 target = [r for r in placed["replica_ids"] if r not in placed["removing_replica_ids"]]
                 placed |= {"replica_ids": target, "in_sync_replica_ids": target}
                 placed |= {"adding_replica_ids": [], "removing_replica_ids": []}
             else:
-                moving.append(self.partition(topic, index) | {"remaining_offsets": 100 * placed["looks_left"]})
+                moving.append(self.partition(topic, index) | {"remaining_offsets": 100 * placed["polls_left"]})
         return moving
 
     def _elect(self, document: Any) -> Answer:

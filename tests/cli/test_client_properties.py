@@ -13,7 +13,7 @@ LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required userna
 SASL = f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={LOGIN}\n"
 
 
-def test_it_reads_what_client_config_writes(tmp_path):
+def test_command_config_reads_what_client_config_writes(tmp_path):
     at = Connection(
         bootstrap_servers="a:1", security_protocol="SASL_SSL", mechanism="SCRAM-SHA-512", user="al ice",
         password='a"b\\c é € 😀', authority="-----BEGIN\nMII=\nEND-----",
@@ -25,7 +25,7 @@ def test_it_reads_what_client_config_writes(tmp_path):
     assert "😀" not in repr(found)
 
 
-def test_it_reads_the_file_for_librdkafka_which_has_no_escapes(tmp_path):
+def test_command_config_reads_the_file_for_librdkafka_which_has_no_escapes(tmp_path):
     at = Connection(
         bootstrap_servers="a:1", security_protocol="SASL_SSL", mechanism="SCRAM-SHA-512", user="DOMAIN\\tom",
         password='a"=\\n é\\', authority_file="/ca.pem",

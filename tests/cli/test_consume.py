@@ -95,12 +95,12 @@ def test_num_waits_for_records_and_then_ends(kraft, cluster):
 
 def test_without_options_new_records_are_printed(kraft, cluster):
     fill(cluster)
-    looks = []
+    polls = []
 
     def once_it_waits(_, target):
         if "records:consume" in target:
-            looks.append(target)
-            if len(looks) == 2:
+            polls.append(target)
+            if len(polls) == 2:
                 cluster.add_record("a", 1, "new")
 
     cluster.rules.append(once_it_waits)
@@ -238,17 +238,17 @@ def test_the_consumer_waits_for_a_new_leader_that_lags_and_prints_no_record_twic
     cluster.add_topic("a", 1)
     for i in range(3):
         cluster.add_record("a", 0, f"v{i}")
-    looks = []
+    polls = []
 
     def behind_for_a_while(_, target):
         if "records:consume" not in target and "/offset" not in target:
             return None
-        looks.append(target)
+        polls.append(target)
         if "/offset" in target:
             return 200, {"earliest_offset": 0, "latest_offset": 1}
-        if 2 < len(looks) < 9:
+        if 2 < len(polls) < 9:
             return 416, {"error_code": 41601, "message": "offset 3 is out of range"}
-        if len(looks) == 9:
+        if len(polls) == 9:
             cluster.add_record("a", 0, "v3")
         return None
 
@@ -263,12 +263,12 @@ def test_records_lost_in_an_unclean_election_are_reported_and_skipped(kraft, clu
     cluster.add_topic("a", 1)
     for i in range(3):
         cluster.add_record("a", 0, f"v{i}")
-    cut = []
+    interrupted = []
 
     def give_up(method, target):
         if "records:consume" in target:
-            cut.append(target)
-            if len(cut) == 2:
+            interrupted.append(target)
+            if len(interrupted) == 2:
                 del cluster.topics["a"][0][1:]
                 cluster.add_record("a", 0, "other")
         return

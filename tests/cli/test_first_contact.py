@@ -70,7 +70,7 @@ def test_the_help_has_one_line_for_each_command_before_the_options(kraft, monkey
 def test_the_help_imports_no_command():
     program = "import sys; from cli.main import run; run(['help']); print(*sys.modules, file=sys.stderr)"
     imported = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stderr
-    assert set() == {place.partition(":")[0] for place, _ in COMMANDS.values()} & {*imported.split()}
+    assert set() == {location.partition(":")[0] for location, _ in COMMANDS.values()} & {*imported.split()}
 
 
 def test_the_doctor_mentions_an_uncompiled_installation_as_no_problem(away, cluster, capfd):

@@ -1,4 +1,4 @@
-"""`kraft log` shows the records that a power cut has left in the redo log, however their place is named (S26)."""
+"""`kraft log` shows the records that a power failure left in the redo log, however their location is named (S26)."""
 
 import os
 from pathlib import Path
@@ -12,7 +12,7 @@ from tests.logstore.redo.rings import owner_with_ring, tick
 
 @pytest.fixture
 def segment(kraft):
-    """The only segment of a directory, which has lost its second record in a power cut."""
+    """The only segment of a directory, which has lost its second record in a power failure."""
     owner = owner_with_ring(PosixStorage(), "data", reserved_bytes=0).open()
     log, path = owner.log(), Path("data/redo-log")
     append(log, [b"synced"])

@@ -1,4 +1,4 @@
-"""`kraft log` lists, reads and exports what is set aside and the cut tails (S21)."""
+"""`kraft log` lists, reads and exports what is set aside and the truncated tails (S21)."""
 
 import json
 import shutil
@@ -14,7 +14,7 @@ from wire.markers import Marker, build_marker
 from wire.record_batch import build_batch, stamp
 
 TOPIC_ID = UUID(int=7)
-CUT, LATER_CUT, TAIL = "set-aside/20260131T0800Z-cut", "set-aside/20260131T0900Z-cut", "cut-tails/20260131T0800Z"
+ASIDE, LATER_ASIDE, TAIL = "set-aside/20260131T0800Z-cut", "set-aside/20260131T0900Z-cut", "cut-tails/20260131T0800Z"
 
 
 def plain(value: str) -> bytearray:
@@ -30,9 +30,9 @@ def marker(producer_id: int, *, commits: bool) -> bytearray:
     return bytearray(build_marker(Marker(producer_id, 0, commits, 0), timestamp_ms=1000))
 
 
-def put(place: str, first_offset: int, *batches: bytearray, topic: str = "pay", node: str = "one") -> Path:
+def put(parent: str, first_offset: int, *batches: bytearray, topic: str = "pay", node: str = "one") -> Path:
     """Write a segment whose batches follow each other at one offset each."""
-    folder = Path(node, place, folder_name(TOPIC_ID, topic, 0))
+    folder = Path(node, parent, folder_name(TOPIC_ID, topic, 0))
     folder.mkdir(parents=True, exist_ok=True)
     for offset, batch in enumerate(batches, first_offset):
         stamp(batch, 0, base_offset=offset, leader_epoch=1)
@@ -54,8 +54,8 @@ def values(ended):
 
 def test_every_folder_is_listed_with_its_state(kraft, log):
     put(".", 0, plain("a"))
-    put(CUT, 1, plain("b"))
-    put(CUT, 9, plain("after a hole that compaction left"))
+    put(ASIDE, 1, plain("b"))
+    put(ASIDE, 9, plain("after a hole that compaction left"))
     put(TAIL, 1, plain("c"))
     put("set-aside/20260131T0800Z-unknown", 0, plain("d"), topic="late")
     expected = [("late", "set-aside"), ("pay", "live"), ("pay", "set-aside"), ("pay", "cut-tail")]
@@ -64,15 +64,15 @@ def test_every_folder_is_listed_with_its_state(kraft, log):
         assert (0, expected) == (ended.code, [(row["topic_name"], row["state"]) for row in json.loads(ended.out)])
         states = [line.split()[-2] for line in log(command).out.splitlines()[1:]]
         assert ["set-aside", "ok", "set-aside", "cut-tail"] == states
-    for folder, found in ((f"one/{CUT}", 1), ("one/set-aside", 2)):
+    for folder, found in ((f"one/{ASIDE}", 1), ("one/set-aside", 2)):
         rows = json.loads(kraft("log", "dirs", "--log-dir", folder, "--format", "json").out)
         assert ["set-aside"] * found == [row["state"] for row in rows]
 
 
 def test_a_dump_keeps_the_states_apart(log):
     put(".", 0, plain("served"))
-    put(CUT, 1, plain("aside"))
-    put(CUT, 0, plain("late"), topic="late")
+    put(ASIDE, 1, plain("aside"))
+    put(ASIDE, 0, plain("late"), topic="late")
     ended = log("dump", "pay", "--records")
     assert (True, False) == ("payload: served" in ended.out, "aside" in ended.out)
     assert "--set-aside reads them" in ended.err
@@ -88,17 +88,17 @@ def test_a_dump_keeps_the_states_apart(log):
 
 def test_exported_records_are_those_that_produce_writes(log):
     records = [(b"\xff", b"\0\xfe\n", (("h", b"\x80"), ("h", None)), 5), (b"gone", None, (), 7), (None, b"", (), 6)]
-    segment = put(CUT, 40, build_batch(records, compression=Compression.GZIP))
+    segment = put(ASIDE, 40, build_batch(records, compression=Compression.GZIP))
     for target in (("pay", "--set-aside"), (str(segment.parent),)):
         lines = [DocumentFormat().parse(1, line.encode()) for line in log("export", *target).out.splitlines()]
         assert records == [(line.key, line.value, line.headers, line.timestamp_ms) for line in lines]
     assert [None, ""] == values(log("export", "pay", "--set-aside", "-o", "41"))
-    assert 3 == log("export", f"one/{CUT}").code
+    assert 3 == log("export", f"one/{ASIDE}").code
 
 
 def test_only_committed_records_are_exported(log):
     put(
-        CUT, 10, marker(1, commits=False), transactional(1, "committed"), transactional(2, "aborted"), plain("plain"),
+        ASIDE, 10, marker(1, commits=False), transactional(1, "committed"), transactional(2, "aborted"), plain("plain"),
         marker(2, commits=False), marker(1, commits=True), transactional(2, "committed later"),
         marker(2, commits=True), transactional(1, "open"),
     )  # fmt: skip
@@ -110,19 +110,19 @@ def test_only_committed_records_are_exported(log):
 
 
 def test_a_record_of_several_replicas_is_exported_once_by_the_one_that_knows_its_outcome(log):
-    put(CUT, 4, plain("a"), plain("b"), transactional(1, "committed"), transactional(2, "aborted"))
+    put(ASIDE, 4, plain("a"), plain("b"), transactional(1, "committed"), transactional(2, "aborted"))
     ends = marker(1, commits=True), marker(2, commits=False), plain("c")
-    put(CUT, 5, plain("b"), transactional(1, "committed"), transactional(2, "aborted"), *ends, node="two")
-    put(LATER_CUT, 5, plain("another history"))
+    put(ASIDE, 5, plain("b"), transactional(1, "committed"), transactional(2, "aborted"), *ends, node="two")
+    put(LATER_ASIDE, 5, plain("another history"))
     ended = log("export", "pay", "--set-aside", "--open-transactions")
     assert ["a", "b", "committed", "c", "another history"] == values(ended)
-    shutil.rmtree(f"one/{LATER_CUT}")
+    shutil.rmtree(f"one/{LATER_ASIDE}")
     assert "" == log("export", "pay", "--set-aside").err
 
 
 def test_damage_is_skipped_and_reported_and_hides_no_abort(log):
     batches = transactional(1, "aborted"), marker(1, commits=False), transactional(1, "good"), marker(1, commits=True)
-    segment = put(CUT, 0, *batches)
+    segment = put(ASIDE, 0, *batches)
     content = bytearray(segment.read_bytes())
     content[len(batches[0]) + len(batches[1]) - 2] ^= 1
     segment.write_bytes(content)

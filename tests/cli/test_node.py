@@ -27,7 +27,7 @@ def local(away):
     return node
 
 
-def test_it_becomes_the_node_with_the_given_options(kraft, executed, away):
+def test_kraft_node_becomes_the_node_with_the_given_options(kraft, executed, away):
     (away / "node.toml").touch()
     given = ("-c", "node.toml", "--set", "num.partitions=3", "--format", "--insecure-listeners")
     assert 0 == kraft("node", *given).code

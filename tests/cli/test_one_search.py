@@ -40,7 +40,7 @@ def write(cluster, away, monkeypatch):
         ("", "utf-8", {}, None),
     ],
 )
-def test_both_log_in_alike(kraft, cluster, write, monkeypatch, text, encoding, environment, expected):
+def test_command_and_client_log_in_alike(kraft, cluster, write, monkeypatch, text, encoding, environment, expected):
     write(text, encoding)
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
@@ -71,7 +71,7 @@ def test_a_workers_function_gets_the_path_and_the_token_file(away, monkeypatch):
     assert "Bearer secret" == run(settings.authorization(None))
 
 
-def test_neither_becomes_anonymous_for_lack_of_a_password(kraft, write):
+def test_neither_the_command_nor_the_python_client_becomes_anonymous_for_lack_of_a_password(kraft, write):
     write("sasl.username=alice")
     with pytest.raises(ValueError) as refused:
         Client()

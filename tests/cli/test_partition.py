@@ -123,7 +123,7 @@ def test_a_throttle_is_removed_after_its_move(kraft, replication):
 
 
 def test_a_move_continues_without_the_command(kraft, replication):
-    replication.looks_per_move = 10_000
+    replication.polls_per_move = 10_000
     replication.place("a", (1,))
     ended = kraft("partition", "move", "a", "--to", "2", "--no-wait")
     assert (0, "Moving 1 partition: kraft partition list --reassigning\n") == (ended.code, ended.out)
@@ -135,7 +135,7 @@ def test_a_move_continues_without_the_command(kraft, replication):
 
 
 def test_a_move_is_cancelled(kraft, replication, monkeypatch):
-    replication.looks_per_move = 10_000
+    replication.polls_per_move = 10_000
     replication.place("a", (1,), (2,))
     kraft("partition", "move", "a", "--to", "3", "--no-wait")
     assert "Cancelled the reassignment of 1 partition.\n" == kraft("partition", "move", "a:0", "--cancel").out
@@ -145,7 +145,7 @@ def test_a_move_is_cancelled(kraft, replication, monkeypatch):
 
 
 def test_a_move_that_goes_on_or_has_finished_is_not_reported_as_cancelled(kraft, replication, monkeypatch):
-    replication.looks_per_move = 10_000
+    replication.polls_per_move = 10_000
     replication.place("a", (1,), (1,), (1,))
     kraft("partition", "move", "a", "--to", "3", "--no-wait")
     failures = [

@@ -240,7 +240,7 @@ def test_a_record_of_a_pipe_does_not_wait_for_the_next_one(kind, content):
 
 
 @pytest.mark.parametrize(
-    ("kind", "broken", "whole", "place"),
+    ("kind", "broken", "whole", "position"),
     [
         ("csv", b"n,m\n1,x\n2,x\n3\n4,x", b"n,m\n1,x\n2,x\n3,x\n4,x", "line 4 (--resume-at 4)"),
         (
@@ -251,12 +251,12 @@ def test_a_record_of_a_pipe_does_not_wait_for_the_next_one(kind, content):
         ),
     ],
 )
-def test_a_refusal_says_what_was_written_and_how_to_go_on(kraft, cluster, kind, broken, whole, place):
+def test_a_refusal_says_what_was_written_and_how_to_go_on(kraft, cluster, kind, broken, whole, position):
     cluster.add_topic("a", 1)
     command = ("produce", "a", "--input", kind, "--key-field", "n")
     ended = kraft(*command, stdin=broken)
-    assert (1, True) == (ended.code, f"2 records acknowledged; resume at {place}" in ended.err), ended
-    assert 0 == kraft(*command, "--resume-at", place[-2], stdin=whole).code
+    assert (1, True) == (ended.code, f"2 records acknowledged; resume at {position}" in ended.err), ended
+    assert 0 == kraft(*command, "--resume-at", position[-2], stdin=whole).code
     assert ["1", "2", "3", "4"] == [record["key"]["data"] for record in cluster.topics["a"][0]]
 
 

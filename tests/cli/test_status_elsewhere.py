@@ -110,7 +110,7 @@ def test_the_named_cluster_is_shown_and_not_the_one_in_the_folder(away, monkeypa
     assert (True, False, False) == (f"can't connect to {address}" in said, "kraft up" in said, "kraft-data" in said)
 
 
-def test_the_next_address_is_asked_if_the_first_is_cut_off(kraft, cluster, replication):
+def test_the_next_address_is_asked_if_the_first_is_isolated(kraft, cluster, replication):
     with FakeCluster() as first:
         first.replication.unready = ["the quorum has no leader"]
         ended = kraft("status", "-b", f"{first.address},{cluster.address}", "--format", "json")

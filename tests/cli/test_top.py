@@ -145,7 +145,7 @@ def test_a_queue_shows_its_rates_in_80_columns_unless_it_has_lost_jobs():
     assert ("0", "-") == (of_older_node["EXPIRED"], of_older_node["FINISHED/S"])
 
 
-def test_text_is_cut_by_the_columns_that_it_takes():
+def test_text_is_shortened_by_the_columns_that_it_takes():
     assert ["ab..", "ab  ", "日..", "e\u0301   "] == [fit(text, 4) for text in ("abcde", "ab", "日本語", "e\u0301")]
     assert ["\x1b[31mab\x1b[0m", "日\x1b[0m"] == [clip("\x1b[31mabcd\x1b[0m", 2), clip("日本\x1b[0m", 3)]
     assert r"\udcff\t" == printable("\udcff\t")

@@ -47,11 +47,11 @@ class Owner:
         return job
 
     def _defer(self, start: Callable[[], None]) -> None:
-        """Run with what is posted, or by `end_turn`."""
+        """Run with what is posted, or by `end_iteration`."""
         self.deferred.append(start)
-        self.posted.append(self.end_turn)
+        self.posted.append(self.end_iteration)
 
-    def end_turn(self) -> None:
+    def end_iteration(self) -> None:
         """The owner's thread has done what it was at."""
         while self.deferred:
             self.deferred.popleft()()

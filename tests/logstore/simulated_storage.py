@@ -4,10 +4,10 @@ Each file has a durable image, an ordered list of pending writes and the bytes t
 durable names and an ordered list of pending renames. `crash` keeps a prefix of each list, tears the next write (cut
 short or filled with zeros), and closes all handles and locks. Faults: `fail` makes a call fail, `shorten` makes a write
 short, `capacity_bytes` limits the disk (a short write first, then ENOSPC, as in tmpfs).
-A prefix is not all that a power cut may keep. It loses any pages of a direct write that has not returned, and any
+A prefix is not all that a power failure may keep. It loses any pages of a direct write that has not returned, and any
 unsynced pages of a segment that a written frame of the redo log has covered.
 After a failed fsync the pending writes are clean but not durable (fsyncgate): the next fsync succeeds, and readers see
-them, even in the next process, until `drop_clean_pages` or a power cut.
+them, even in the next process, until `drop_clean_pages` or a power failure.
 """
 
 import contextlib
@@ -35,7 +35,7 @@ class SimulatedFile:
         self.hole_bytes = 0
         self.unreadable_position = -1
         self.covered_bytes = 0
-        """Below this position, a power cut may lose any page of the pending writes."""
+        """Below this position, a power failure may lose any page of the pending writes."""
 
     def apply(self, change: tuple[int, bytes] | int, image: bytearray) -> None:
         if isinstance(change, int):
@@ -285,7 +285,7 @@ class SimulatedStorage:
         return written
 
     def _end_direct_write(self, file: SimulatedFile, path: str, position: int) -> None:
-        """Make a direct write durable. A fault or a power cut in between leaves any of its pages on the disk."""
+        """Make a direct write durable. A fault or a power failure in between leaves any of its pages on the disk."""
         file.covered_bytes = len(file.live)
         self._enter("fdatasync", path)
         file.flush(file.changes)

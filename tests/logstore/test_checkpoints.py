@@ -36,7 +36,7 @@ def test_no_flipped_bit_and_no_missing_end_goes_unnoticed():
 @pytest.mark.long
 @pytest.mark.ci
 @pytest.mark.parametrize("name", ["recovery-point", "log-start", "replication"])
-def test_s18_a_bit_flipped_in_a_checkpoint_cuts_and_hides_nothing(name):
+def test_s18_a_bit_flipped_in_a_checkpoint_truncates_and_hides_nothing(name):
     path = f"data/{name}-offset-checkpoint"
     size_bytes = len(a_log(12, checkpointed=12)[0].file(path).live)
     for position in range(size_bytes * 8):

@@ -43,7 +43,7 @@ def test_only_the_last_value_of_each_key_stays_and_at_its_offset(owner):
 
 
 @pytest.mark.parametrize("compression", Compression)
-def test_a_batch_that_loses_records_keeps_its_codec_and_its_place(owner, compression):
+def test_a_batch_that_loses_records_keeps_its_codec_and_its_position(owner, compression):
     log = owner.log(config=COMPACT)
     append_keyed(log, [(b"a", b"1" * 90), (b"b", b"2" * 90), (b"c", b"3" * 90)], compression=compression)
     append_keyed(log, [(b"b", b"4")])

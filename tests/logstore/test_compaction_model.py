@@ -122,7 +122,7 @@ class CompactedLogAgainstList(RuleBasedStateMachine):
                 return
             try:
                 done = self.cleaning.step()
-            except DamagedSegmentError as damaged:  # its end was cut meanwhile
+            except DamagedSegmentError as damaged:  # it was truncated meanwhile
                 self.is_damaged = note_damage_found(self.log, self.cleaning.plan, damaged)
                 self.cleaning = None
                 return
@@ -227,7 +227,7 @@ def test_a_truncation_may_delete_a_segment_that_a_cleaning_has_yet_to_read():
     model.append_many(0, is_idempotent=False)
     model.log.truncate_to(model.cleaning.plan.files[-1].base_offset - 1)
     model.lost_end()
-    # The cleaning would otherwise stop at the end of the segment before, which the truncation has cut.
+    # The cleaning would otherwise stop at the end of the segment before, which the truncation has shortened.
     model.append([(0, False)], is_idempotent=False, compression=Compression.NONE)
     model.clean_all()
     assert model.cleaning is None

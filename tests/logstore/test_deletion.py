@@ -140,9 +140,9 @@ def test_a_tiered_log_reads_the_ages_of_few_segments_in_one_check(monkeypatch):
 
 
 def crashes(prepare, change):
-    """Yield the reopened log after a kill and after a power cut at each step of `change`, and whether it returned."""
+    """Yield the reopened log after a kill and a power failure at each step of `change`, and whether it returned."""
     for left in count():
-        for is_power_cut in False, True:
+        for is_power_failure in False, True:
             storage, owner, log = prepare()
             storage.changes_left, has_returned, is_over = left, False, False
             try:
@@ -153,7 +153,7 @@ def crashes(prepare, change):
             except PowerFailureError:
                 pass
             storage.changes_left = -1
-            storage.crash(Random(left)) if is_power_cut else storage.kill()
+            storage.crash(Random(left)) if is_power_failure else storage.kill()
             yield storage, Owner(storage).open(CONFIG).log(0, CONFIG), has_returned
         if is_over:
             assert left > 30

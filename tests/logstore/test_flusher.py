@@ -41,7 +41,7 @@ def test_while_there_are_several_appends_for_each_sync_the_next_one_waits_for_th
     for synced in (2, 3, 4):  # the first time, the first append is alone
         for _ in range(16):
             append(log, [b"x"])
-        owner.end_turn()
+        owner.end_iteration()
         owner.settle()
         assert synced == log_syncs(storage)
     append(log, [b"x"])
@@ -50,7 +50,7 @@ def test_while_there_are_several_appends_for_each_sync_the_next_one_waits_for_th
     assert 1 == len(owner.jobs), "a lone append is synced at once again"
 
 
-def test_a_drain_starts_syncs_that_wait_for_the_end_of_the_turn():
+def test_a_drain_starts_syncs_that_wait_for_the_end_of_the_iteration():
     _, owner = an_owner()
     log = owner.log()
     for _ in range(2):
@@ -117,7 +117,7 @@ def test_a_late_result_makes_only_the_synced_offsets_durable():
     assert 1 == log.durable_end_offset
 
 
-def test_a_cut_while_a_sync_runs_leaves_nothing_durable_that_was_written_after_it():
+def test_a_truncation_while_a_sync_runs_leaves_nothing_durable_that_was_written_after_it():
     """The sync covered other bytes at the same offsets."""
     _, owner = an_owner()
     log = owner.log()

@@ -63,7 +63,7 @@ def test_every_batch_is_listed_from_an_offset_on():
     assert {1, 2} == {one.batch.partition_leader_epoch for one in found}
 
 
-def test_a_flipped_bit_is_found_with_its_place_and_the_rest_is_listed():
+def test_a_flipped_bit_is_found_with_its_position_and_the_rest_is_listed():
     storage, log = a_directory()
     path = segment_paths(storage, log.folder)[1]
     batches = list(iterate_segment(storage, path))

@@ -59,14 +59,14 @@ def test_every_offset_was_written_in_the_epoch_that_was_in_force(offset, epoch):
     assert epoch == epochs((2, 5), (5, 10)).epoch_for(offset)
 
 
-def test_cutting_the_end_forgets_what_began_there():
+def test_truncating_the_end_forgets_what_began_there():
     history = epochs((2, 5), (5, 10), (8, 20))
     history.truncate_from_end(10)
     assert [(2, 5)] == history._entries
     assert history.is_dirty
 
 
-def test_cutting_the_start_keeps_the_epoch_in_force():
+def test_truncating_the_start_keeps_the_epoch_in_force():
     history = epochs((2, 5), (5, 10), (8, 20))
     history.truncate_from_start(15)
     assert [(5, 15), (8, 20)] == history._entries

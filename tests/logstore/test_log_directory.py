@@ -82,7 +82,7 @@ def test_a_deleted_log_disappears_at_once_and_its_files_in_the_background():
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_s18_a_power_cut_in_a_deletion_brings_back_all_of_the_log_or_nothing(seed):
+def test_s18_a_power_failure_in_a_deletion_brings_back_all_of_the_log_or_nothing(seed):
     storage, config = SimulatedStorage(), LogConfig(segment_bytes=200)
     owner = Owner(storage).open(config)
     log = owner.log(0, config)
@@ -189,9 +189,9 @@ def test_settings_are_read_from_topic_keys_and_shared():
 def test_many_logs_share_few_descriptors(tmp_path):
     owner = Owner(PosixStorage(), str(tmp_path), open_files_max=10).open()
     logs = [owner.log(partition) for partition in range(50)]
-    for turn in range(3):
+    for step in range(3):
         for log in logs:
-            append(log, [b"turn %d" % turn])
+            append(log, [b"turn %d" % step])
     assert owner.directory.open_files <= 10
     owner.settle()
     for log in logs:

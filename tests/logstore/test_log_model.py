@@ -1,4 +1,4 @@
-"""A partition log compared with a plain list, through random appends, truncations, restarts, kills and power cuts.
+"""A partition log compared with a plain list, through random appends, truncations, restarts, kills and power failures.
 
 Durable records survive any crash unchanged and at their offset (S1, S12); a crash keeps a prefix of the rest (S15) and
 does not count as damage (S18); epochs never fall (S4).
@@ -106,10 +106,10 @@ class LogAgainstList(RuleBasedStateMachine):
         if offset >= self.end:
             return
         self.log.truncate_to(offset)
-        self.cut_model(offset)
+        self.truncate_model(offset)
         assert self.end == self.log.log_end_offset
 
-    def cut_model(self, offset):
+    def truncate_model(self, offset):
         if offset <= self.start:
             self.batches, self.start, self.end = [], offset, offset
             return
@@ -167,7 +167,7 @@ class LogAgainstList(RuleBasedStateMachine):
         self.storage.crash(Random(seed))
         self.reopen()
         assert max(durable, at_start) <= self.log.log_end_offset <= self.end, f"seed {seed}"
-        self.cut_model(self.log.log_end_offset)
+        self.truncate_model(self.log.log_end_offset)
         assert self.end == self.log.log_end_offset
 
     def reopen(self):

@@ -227,8 +227,8 @@ def test_markers_cause_one_full_cleaning_when_the_last_of_them_is_due():
     assert 1 == sum(batch.is_control for batch in read_batches(table.log)), "the producer's last"
 
 
-@pytest.mark.parametrize("is_power_cut", [True, pytest.param(False, marks=[pytest.mark.long, pytest.mark.ci])])
-def test_a_crash_at_any_step_brings_no_deleted_key_and_no_aborted_record_back(is_power_cut):
+@pytest.mark.parametrize("is_power_failure", [True, pytest.param(False, marks=[pytest.mark.long, pytest.mark.ci])])
+def test_a_crash_at_any_step_brings_no_deleted_key_and_no_aborted_record_back(is_power_failure):
     for left in count():
         table = with_transactions()
         before = read_committed(table.log)
@@ -239,7 +239,7 @@ def test_a_crash_at_any_step_brings_no_deleted_key_and_no_aborted_record_back(is
         except PowerFailureError:
             pass
         table.storage.changes_left = -1
-        table.storage.crash(Random(left)) if is_power_cut else table.storage.kill()
+        table.storage.crash(Random(left)) if is_power_failure else table.storage.kill()
         log = Owner(table.storage).open(CONFIG).log(config=CONFIG)
         found = read_committed(log)
         assert log.damaged_from is None, f"step {left}"

@@ -150,7 +150,7 @@ def test_nothing_at_or_above_the_upper_offset_is_shown(owner):
     append(log, [b"a", b"b"])
     append(log, [b"c"])
     assert (0, 2) == astuple(log.read(0, max_bytes=1000, upper_offset=2))[1:]
-    assert (b"", 0, 0) == astuple(log.read(0, max_bytes=1000, upper_offset=1)), "a batch across the bound is not cut"
+    assert (b"", 0, 0) == astuple(log.read(0, max_bytes=1000, upper_offset=1)), "a batch across the bound is not split"
     assert (b"", 2, 2) == astuple(log.read(2, max_bytes=1000, upper_offset=2))
 
 

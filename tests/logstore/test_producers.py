@@ -193,7 +193,7 @@ def test_a_header_that_rotted_below_the_recovery_point_and_ends_the_log_invents_
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_a_tail_that_a_power_cut_tore_is_no_rotten_header(seed):
+def test_a_tail_that_a_power_failure_tore_is_no_rotten_header(seed):
     storage = SimulatedStorage()
     owner = Owner(storage).open()
     log = owner.log()
@@ -233,7 +233,7 @@ def test_a_follower_appends_what_its_leader_sends_whatever_its_own_state(log):
     assert 3 == send(log, idempotent(10, epoch=2)).base_offset
 
 
-def test_what_is_cut_off_a_follower_may_be_written_again(log):
+def test_what_is_truncated_from_a_follower_may_be_written_again(log):
     """S5: the leader does not have it, so it was not acknowledged."""
     for sequence in range(7):
         send(log, idempotent(sequence))
@@ -284,7 +284,7 @@ SENT = [(7, 0), (8, 0), (7, 1), (7, 2), (8, 1)]
 
 @pytest.mark.long
 @pytest.mark.ci
-def test_a_log_cut_at_any_byte_by_a_kill_knows_just_what_is_left(storage, log):
+def test_a_log_torn_at_any_byte_by_a_kill_knows_just_what_is_left(storage, log):
     """A partial batch was not written: the producer can send it again."""
     log.config = LogConfig()
     for producer_id, sequence in SENT:

@@ -165,10 +165,10 @@ class ProducersAgainstModel(RuleBasedStateMachine):
         """A log that is truncated fully knows no producers."""
         start, end = self.log.log_start_offset, self.log.log_end_offset
         offset = start + int((end - start) * part)
-        cut = next((batch.base_offset for batch in self.batches() if batch.next_offset > offset), end)
+        new_end = next((batch.base_offset for batch in self.batches() if batch.next_offset > offset), end)
         self.log.truncate_to(offset)
-        self.cut_model()
-        if offset < end and (offset <= start or cut < start):
+        self.truncate_model()
+        if offset < end and (offset <= start or new_end < start):
             self.written, self.lost_from = [], self.log.log_start_offset
 
     @rule(part=st.floats(0, 1))
@@ -184,7 +184,7 @@ class ProducersAgainstModel(RuleBasedStateMachine):
         if start and all(one.batch.base_offset >= start for one in self.written):
             self.lacks_first_snapshot = True
 
-    def cut_model(self):
+    def truncate_model(self):
         self.written = [one for one in self.written if one.batch.last_offset < self.log.log_end_offset]
 
     @rule()
@@ -203,7 +203,7 @@ class ProducersAgainstModel(RuleBasedStateMachine):
     def lose_power(self, seed):
         self.storage.crash(Random(seed))
         self.reopen()
-        self.cut_model()
+        self.truncate_model()
 
     @rule(position=st.integers(0, 10_000), bit=st.integers(0, 7))
     def damage_a_snapshot(self, position, bit):
@@ -272,7 +272,7 @@ TestProducersAgainstModel.settings = settings(
 )
 
 
-def test_s13_a_log_that_was_cut_to_its_start_and_rolled_knows_its_producers_after_a_kill():
+def test_s13_a_log_that_was_truncated_to_its_start_and_rolled_knows_its_producers_after_a_kill():
     model = ProducersAgainstModel()
     try:
         model.produce(producer_id=0, count=1, new_epoch=False)

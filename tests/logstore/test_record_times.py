@@ -181,7 +181,7 @@ def test_a_clock_that_jumps_back_makes_no_copied_replica_old(owner, storage):
         assert 0 == log.log_start_offset
 
 
-def test_nor_does_one_that_jumps_back_while_the_node_is_off(owner, storage):
+def test_clock_set_back_during_downtime_expires_no_records(owner, storage):
     copied_while_the_clock_was_behind(owner)
     storage.now_ms = NOW_MS
     owner.close()

@@ -35,7 +35,7 @@ def readable(log):
 
 @pytest.mark.long
 @pytest.mark.ci
-def test_a_log_cut_at_any_byte_keeps_every_whole_batch_and_takes_appends():
+def test_a_log_torn_at_any_byte_keeps_every_whole_batch_and_takes_appends():
     """The torn tail of a crash at each possible byte, nothing of it acknowledged."""
     storage, path = a_log(4)
     whole = bytes(storage.file(path).live)
@@ -52,7 +52,7 @@ def test_a_log_cut_at_any_byte_keeps_every_whole_batch_and_takes_appends():
 
 @pytest.mark.long
 @pytest.mark.ci
-def test_a_log_cut_below_its_recovery_point_is_damaged_whatever_the_byte():
+def test_a_log_truncated_below_its_recovery_point_is_damaged_whatever_the_byte():
     """S18: synced records are missing, and an append would hide that."""
     whole = 4 * BATCH_BYTES
     for size_bytes in range(whole):
@@ -64,7 +64,7 @@ def test_a_log_cut_below_its_recovery_point_is_damaged_whatever_the_byte():
         assert kept == log.damaged_from
         with pytest.raises(RefusedError, match="damaged from offset"):
             append(log, [b"next"], epoch=9)
-        assert size_bytes == len(storage.file(path).live), "nothing is cut from a damaged log"
+        assert size_bytes == len(storage.file(path).live), "a damaged log is not truncated"
 
 
 @pytest.mark.parametrize("fill", [b"\0", b"\xff", b"\x02"])
@@ -188,7 +188,7 @@ def test_only_what_lies_beyond_the_recovery_point_is_read():
 
 
 def test_recovered_records_count_as_durable_only_after_their_sync():
-    """kill -9 leaves them in the page cache; a power cut right after could still take them."""
+    """kill -9 leaves them in the page cache; a power failure right after could still take them."""
     storage, _ = a_log(6, checkpointed=2)
     owner = Owner(storage)
     owner.directory.open(lambda topic_id, name: CONFIG)

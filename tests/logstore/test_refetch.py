@@ -74,7 +74,7 @@ def test_s18_a_truncation_can_meet_new_damage():
     storage.file(segment.file.path).live[2 * ONE_BATCH + 7] ^= 1  # the offset of its third batch
     log.truncate_to(segment.base_offset + 2)
     assert segment.base_offset + 2 == log.log_end_offset
-    assert log.damaged_from is None, "it was cut away"
+    assert log.damaged_from is None, "the truncation removed it"
     assert expected(0)[: log.log_end_offset] == read_all(log)
 
 
@@ -82,7 +82,7 @@ def test_s18_a_truncation_can_meet_new_damage():
 @pytest.mark.parametrize("seed", range(12))
 @pytest.mark.parametrize("copied", [0, 1, 3, RECORDS])
 @pytest.mark.parametrize("is_synced", [False, True])
-def test_no_power_cut_brings_the_damage_back(seed, copied, is_synced):
+def test_no_power_failure_brings_the_damage_back(seed, copied, is_synced):
     storage, owner, log = a_damaged_log()
     log.truncate_fully_and_start_at(0)
     log.append_replicated(fetched(0)[: copied * ONE_BATCH], now_ms=0)
@@ -97,7 +97,7 @@ def test_no_power_cut_brings_the_damage_back(seed, copied, is_synced):
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_damage_that_is_cut_away_with_the_end_stays_away(seed):
+def test_damage_that_is_truncated_away_with_the_end_stays_away(seed):
     storage, owner, log = a_damaged_log(segment=1)
     log.truncate_to(5)
     assert log.damaged_from is None
@@ -114,7 +114,7 @@ def test_damage_that_is_cut_away_with_the_end_stays_away(seed):
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_copy_that_a_power_cut_interrupts_is_empty_damaged_or_right_but_never_wrong(seed):
+def test_a_copy_that_a_power_failure_interrupts_is_empty_damaged_or_right_but_never_wrong(seed):
     """The power fails somewhere between the old log and the new one."""
     storage, _, log = a_damaged_log()
     storage.fail("rename", 5, times=1 + seed % 3)
@@ -145,7 +145,7 @@ def test_a_log_whose_synced_end_is_lost_can_be_copied_again():
 
 
 def test_after_a_kill_a_follower_reports_as_durable_only_what_a_sync_of_its_own_has_confirmed():
-    """S10, S2: a kill leaves bytes in the page cache; a power cut may still take them."""
+    """S10, S2: a kill leaves bytes in the page cache; a power failure may still take them."""
     storage = SimulatedStorage()
     owner = Owner(storage).open(CONFIG)
     log = owner.log(config=CONFIG)
@@ -262,7 +262,7 @@ def test_s18_a_log_that_came_back_is_not_damaged_by_what_its_predecessor_had():
 @pytest.mark.sampled(8)
 @pytest.mark.parametrize("seed", range(40))
 def test_s3_an_unsynced_copy_does_not_count_as_durable(seed):
-    """The recovery point of the earlier log in the same place was as high."""
+    """The recovery point of the earlier log in the same folder was as high."""
     storage, owner = a_log_that_moved_away()
     log = owner.log(config=CONFIG)
     log.append_replicated(copied(range(3)), now_ms=0)

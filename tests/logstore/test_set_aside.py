@@ -43,7 +43,7 @@ def kept(storage):
 
 
 @pytest.mark.parametrize("offset", range(8))
-def test_s21_a_cut_keeps_exactly_the_records_that_leave_the_log(offset):
+def test_s21_a_truncation_keeps_exactly_the_records_that_leave_the_log(offset):
     storage, _, log = a_log()
     log.truncate_to(offset, place=permanent_folder("cut", NOW_MS))
     storage.crash(Random(offset))
@@ -67,7 +67,7 @@ def test_set_aside_records_are_counted_without_markers_and_without_a_torn_end(mo
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("operation", ["pwrite", "fsync", "fsync_directory", "rename", "make_directory", "truncate"])
 @pytest.mark.parametrize("offset", [0, 1])
-def test_s21_no_interruption_of_a_cut_loses_a_record(operation, offset):
+def test_s21_no_interruption_of_a_truncation_loses_a_record(operation, offset):
     for after in range(8):
         storage, _, log = a_log()
         storage.fail(operation, errno.EIO, after=after)
@@ -78,7 +78,7 @@ def test_s21_no_interruption_of_a_cut_loses_a_record(operation, offset):
         assert set(RECORDS) == {*read_all(log), *kept(storage)}
 
 
-def test_s21_a_tail_that_does_not_fit_is_not_cut():
+def test_s21_a_tail_that_does_not_fit_is_not_truncated():
     storage, owner, log = a_log()
     storage.capacity_bytes = 1 << 20
     with pytest.raises(RefusedError, match="no space to keep"):
@@ -100,7 +100,7 @@ def test_s21_retention_deletes_old_tails_and_nothing_that_is_set_aside():
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_s22_a_power_cut_leaves_the_proof_under_which_the_last_record_was_synced_or_a_later_one(seed):
+def test_s22_a_power_failure_leaves_the_proof_under_which_the_last_record_was_synced_or_a_later_one(seed):
     storage, owner, log = a_log()
     assert owner.directory.open_proof() is None
     owner.directory.store_proof(b"1", syncs=True)

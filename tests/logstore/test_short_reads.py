@@ -35,7 +35,7 @@ def read(log, offset, **limits):
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("compacts", [False, True])
-def test_it_ends_with_the_batch_that_reaches_its_offsets(compacts):
+def test_a_short_read_ends_with_the_batch_that_reaches_its_offsets(compacts):
     chance = random.Random(1)
     config = LogConfig(cleanup_policy="compact" if compacts else "delete", segment_bytes=60_000)
     owner = Owner(SimulatedStorage()).open(config)
@@ -59,7 +59,7 @@ def test_it_ends_with_the_batch_that_reaches_its_offsets(compacts):
 @pytest.mark.parametrize(
     ("batch_records", "max_offsets", "batches"), [(1, 1, 1), (1, 100, 100), (50, 1, 1), (50, 100, 3), (500, 1, 1)]
 )
-def test_it_reads_little_and_checks_what_it_returns(owner, monkeypatch, batch_records, max_offsets, batches):
+def test_a_short_read_reads_little_and_checks_what_it_returns(owner, monkeypatch, batch_records, max_offsets, batches):
     log, storage, checked = owner.log(), owner.directory.storage, []
     for _ in range(2000 // batch_records):
         append(log, [bytes(100)] * batch_records)
@@ -71,7 +71,7 @@ def test_it_reads_little_and_checks_what_it_returns(owner, monkeypatch, batch_re
     assert storage.log_bytes <= 1.5 * len(data) + 2 * WINDOW_BYTES
 
 
-def test_it_returns_no_damaged_batch(tmp_path):
+def test_a_short_read_returns_no_damaged_batch(tmp_path):
     owner = Owner(PosixStorage(), str(tmp_path)).open()
     log = owner.log()
     for number in range(100):

@@ -44,10 +44,10 @@ def records(offsets):
 
 def shorten(log, *, now_ms=0, meanwhile=lambda: None):
     """Whether the first segment was replaced; `meanwhile` runs after the first step of the copy."""
-    cut = find_shortening_point(log, now_ms)
-    if cut is None:
+    point = find_shortening_point(log, now_ms)
+    if point is None:
         return False
-    shortening = Shortening(log, cut)
+    shortening = Shortening(log, point)
     try:
         while shortening.prepare():
             pass
@@ -104,7 +104,7 @@ def test_records_that_are_not_committed_stay():
     assert (records(range(40, 50)), 50) == (read_all(log), log.durable_end_offset)
 
 
-def test_nothing_is_cut_by_retention_that_does_not_apply_or_would_free_little():
+def test_nothing_is_shortened_by_retention_that_does_not_apply_or_would_free_little():
     for config in (replace(COMPACT, segment_bytes=1 << 20, retention_bytes=1, retention_ms=1), KEEPS):
         assert find_shortening_point(forty_records(config)[1], 10**9) is None
     assert find_shortening_point(forty_records(replace(KEEPS, retention_bytes=38 * BATCH_BYTES))[1], 0) is None
@@ -122,7 +122,7 @@ def test_a_trim_into_a_batch_keeps_that_batch_and_its_log_start():
     assert records([41, 42]) == read_all(Owner(storage).open(KEEPS).log(config=KEEPS))
 
 
-def test_a_compacted_log_is_cut_in_a_hole():
+def test_a_compacted_log_is_shortened_in_a_hole():
     config = replace(COMPACT, cleanup_policy="compact,delete", segment_bytes=1 << 20, retention_ms=-1)
     storage = SimulatedStorage()
     owner = Owner(storage).open(config)
@@ -182,7 +182,7 @@ def test_a_copy_stops_before_it_takes_the_space_of_the_metadata():
 
 
 def transactions(storage):
-    """Producer 1 ends before the cut; the transactions of 2, 3 and 4 span it and are aborted, committed and open."""
+    """Producer 1 ends before the new start; the transactions of 2, 3 and 4 span it: aborted, committed and open."""
     owner = Owner(storage).open(KEEPS)
     log = owner.log(config=KEEPS)
     send(log, 1, b"early", sequence=0, is_transactional=False)
@@ -206,7 +206,7 @@ def check_transactions(storage, step):
     committed = [b"3-%d" % sequence for sequence in range(8)]
     expected = committed[4:] if log.log_start_offset else [b"early", *committed]
     assert expected == [value for _, _, value in read_committed(log)], step
-    log.truncate_to(19)  # drops the snapshot of the roll: only the one at the cut knows producer 1
+    log.truncate_to(19)  # drops the snapshot of the roll: only the one at the new start knows producer 1
     assert send(log, 1, b"early", sequence=0, is_transactional=False).is_duplicate, step
     owner.close()
     assert [] == [path for path in storage.paths() if path.endswith((".cleaned", ".rest", ".deleted"))], step
@@ -217,7 +217,7 @@ def check_transactions(storage, step):
 
 @pytest.mark.long
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", [None, 0, 1], ids=["kill", "power cut", "other power cut"])
+@pytest.mark.parametrize("seed", [None, 0, 1], ids=["kill", "power failure", "other power failure"])
 def test_the_process_may_die_at_every_step(seed):
     for step in range(1000):
         storage = FragileStorage()

@@ -1,4 +1,4 @@
-"""A deletion of records holds even if a power cut leaves the log shorter than its new start (S28)."""
+"""A deletion of records holds even if a power failure leaves the log shorter than its new start (S28)."""
 
 import contextlib
 import errno
@@ -30,7 +30,7 @@ def trimmed(config):
 
 @pytest.mark.long
 @pytest.mark.ci
-def test_a_lost_tail_undoes_no_deletion_even_if_the_start_is_cut_off_too():
+def test_a_lost_tail_undoes_no_deletion_even_if_the_write_of_the_start_is_interrupted():
     for changes in range(35):
         storage, _, log = trimmed(RELAXED)
         storage.file(log.segments.active.file.path).pending.clear()

@@ -46,7 +46,7 @@ def test_a_short_write_leaves_nothing_behind_and_the_next_append_works(written):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_what_was_refused_for_lack_of_space_is_not_there_after_a_power_cut(seed):
+def test_what_was_refused_for_lack_of_space_is_not_there_after_a_power_failure(seed):
     """S15: two batches in one buffer, the first of which fits whole."""
     storage, owner, log = a_log_with_ten_records()
     buffer = batch([b"fits"]) + batch([b"does not"])
@@ -268,7 +268,7 @@ def test_what_a_failed_sync_lost_is_not_taken_for_durable_by_the_next_process():
     assert TEN == durable
 
 
-def test_a_failed_cut_after_a_short_write_takes_the_directory_offline():
+def test_a_failed_truncation_after_a_short_write_takes_the_directory_offline():
     storage, owner, log = a_log_with_ten_records()
     storage.shorten(5)
     storage.fail("truncate", errno.EIO)

@@ -14,13 +14,13 @@ from tests.logstore.simulated_storage import SimulatedStorage
 class ManualQueue:
     """Runs each sync when the test says so."""
 
-    def __init__(self, storage, places=4):
-        self.storage, self.places = storage, places
+    def __init__(self, storage, slots=4):
+        self.storage, self.slots = storage, slots
         self.running, self.results, self.submissions = [], [], []
-        self.accepts = places
+        self.accepts = slots
 
     def free_slots(self):
-        return self.places - len(self.running) - len(self.results)
+        return self.slots - len(self.running) - len(self.results)
 
     def begin(self, handles):
         assert 0 < len(handles) <= self.free_slots()
@@ -63,7 +63,7 @@ def test_s2_the_syncs_of_a_round_begin_together_and_each_counts_when_it_has_ende
     queue, owner, logs = written_logs(6)
     for log in logs:
         append(log, [b"x"])
-    owner.end_turn()
+    owner.end_iteration()
     assert (4, 0) == (len(queue.running), len(owner.jobs))
     assert len(queue.submissions) <= 2
     assert owner.flusher.unfinished_ms() is not None
@@ -92,7 +92,7 @@ def test_s19_after_a_failed_sync_no_other_one_counts():
     queue, owner, logs = written_logs(6)
     for log in logs:
         append(log, [b"x"])
-    owner.end_turn()
+    owner.end_iteration()
     queue.end(1, errno.EIO)
     owner.flusher.drain()
     assert [errno.EIO] == [error.errno for error in owner.failures]
@@ -120,7 +120,7 @@ def test_what_the_queue_refuses_runs_in_threads_until_the_next_tick():
 
 @pytest.mark.sampled(4)
 @pytest.mark.parametrize("seed", range(20))
-def test_s2_a_power_cut_takes_nothing_that_counted_as_durable(seed):
+def test_s2_a_power_failure_takes_nothing_that_counted_as_durable(seed):
     """With rolls, truncations, refusals, and fewer descriptors than logs."""
     chance = random.Random(seed)
     queue, owner, logs = written_logs(6, LogConfig(segment_bytes=1000), open_files_max=3)

@@ -1,4 +1,4 @@
-"""Transactions in one log: what it refuses (T4), and what readers get after damage, cuts and compaction (T1)."""
+"""Transactions in one log: what it refuses (T4), and what readers get after damage, truncation and compaction (T1)."""
 
 import contextlib
 import errno
@@ -172,7 +172,7 @@ def test_t3_neither_a_setting_nor_the_reserve_refuses_a_marker_and_retention_goe
     assert (3, True) == (leader.restart().last_stable_offset, leader.log.has_open_transaction(2, 0))
 
 
-# ---- restarts and cuts
+# ---- restarts and truncations
 
 
 def test_a_marker_above_the_high_watermark_decides_nothing_after_a_restart():
@@ -190,7 +190,7 @@ def test_a_marker_above_the_high_watermark_decides_nothing_after_a_restart():
     assert [b"a"] == committed_values(partition.restart())
 
 
-def test_a_tail_lost_in_a_power_cut_leaves_the_transaction_open():
+def test_a_tail_lost_in_a_power_failure_leaves_the_transaction_open():
     partition = Partition(LogConfig(flush_messages=2))
     send(partition.log, 1, b"a", b"b")
     partition.commit()
@@ -206,7 +206,7 @@ def test_a_tail_lost_in_a_power_cut_leaves_the_transaction_open():
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("restarts", [False, True])
-def test_t1_no_flipped_bit_or_cut_of_the_index_shows_an_aborted_record(restarts):
+def test_t1_no_flipped_bit_or_truncation_of_the_index_shows_an_aborted_record(restarts):
     partition = aborted_then_committed()
     partition.roll()
     path = partition.log.segments[0].aborts.path

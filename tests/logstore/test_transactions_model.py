@@ -1,4 +1,4 @@
-"""A log with transactions compared with a plain list, through cleanings, cuts at both ends, copies and power cuts.
+"""A transactional log compared with a list, through cleanings, truncations at both ends, copies and power failures.
 
 A reader of committed records gets all of them below the last stable offset, and no others (T1), whatever happens to
 indexes and snapshots; no open transaction is forgotten; a producer can always send its next sequence (S13).

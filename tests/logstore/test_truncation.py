@@ -34,7 +34,7 @@ def expected(count):
 @pytest.mark.parametrize("checkpointed", [True, False])
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("offset", range(9))
-def test_no_power_cut_brings_back_what_was_cut(offset, seed, checkpointed):
+def test_no_power_failure_brings_back_what_was_truncated(offset, seed, checkpointed):
     storage, _, log = a_synced_log(checkpointed=checkpointed)
     log.truncate_to(offset)
     storage.crash(Random(seed))
@@ -46,7 +46,7 @@ def test_no_power_cut_brings_back_what_was_cut(offset, seed, checkpointed):
 
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("offset", [1, 4, 7])
-def test_what_is_written_after_a_cut_never_mixes_with_what_was_there(offset, seed):
+def test_what_is_written_after_a_truncation_never_mixes_with_what_was_there(offset, seed):
     storage, owner, log = a_synced_log()
     log.truncate_to(offset)
     append(log, [b"other"], epoch=9)
@@ -62,7 +62,7 @@ def test_what_is_written_after_a_cut_never_mixes_with_what_was_there(offset, see
 
 
 @pytest.mark.parametrize("operation", ["rename", "fsync_directory", "truncate", "fdatasync", "pwrite"])
-def test_a_cut_that_the_disk_refuses_takes_the_directory_offline_and_loses_nothing_below(operation):
+def test_a_truncation_that_the_disk_refuses_takes_the_directory_offline_and_loses_nothing_below(operation):
     """S19."""
     storage, owner, log = a_synced_log()
     storage.fail(operation, errno.EIO)
@@ -96,7 +96,7 @@ def test_s19_an_empty_segment_that_cannot_be_taken_away_takes_the_directory_offl
     assert owner.directory.is_offline
 
 
-def test_a_cut_forgets_epochs_and_offsets_beyond_it():
+def test_a_truncation_forgets_epochs_and_offsets_beyond_it():
     _, _, log = a_synced_log()
     log.advance_high_watermark(8)
     log.truncate_to(5)
@@ -105,7 +105,7 @@ def test_a_cut_forgets_epochs_and_offsets_beyond_it():
     assert (2, 5) == log.leader_epochs.end_offset_for(2, log.log_end_offset)
 
 
-def test_a_cut_inside_a_batch_takes_the_batch_whole():
+def test_a_truncation_inside_a_batch_takes_the_batch_whole():
     owner = Owner(SimulatedStorage()).open()
     log = owner.log()
     append(log, [b"a"])
@@ -115,7 +115,7 @@ def test_a_cut_inside_a_batch_takes_the_batch_whole():
     assert [(0, b"a")] == read_all(log)
 
 
-def test_a_cut_beyond_the_end_changes_nothing():
+def test_a_truncation_beyond_the_end_changes_nothing():
     storage, _, log = a_synced_log()
     storage.calls.clear()
     log.truncate_to(9)
@@ -156,7 +156,7 @@ def test_s18_a_truncation_after_a_lack_of_space_is_no_damage_after_a_kill():
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_s3_what_is_written_after_such_a_cut_counts_as_durable_only_after_its_sync(seed):
+def test_s3_what_is_written_after_a_truncation_counts_as_durable_only_after_its_sync(seed):
     storage, _, log = a_log_truncated_after_a_lack_of_space()
     log.append_replicated(copied(range(3, 6), epoch=7), now_ms=0)
     storage.crash(Random(seed))

@@ -1,4 +1,4 @@
-"""The controller's summary of broker reports: cut links, hanging brokers and waiting clients."""
+"""The controller's summary of broker reports: blocked links, hanging brokers and waiting clients."""
 
 import msgpack
 import msgspec
@@ -37,13 +37,13 @@ def test_without_cut_links_there_are_no_troubles(world):
     assert ClusterTroubles() == troubles(world, of_1=without(), of_2=without(), of_3=without())
 
 
-def test_a_link_is_cut_if_either_of_two_connected_brokers_reports_it(world):
-    cut = ClusterTroubles(cut_links=((2, 3),))
-    assert cut == troubles(world, of_1=without(), of_2=without(3), of_3=without(2))
-    assert cut == troubles(world, of_1=without(), of_2=without(), of_3=without(2))
+def test_a_link_is_blocked_if_either_of_two_connected_brokers_reports_it(world):
+    blocked = ClusterTroubles(cut_links=((2, 3),))
+    assert blocked == troubles(world, of_1=without(), of_2=without(3), of_3=without(2))
+    assert blocked == troubles(world, of_1=without(), of_2=without(), of_3=without(2))
 
 
-def test_a_silent_broker_that_others_reach_is_cut_off_from_the_controller(world):
+def test_a_silent_broker_that_others_reach_is_isolated_from_the_controller(world):
     assert ClusterTroubles(cut_links=((1, 3),)) == troubles(world, of_1=without(3), of_2=without())
 
 
@@ -51,7 +51,7 @@ def test_a_silent_broker_without_a_link_is_down(world):
     assert ClusterTroubles() == troubles(world, of_1=without(3), of_2=without(3))
 
 
-def test_a_broker_that_has_just_stopped_is_not_cut_off(world):
+def test_a_broker_that_has_just_stopped_is_not_isolated(world):
     """Its session lives on for some seconds, and brokers do not miss it at the same moment."""
     just_lost, missed = BrokerReport(linked=(1, 2)), without(3)
     for of_1, of_2 in ((just_lost, missed), (missed, just_lost), (missed, missed)):

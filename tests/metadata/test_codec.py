@@ -90,15 +90,15 @@ def test_a_flipped_byte_gives_another_value_or_a_refusal(proposal, position, byt
         assert again == codec.decode_proposal(codec.encode_proposal(again))
 
 
-@pytest.mark.parametrize("cut", range(0, 60, 3))
-def test_a_snapshot_cut_short_is_no_snapshot(cut):
+@pytest.mark.parametrize("length", range(0, 60, 3))
+def test_a_truncated_snapshot_is_no_snapshot(length):
     world = World(brokers=1)
     data = codec.encode_snapshot(world.image)
     assert len(data) > 60
     with pytest.raises(MalformedMetadataError):
-        codec.decode_snapshot(data[:cut])
+        codec.decode_snapshot(data[:length])
     with pytest.raises(MalformedMetadataError):
-        codec.decode_snapshot(data[: len(data) - cut - 1])
+        codec.decode_snapshot(data[: len(data) - length - 1])
 
 
 @pytest.mark.parametrize(

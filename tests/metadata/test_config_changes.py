@@ -101,7 +101,7 @@ def test_a_default_of_all_brokers_outlives_a_snapshot_and_is_described(world):
     assert {} == world.image.broker_configs
 
 
-def test_the_same_again_is_no_change(world):
+def test_setting_the_same_value_again_is_no_change(world):
     alter_brokers(world, CLUSTER_WIDE, ("log.retention.ms", "70", "SET"))
     steps = len(world.history)
     alter_brokers(world, CLUSTER_WIDE, ("log.retention.ms", " 070 ", "SET"))

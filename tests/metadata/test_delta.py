@@ -11,7 +11,7 @@ from metadata.requests import (
 from tests.metadata.world import World
 
 
-def test_each_kind_of_change_is_named_by_its_place():
+def test_each_kind_of_change_is_named_in_its_own_field_of_the_delta():
     world = World(brokers=2)
     start = world.image
     world.ask(CreateTopicRequest(name="t", partitions_count=2))

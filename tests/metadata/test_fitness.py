@@ -64,7 +64,7 @@ STORIES = {
     "a follower reaches no port": ({"links": [(3, 1), (3, 2)]}, {}, 2, None),
     "writes need that follower": ({"links": [(3, 1), (3, 2)]}, {"replicas": (1, 3)}, 2, (3, Impairment.UNREACHED)),
     "writes don't need that follower": ({"links": [(3, 1), (3, 2)]}, {"replicas": (1, 3)}, 1, None),
-    "the other end of a cut link is blamed": ({"links": [(1, 2), (2, 1)]}, {}, 2, None),
+    "the other end of a blocked link is blamed": ({"links": [(1, 2), (2, 1)]}, {}, 2, None),
     "a wrong clock": ({"clocks": [1]}, {}, 2, (2, Impairment.WRONG_CLOCK)),
     "it goes to a right clock": ({"clocks": [1, 2]}, {}, 2, (3, Impairment.WRONG_CLOCK)),
     "it is better than a bad disk": ({"clocks": [1], "full": [2], "syncs_ms": (2, 2, 900)}, {}, 2, None),

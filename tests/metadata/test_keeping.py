@@ -351,7 +351,7 @@ def test_an_upgraded_cluster_keeps_nothing_until_it_is_asked():
 
 
 def recovery_gives_nothing_twice() -> None:
-    """Node 1 is cut off with an old image, while the others go on; then it recovers."""
+    """Node 1 is isolated with an old image, while the others go on; then it recovers."""
     world = Kept(3)
     world.create("t", (1, 2, 3))
     old = world.image

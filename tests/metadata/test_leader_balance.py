@@ -33,13 +33,13 @@ def test_leadership_returns_to_the_preferred_replicas_at_the_interval():
     assert [1, 2, 3, 1, 2, 3, 1, 2, 3, 1] == world.leaders("t")
 
 
-def test_it_is_left_alone_where_it_is_not_wanted():
+def test_leadership_is_left_alone_where_balancing_is_not_wanted():
     world = restarted(rebalances_leaders=False)
     idle(world, 2 * INTERVAL_MS)
     assert 0 == world.leaders("t").count(1)
 
 
-def test_it_is_left_alone_below_the_percentage():
+def test_leadership_is_left_alone_below_the_percentage():
     world = restarted(leader_imbalance_per_broker_percentage=100)
     idle(world, 2 * INTERVAL_MS)
     assert 0 == world.leaders("t").count(1)

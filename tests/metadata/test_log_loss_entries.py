@@ -62,7 +62,7 @@ def restore_a_folder(world: World) -> None:
 
 
 @pytest.mark.parametrize("event", [elect_uncleanly, recover, take_over, restore_a_folder])
-def test_g4_a_cut_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_that(event):
+def test_g4_a_log_loss_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_that(event):
     world = world_at(METADATA_V5)
     event(world)
     world.restore()
@@ -84,7 +84,7 @@ def test_g4_a_cut_is_noted_with_a_new_leader_epoch_once_all_nodes_can_read_that(
         (restore_a_folder, "of pay-0 may be lost: a leader's log was shorter"),
     ],
 )
-def test_h1_a_cut_has_a_notice_for_a_day_although_no_node_has_set_anything_aside(event, words):
+def test_h1_a_log_loss_has_a_notice_for_a_day_although_no_node_has_set_anything_aside(event, words):
     world, keeper = world_at(METADATA_V5), RedundancyKeeper()
 
     def notices() -> list[str]:
@@ -138,7 +138,7 @@ def test_a_recovered_partition_with_too_few_replicas_may_end_early():
     assert "(pay-0) was recovered, so readers may reach the end early" in reasons()
 
 
-def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_cut():
+def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_log_loss():
     world = world_at(METADATA_V5)
     world.die(1)
     report_shorter_log(world, 1)
@@ -147,7 +147,7 @@ def test_g4_neither_a_failover_nor_the_shorter_log_of_a_follower_is_a_cut():
 
 
 @pytest.mark.parametrize("order", [(1, 2), (2, 1)])
-def test_g4_a_power_loss_with_relaxed_flush_is_a_cut_in_whatever_order_the_brokers_return(order):
+def test_g4_a_power_loss_with_relaxed_flush_is_a_log_loss_in_whatever_order_the_brokers_return(order):
     world = World(brokers=2)
     world.propose(SetMetadataVersion(expected_version=1, version=METADATA_V5, secret=bytes(16)))
     world.create("pay", (1, 2), flush_messages="1000", min_insync_replicas="2")

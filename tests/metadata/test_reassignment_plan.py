@@ -131,8 +131,8 @@ def test_any_cluster_is_spread_evenly_over_any_brokers(partitions, brokers):
 @pytest.mark.ci
 @given(clusters(), st.lists(st.integers(1, 9), min_size=3, max_size=6, unique=True), st.data())
 def test_any_cluster_is_spread_over_all_racks_and_machines(partitions, brokers, data):
-    places = st.builds(Location, st.sampled_from([None, "a", "b"]), st.sampled_from("xyz"))
-    locations = {broker: data.draw(places) for broker in range(1, 10)}
+    any_location = st.builds(Location, st.sampled_from([None, "a", "b"]), st.sampled_from("xyz"))
+    locations = {broker: data.draw(any_location) for broker in range(1, 10)}
     there = spread_of(brokers, locations)
     for replicas in after(partitions, spread_over(partitions, brokers, locations=locations)):
         factor = len(replicas)

@@ -1,4 +1,4 @@
-"""The metadata of the cluster's store: which manifests and starts count, and the settings of a stored topic."""
+"""The metadata of the cluster's store: which manifests and starts count, and the settings of a tiered topic."""
 
 import dataclasses
 
@@ -10,8 +10,8 @@ from tests.metadata.world import DEFAULT_SETTINGS, World
 from wire.errors import ErrorCode, RefusedError
 
 
-class StoredWorld(World):
-    """Its topic `t` is stored, on two of three brokers."""
+class TieredWorld(World):
+    """Its topic `t` is tiered, on two of three brokers."""
 
     def __init__(self):
         super().__init__(brokers=3, policy=dataclasses.replace(DEFAULT_SETTINGS.topics, has_store=True))
@@ -19,10 +19,10 @@ class StoredWorld(World):
         self.create("t", (1, 2), remote_storage_enable="true")
 
     def change(self, kind, **fields):
-        place = {"topic_id": self.image.topic_ids["t"], "partition": 0}
-        change = kind(**place, **{"leader_epoch": self.partition("t").leader_epoch, **fields})
+        key = {"topic_id": self.image.topic_ids["t"], "partition": 0}
+        change = kind(**key, **{"leader_epoch": self.partition("t").leader_epoch, **fields})
         self.ask(ChangeRemoteRequest(change=StorePartitions(changes=(change,))))
-        return self.image.remote.partition(**place)
+        return self.image.remote.partition(**key)
 
     def upload(self, number, end_offset, **fields):
         numbers = {"expected_number": number - 1, "number": number, "manifest": f"m{number}"}
@@ -43,7 +43,7 @@ class StoredWorld(World):
 
 @pytest.fixture
 def world():
-    return StoredWorld()
+    return TieredWorld()
 
 
 def test_r2_a_manifest_counts_only_after_its_predecessor_and_in_its_leader_epoch(world):
@@ -102,7 +102,7 @@ def test_a_topic_becomes_compacted_only_when_all_its_brokers_have_seen_the_store
 @pytest.mark.parametrize(
     ("has_store", "message"), [(False, "set remote.storage.url on all nodes"), (True, "kraft cluster upgrade")]
 )
-def test_a_stored_topic_needs_a_store_and_metadata_version_4(has_store, message):
+def test_a_tiered_topic_needs_a_store_and_metadata_version_4(has_store, message):
     world = World(brokers=1, policy=dataclasses.replace(DEFAULT_SETTINGS.topics, has_store=has_store))
     with pytest.raises(RefusedError, match=message):
         world.create("t", (1,), remote_storage_enable="true")

@@ -122,7 +122,7 @@ def test_the_image_gets_all_files_that_the_wheel_is_made_of():
 
 @pytest.mark.long
 @pytest.mark.ci
-def test_it_prints_that_it_is_ready_and_ends_by_sigterm(tmp_path):
+def test_the_container_prints_that_it_is_ready_and_ends_by_sigterm(tmp_path):
     kafka, http, peer = free_ports(3)
     environ = {name: value for name, value in os.environ.items() if not name.startswith("KAFKA_")}
     environ |= {

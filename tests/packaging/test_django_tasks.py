@@ -93,11 +93,11 @@ def write(folder, files):
 def test_declared_tasks_run_and_nothing_else(python, tmp_path):
     write(tmp_path, FILES)
     with cluster() as nodes, Client(nodes.http_servers) as kraft:
-        place = {"cwd": tmp_path, "KRAFT_BOOTSTRAP_SERVER": nodes.http_servers, "DJANGO_SETTINGS_MODULE": "settings"}
+        setup = {"cwd": tmp_path, "KRAFT_BOOTSTRAP_SERVER": nodes.http_servers, "DJANGO_SETTINGS_MODULE": "settings"}
 
         def work(topic, *options):
             handler = "kraft_log.django_worker:run"
-            run(python.with_name("kraft"), "work", topic, "-g", topic, "--drain", "--call", handler, *options, **place)
+            run(python.with_name("kraft"), "work", topic, "-g", topic, "--drain", "--call", handler, *options, **setup)
 
         def signals(name):
             return [
@@ -106,7 +106,7 @@ def test_declared_tasks_run_and_nothing_else(python, tmp_path):
 
         for topic in ("shop.default", "shop.slow"):
             kraft.create_topic(topic, partitions=1)
-        flaky_id = run(python, "enqueue.py", **place).strip()
+        flaky_id = run(python, "enqueue.py", **setup).strip()
         work("shop.default", "-j", "4")
         assert ["READY", "RUNNING", 5] == signals("add")
         assert ["READY", "RUNNING", "Zoë"] == signals("greet")
@@ -116,7 +116,7 @@ def test_declared_tasks_run_and_nothing_else(python, tmp_path):
         nodes.move_time(timedelta(minutes=61))
         kraft.send_many("shop.slow", [{"task": "os.mkdir", "args": ["sprung"]}, {"task": "trap.x"}, "no JSON"])
         kraft.send("shop.slow", {"task": "shop.tasks.greet", "args": ["alone"]})
-        run(python.with_name("kraft"), "group", "config", "shop.slow", "-c", "share.retry.delays.ms=0", **place)
+        run(python.with_name("kraft"), "group", "config", "shop.slow", "-c", "share.retry.delays.ms=0", **setup)
         work("shop.slow")
         assert (["READY", "RUNNING", "made"], "alone") == (signals("report"), signals("greet")[-1])
         assert (3, False) == (len(list(kraft.read("dlq.shop.slow"))), (tmp_path / "sprung").exists())

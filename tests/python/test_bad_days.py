@@ -1,4 +1,4 @@
-"""Rare turns of events leave no wrong answer, no lock that is renewed for ever, and no login at the wrong server."""
+"""Rare events leave no wrong answer, no lock that is renewed for ever, and no login at the wrong server."""
 
 import asyncio
 import gc

@@ -338,7 +338,7 @@ def test_stop_does_not_wait_for_a_cluster_that_is_away(connect, fault):
 
 
 def test_polled_records_are_held_back_while_the_coordinator_does_not_confirm_them(connect, proxy, topic, monkeypatch):
-    """The process may have been paused or cut off, and another member may have its partitions by now."""
+    """The process may have been paused or isolated, and another member may have its partitions by now."""
     kraft = connect(proxy.address)
     kraft.send_many(topic, list("ab"))
     with contextlib.suppress(KraftError), kraft.consume(topic, group=topic, auto_commit=False) as records:

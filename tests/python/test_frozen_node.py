@@ -82,7 +82,7 @@ def test_a_query_that_fails_confirms_nothing(balancer):
     assert instance.confirmed_s < 0
 
 
-def test_a_poll_without_a_number_is_not_cut_short_because_it_cannot_be_retried(balancer):
+def test_a_poll_without_a_number_is_not_interrupted_because_it_cannot_be_retried(balancer):
     balancer.created = {}
     instance = join(balancer, then_frozen=1)
     with pytest.raises(OutcomeUnknown):

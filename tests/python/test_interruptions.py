@@ -52,11 +52,11 @@ def test_parent_and_child_both_use_a_client_after_a_fork(kraft_client, kraft_clu
 
 
 def interrupt(action, number):
-    """Raise in `action` at the place with this number where Python may run a signal handler. False if there is none."""
-    places = itertools.count(1)
+    """Raise in `action` at the point with this number where Python may run a signal handler. False if there is none."""
+    points = itertools.count(1)
 
     def profile(_, event, __):
-        if event in ("call", "c_return") and next(places) == number:
+        if event in ("call", "c_return") and next(points) == number:
             raise KeyboardInterrupt
 
     try:
@@ -66,7 +66,7 @@ def interrupt(action, number):
         return True
     finally:
         sys.setprofile(None)
-    return next(places) > number
+    return next(points) > number
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited", "ignore::pytest.PytestUnraisableExceptionWarning")

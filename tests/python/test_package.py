@@ -148,7 +148,7 @@ async def test_a_list_lacks_what_any_of_its_pages_lacks():
 
 
 class CountedWrites(AsyncRuntime):
-    """A topic with one partition, whose node answers after a turn of the event loop."""
+    """A topic with one partition, whose node answers after an iteration of the event loop."""
 
     def __init__(self):
         super().__init__()

@@ -179,13 +179,13 @@ def test_closing_the_client_cancels_the_request_of_an_iterator_that_is_kept(conn
 
 
 @BOTH_READS
-async def test_a_cancellation_at_any_turn_is_raised_and_loses_no_record(node, follow):
+async def test_a_cancellation_at_any_iteration_is_raised_and_loses_no_record(node, follow):
     async with AsyncClient(node.address) as kraft:
         records, found = kraft.read("t", follow=follow), []
         for _ in range(END // PAGE):
             # The task is cancelled as soon as the reader holds the page, while it lets the next request leave.
             waiting = asyncio.ensure_future(anext(records))
-            while not waiting.done() and records._reader._page is None:  # noqa: ASYNC110 - each turn counts
+            while not waiting.done() and records._reader._page is None:  # noqa: ASYNC110 - each iteration counts
                 await asyncio.sleep(0)
             if waiting.cancel():
                 with pytest.raises(asyncio.CancelledError):

@@ -8,8 +8,8 @@ import pytest
 from runtime.sockets.closing_ports import close_port
 
 
-@pytest.mark.parametrize("turns", range(4))
-async def test_each_accepted_socket_reaches_its_protocol(turns):
+@pytest.mark.parametrize("iterations", range(4))
+async def test_each_accepted_socket_reaches_its_protocol(iterations):
     loop, accepted, lost = asyncio.get_running_loop(), [], []
 
     class Closer(asyncio.Protocol):
@@ -24,7 +24,7 @@ async def test_each_accepted_socket_reaches_its_protocol(turns):
 
     server = await loop.create_server(Closer, "127.0.0.1", 0)
     with socket.create_connection(server.sockets[0].getsockname()):
-        for _ in range(turns):
+        for _ in range(iterations):
             await asyncio.sleep(0)
         close_port(server)
         close_port(server)
@@ -32,4 +32,4 @@ async def test_each_accepted_socket_reaches_its_protocol(turns):
             await asyncio.sleep(0)
     assert not server.sockets
     assert accepted == lost
-    assert accepted or turns < 2
+    assert accepted or iterations < 2

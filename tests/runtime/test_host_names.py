@@ -48,12 +48,12 @@ async def test_numbers_are_not_looked_up(dns):
 
 async def test_callers_share_one_look_up_and_its_deadline_names_the_host(dns):
     dns.is_open.clear()
-    patient = asyncio.ensure_future(addresses_of(NAME))
+    remaining = asyncio.ensure_future(addresses_of(NAME))
     for _ in range(3):
         with pytest.raises(socket.gaierror, match=r"'node\.test' has no response after 0\.01 s"):
             await addresses_of(NAME, timeout_s=0.01)
     dns.is_open.set()
-    assert (("127.0.0.1",), 1) == (await patient, dns.asked)
+    assert (("127.0.0.1",), 1) == (await remaining, dns.asked)
 
 
 async def test_the_last_address_serves_meanwhile_and_a_changed_one_is_found(dns, monkeypatch):

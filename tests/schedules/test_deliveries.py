@@ -203,12 +203,12 @@ async def test_the_records_of_a_refused_batch_are_postponed_in_steps(site, monke
     entries = [{"value": text("x"), "delay_s": HOUR_S}] * 120
     await site.http("POST", "/topics/t/schedules:batch", json={"entries": entries})
     await site.configure(cleanup_policy="compact")
-    postpone, in_this_turn, counts = timetable.Timetable.postpone, [], []
+    postpone, in_this_iteration, counts = timetable.Timetable.postpone, [], []
 
     def count(*arguments):
-        asyncio.get_running_loop().call_soon(in_this_turn.clear)
-        in_this_turn.append(postpone(*arguments))
-        counts.append(len(in_this_turn))
+        asyncio.get_running_loop().call_soon(in_this_iteration.clear)
+        in_this_iteration.append(postpone(*arguments))
+        counts.append(len(in_this_iteration))
 
     async def refuse(*_):
         raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "no leader")

@@ -1,4 +1,4 @@
-"""A coordinator that was cut off, and turns out to lead still, keeps its promises (D2, D3)."""
+"""A coordinator that was isolated, and turns out to lead still, keeps its promises (D2, D3)."""
 
 import asyncio
 from unittest.mock import patch
@@ -17,7 +17,7 @@ async def coordinator_with_a_schedule(site):
     return shard
 
 
-async def test_deliveries_go_on_without_a_request_after_a_cut_that_has_changed_no_leader(site, monkeypatch):
+async def test_deliveries_go_on_without_a_request_after_isolation_that_has_changed_no_leader(site, monkeypatch):
     monkeypatch.setattr(host, "RESTART_S", 0.01)
     shard = await coordinator_with_a_schedule(site)
 
@@ -25,13 +25,13 @@ async def test_deliveries_go_on_without_a_request_after_a_cut_that_has_changed_n
         shard._wait(_PendingWrite(last_offset + 1, write), 60_000)
         asyncio.get_running_loop().call_soon(shard.replica.end_waits)
 
-    shard._commit_in_order = never_commit  # the leader notices the cut while the intent waits for its replicas
+    shard._commit_in_order = never_commit  # the leader notices its isolation while the intent waits for its replicas
     site.move_time(HOUR_S + 1)
     await until(lambda: shard.is_over)
     assert ["v"] == await eventually(site.values)
 
 
-async def test_a_cancel_holds_its_schedule_until_it_is_committed_even_during_a_cut(site):
+async def test_a_cancel_holds_its_schedule_until_it_is_committed_even_during_a_network_partition(site):
     shard = await coordinator_with_a_schedule(site)
     timetable = shard.core.timetable(site.node.image.topic("t").topic_id)
     with patch.object(ScheduleShard, "_advance"):  # no write takes effect

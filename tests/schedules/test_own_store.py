@@ -100,9 +100,9 @@ async def test_d5_a_schedule_that_changes_while_it_is_read_stays_in_the_checkpoi
 @pytest.mark.ci
 async def test_a_lost_file_of_schedules_is_named_and_written_again(stored, folder, kraft, target, monkeypatch):
     await stored.checkpoint()
-    missing, cut, *_ = (folder / "schedules").iterdir()
+    missing, truncated, *_ = (folder / "schedules").iterdir()
     missing.unlink()
-    cut.write_bytes(cut.read_bytes()[:-1])
+    truncated.write_bytes(truncated.read_bytes()[:-1])
     assert "--without-schedules" in (await kraft(None, "restore", folder, "--dry-run", code=1)).err
     await kraft(None, "restore", folder, "--dry-run", "--without-schedules")
     await stored.checkpoint()
@@ -121,7 +121,7 @@ async def test_a_file_of_schedules_that_has_rotted_is_not_shared_for_ever(stored
     paths = list((folder / "schedules").iterdir())
     for path in paths:
         path.write_bytes(path.read_bytes()[:-1] + bytes([path.read_bytes()[-1] ^ 1]))
-    for _ in range(3 * len(paths)):  # a replaced file changes the turns of the others
+    for _ in range(3 * len(paths)):  # a replaced file changes the order of the others
         await stored.checkpoint()
     assert 120 == len(await values_in(folder))
 

@@ -77,7 +77,7 @@ def retry(timetable, now_ms, is_accepted=lambda _: False):
 
 
 @pytest.mark.parametrize("count", [40, 1_000])
-def test_refused_schedules_cost_the_same_however_many_they_are_and_each_gets_its_turn(count):
+def test_refused_schedules_cost_the_same_however_many_they_are_and_each_is_retried(count):
     timetable = refused_timetable(count)
     for now_ms in range(0, 60_000, 100):
         retry(timetable, now_ms)

@@ -66,7 +66,7 @@ def nested(depth):
         (7, "a type is a name"),
     ],
 )
-def test_an_invalid_schema_is_refused_with_the_place(schema, reason):
+def test_an_invalid_schema_is_refused_with_the_location(schema, reason):
     with pytest.raises(RegistryError, match=reason):
         avro(schema).check_new()
 
@@ -173,7 +173,7 @@ def test_a_valid_text_is_stored_as_it_is_and_an_error_keeps_its_line():
         (record(name="New"), record(), "New: the reader's New was Order"),
     ],
 )
-def test_compatibility_names_the_place(reader, writer, problem):
+def test_compatibility_names_the_location(reader, writer, problem):
     problems = avro(reader).problems_reading(avro(writer))
     assert [True] * bool(problem) == [one.startswith(problem) for one in problems], problems
 

@@ -67,14 +67,14 @@ async def test_a_job_for_which_others_wait_goes_first():
     assert ["eve", "eve!", "eve", "eve"] == worker.done
 
 
-@pytest.mark.parametrize("has_its_turn", [False, True])
-async def test_a_cancelled_job_does_not_keep_the_turn(has_its_turn):
+@pytest.mark.parametrize("holds_lock", [False, True])
+async def test_a_cancelled_job_does_not_keep_the_lock(holds_lock):
     worker = Worker()
     await worker.fair_lock.acquire()
     cancelled, following = (asyncio.create_task(worker.run(Owner(user), 0)) for user in ("eve", "bob"))
     await asyncio.sleep(0)
     steps = [cancelled.cancel, worker.fair_lock.release]
-    for step in reversed(steps) if has_its_turn else steps:
+    for step in reversed(steps) if holds_lock else steps:
         step()
     await following
     assert (["bob"], False) == (worker.done, worker.fair_lock._holder is not None)

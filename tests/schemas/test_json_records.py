@@ -103,7 +103,7 @@ async def test_an_entry_that_does_not_fit_fails_alone(api, name, value, status, 
         assert [["good"], ["bad"]] == [[one["id"] for one in answer[key]] for key in ("successes", "failures")]
 
 
-async def test_a_payload_larger_than_its_json_is_still_cut_into_batches(api, name):
+async def test_a_payload_larger_than_its_json_is_still_split_into_batches(api, name):
     await topic_with(api, name, record(("text", "string", "x" * 600)), max_message_bytes="1000")
     entries = [{"id": str(index), "value": {"data": {}}} for index in range(3)]
     assert [] == (await api("POST", f"{C}/topics/{name}/records:batch", json={"entries": entries})).body["failures"]

@@ -94,7 +94,7 @@ def test_a_reference_is_never_fetched(tmp_path):
     ("document", "reason"),
     [(closed(a={"type": "text"}), "#/properties/a/type"), ({"$ref": "#"}, "leads only to itself"), ([], "an object")],
 )
-def test_an_invalid_schema_is_refused_with_the_place(document, reason):
+def test_an_invalid_schema_is_refused_with_the_location(document, reason):
     with pytest.raises(RegistryError, match=reason):
         schema(document).check_new()
 

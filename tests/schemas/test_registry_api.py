@@ -71,7 +71,7 @@ async def test_the_level_decides_what_may_follow(api, name, level, accepted):
         assert (key in accepted, key not in accepted) == (found["is_compatible"], bool(found["messages"])), key
 
 
-async def test_an_incompatible_schema_is_refused_with_place_and_reason_but_a_known_one_is_answered(api, name):
+async def test_an_incompatible_schema_is_refused_with_location_and_reason_but_a_known_one_is_answered(api, name):
     first = await api.register(name, record(("id", "int")))
     await api.register(name, record(("id", "long")))
     refused = await api.try_register(name, ORDER)

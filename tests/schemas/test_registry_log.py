@@ -155,7 +155,7 @@ def test_the_compacted_log_gives_the_same_registry_in_any_order(seed):
             changes = any_changes(registry, chance)
         except RegistryError:
             continue
-        for change in changes[: chance.choice([None, None, None, 1])]:  # a write may be cut short
+        for change in changes[: chance.choice([None, None, None, 1])]:  # a write may be torn
             registry.apply(change)
             log.update([encode_change(change)])
         assert all(named.setdefault(one, schema.source) == schema.source for one, schema in registry.schemas.items())

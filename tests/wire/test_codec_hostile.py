@@ -46,7 +46,7 @@ LENGTHS = [
 
 
 def edge_versions(api):
-    """The first, the last, and those around the turn to flexible ones."""
+    """The first, the last, and those around the switch to flexible ones."""
     edges = {api.versions[0], api.versions[-1], api.flexible_from - 1, api.flexible_from}
     return sorted(edges & set(api.versions))
 

@@ -100,9 +100,9 @@ def test_a_xerial_block_length_is_compared_with_the_bytes_that_are_there(length)
 
 
 @pytest.mark.parametrize("codec", REAL_CODECS)
-@given(noise=st.binary(max_size=200), cut=st.integers(0, 400))
-def test_noise_and_cut_streams_are_refusals(codec, noise, cut):
-    for data in (noise, compress(codec, b"some text, some more text" * 30)[:cut]):
+@given(noise=st.binary(max_size=200), length=st.integers(0, 400))
+def test_noise_and_truncated_streams_are_refusals(codec, noise, length):
+    for data in (noise, compress(codec, b"some text, some more text" * 30)[:length]):
         try:
             decompressed = decompress(codec, data)
         except RefusedError:

@@ -31,7 +31,7 @@ def framed(body):
 
 
 def in_pieces(data, chance):
-    """`data` cut at random places, some of the pieces one byte, some empty."""
+    """`data` split at random positions, some of the pieces one byte, some empty."""
     while data:
         size = chance.choice((0, 1, 1, 2, 7, 100, 5000))
         yield data[:size]
@@ -46,7 +46,7 @@ def joined(buffers):
 @pytest.mark.ci
 @given(seed=st.integers(0, (1 << 64) - 1))
 @settings(max_examples=10, deadline=None)
-def test_a_conversation_survives_any_cutting_of_its_bytes(seed):
+def test_a_conversation_survives_any_splitting_of_its_bytes(seed):
     note(f"seed={seed}")
     chance = Random(seed)
     server, client = ServerConnection(MAX), ClientConnection("me")

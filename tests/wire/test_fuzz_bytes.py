@@ -41,7 +41,7 @@ def conversation(chance: Random) -> bytes:
 
 
 def mutated(data: bytes, chance: Random) -> bytes:
-    """Bits flipped, lengths replaced, pieces cut out, doubled or moved."""
+    """Bits flipped, lengths replaced, pieces removed, doubled or moved."""
     changed = bytearray(data)
     for _ in range(chance.randrange(1, 6)):
         at = chance.randrange(len(changed) or 1)

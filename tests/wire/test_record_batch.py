@@ -110,8 +110,8 @@ def test_batches_one_after_the_other_are_found_and_a_partial_last_one_is_left():
     first, second = plain_batch(), plain_batch(5, base_offset=3)
     whole = first + second
     assert [3, 5] == [batch.record_count for batch in iterate_batches(whole)]
-    for cut in range(len(first), len(whole)):
-        assert [3] == [batch.record_count for batch in iterate_batches(memoryview(whole)[:cut])]
+    for length in range(len(first), len(whole)):
+        assert [3] == [batch.record_count for batch in iterate_batches(memoryview(whole)[:length])]
     assert [] == list(iterate_batches(whole[:60]))
     assert 3 == read_header(whole, len(first)).base_offset
 
@@ -121,10 +121,10 @@ def test_a_producer_may_send_several_batches():
     assert [len(plain_batch()), len(plain_batch(2))] == sizes
 
 
-def test_a_producers_batch_cut_anywhere_is_refused():
+def test_a_producers_batch_truncated_anywhere_is_refused():
     whole = plain_batch()
-    for cut in range(1, len(whole)):
-        assert ErrorCode.CORRUPT_MESSAGE == refusal_of(whole[:cut]).code, cut
+    for length in range(1, len(whole)):
+        assert ErrorCode.CORRUPT_MESSAGE == refusal_of(whole[:length]).code, length
     assert ErrorCode.CORRUPT_MESSAGE == refusal_of(whole + b"\0").code
     assert ErrorCode.INVALID_RECORD == refusal_of(b"").code
 

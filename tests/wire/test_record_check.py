@@ -166,7 +166,7 @@ def test_a_long_check_rests_now_and_then():
     assert 3 == len(rests)
 
 
-@pytest.mark.parametrize(("place", "is_refused"), [(HEADERS_CHECKED_MAX - 1, True), (HEADERS_CHECKED_MAX, False)])
-def test_only_the_first_headers_of_a_record_are_checked(place, is_refused):
-    headers = [NULL + NULL if index == place else ZERO + NULL for index in range(1000)]
+@pytest.mark.parametrize(("position", "is_refused"), [(HEADERS_CHECKED_MAX - 1, True), (HEADERS_CHECKED_MAX, False)])
+def test_only_the_first_headers_of_a_record_are_checked(position, is_refused):
+    headers = [NULL + NULL if index == position else ZERO + NULL for index in range(1000)]
     assert is_refused == bool(checks(made(one(ATTRIBUTES, ZERO, ZERO, NULL, VALUE, number(1000), *headers))))

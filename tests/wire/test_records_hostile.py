@@ -131,7 +131,7 @@ def a_batch(chance: random.Random) -> bytearray:
 
 
 def mutated(batch: bytearray, chance: random.Random) -> bytearray:
-    """Some bytes changed, cut or doubled; half of the time with a CRC and a length that fit again."""
+    """Some bytes changed, removed or doubled; half of the time with a CRC and a length that fit again."""
     batch = bytearray(batch)
     for _ in range(chance.randrange(1, 4)):
         at = chance.randrange(len(batch))

@@ -12,11 +12,11 @@ class Client:
 
     def __init__(self, api, group="g", *, nodes=(1, 2, 3)):
         self.api, self.group, self.path = api, group, ""
-        self._nodes, self._turn = nodes, 0
+        self._nodes, self._requests_count = nodes, 0
 
     async def __call__(self, method, path="", **options):
-        self._turn += 1
-        node = options.pop("node", self._nodes[self._turn % len(self._nodes)])
+        self._requests_count += 1
+        node = options.pop("node", self._nodes[self._requests_count % len(self._nodes)])
         return await self.api(method, self.path + path, node=node, **options)
 
     async def make(self, topics=(), **settings):

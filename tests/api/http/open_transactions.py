@@ -46,8 +46,8 @@ class Transactions:
 
     async def begin(self, name, topic, partition=0):
         producer = await self.init(name)
-        place = TransactionPartition(topic, partition, self.node.image.topic(topic).topic_id)
-        await self.ask(AddPartitions(name, producer, (place,)))
+        named = TransactionPartition(topic, partition, self.node.image.topic(topic).topic_id)
+        await self.ask(AddPartitions(name, producer, (named,)))
         await self.write(producer, topic, partition)
         return producer
 

@@ -51,6 +51,6 @@ async def group_cluster(folder: Path, *, size: int = 3, replicas: int | None = N
         *settings, "offsets.topic.num.partitions=6", f"offsets.topic.replication.factor={replicas or size}",
         "group.min.session.timeout.ms=1000", "transaction.state.log.num.partitions=3",
     ]  # fmt: skip
-    patient = HttpSettings(leader_wait_s=20.0, unknown_topic_wait_s=2.0, fetch_timeout_s=10.0)
-    async with RealCluster(folder, size, settings, http=patient) as cluster:
+    long_waits = HttpSettings(leader_wait_s=20.0, unknown_topic_wait_s=2.0, fetch_timeout_s=10.0)
+    async with RealCluster(folder, size, settings, http=long_waits) as cluster:
         yield GroupApi(cluster)

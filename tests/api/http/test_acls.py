@@ -125,7 +125,7 @@ async def test_a_check_names_the_acl(client):
     assert 400 == (await client("GET", f"{C}/acls:check?principal=User:alice"))[0]
 
 
-async def test_who_switches_access_control_on_can_switch_it_off_again(client):
+async def test_a_user_who_switches_access_control_on_can_switch_it_off_again(client):
     path = f"{C}/access-control"
     assert "off" == (await client("GET", path))[1]["control"]
     assert "report" == (await client("PUT", path, {"control": "report"}))[1]["control"]

@@ -185,19 +185,19 @@ async def send_and_disconnect(api, after, step, body):
     _, connection = await asyncio.open_connection("127.0.0.1", api.cluster.members[1].http.port)
     is_cut = asyncio.Event()
 
-    async def cut(_):
+    async def disconnect(_):
         connection.close()
         await connection.wait_closed()
         is_cut.set()
 
-    after(step, cut)
+    after(step, disconnect)
     text = json.dumps({"atomic": True, **body})
     head = f"POST {BATCH}?transaction_timeout=120000 HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {len(text)}"
     connection.write(f"{head}\r\n\r\n{text}".encode())
     await is_cut.wait()
 
 
-async def test_a_writer_whose_connection_is_cut_after_the_commit_repeats_through_any_node(api, out, after):
+async def test_a_writer_whose_connection_breaks_after_the_commit_repeats_through_any_node(api, out, after):
     await send_and_disconnect(api, after, "EndTransaction", {"entries": both(out), "writer": out, "sequence": 7})
     for node in (1, 2, 3):
         answer = (await api.atomic(*both(out), writer=out, sequence=7, node=node)).body
@@ -210,7 +210,7 @@ async def test_a_writer_whose_connection_is_cut_after_the_commit_repeats_through
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_a_move_whose_connection_is_cut_after_the_commit_is_not_made_again(api, source, out, after):
+async def test_a_move_whose_connection_breaks_after_the_commit_is_not_made_again(api, source, out, after):
     path, offsets = await api.instance(source), consumed(source, 0, 1)
     await api.poll(path)
     await send_and_disconnect(api, after, "EndTransaction", {"entries": both(out, "a"), "offsets": offsets})
@@ -256,7 +256,7 @@ async def test_a_repeat_fences_the_attempt_that_it_overtakes_and_a_late_copy_fen
     assert [["x", "y"]] * 2 == await values(api, out)
 
 
-async def test_a_writer_notices_a_commit_between_its_look_and_its_start(api, out, after):
+async def test_a_writer_notices_a_commit_between_its_check_and_its_start(api, out, after):
     await api.atomic(*both(out), writer=out, sequence=1)
     after("AwaitEnd", lambda _: api.atomic(*both(out, "y"), writer=out, sequence=2, node=2))
     assert (await api.atomic(*both(out, "y"), writer=out, sequence=2)).body["duplicate"]
@@ -348,7 +348,7 @@ async def test_the_lines_of_the_page_print_what_it_shows(api):
     shown = [line for line in lines if line.startswith("{")]
     script = "\n".join("echo ' shown'" if line in shown else re.sub("^curl", "echo; curl", line) for line in lines)
     script = script.replace("http://127.0.0.1:8082", api.cluster.url(""))
-    script = script.replace("records:batch", "records:batch?transaction_timeout=120000")  # see PATIENT
+    script = script.replace("records:batch", "records:batch?transaction_timeout=120000")  # see LONG_TIMEOUTS
     shell = await asyncio.create_subprocess_exec(
         "bash", "-ec", f"export no_proxy=127.0.0.1\n{script}", stdout=asyncio.subprocess.PIPE
     )

@@ -118,15 +118,15 @@ class Mover:
     """Moves records from `in` to each partition of `out`, by the three rules of the manual."""
 
     def __init__(self, api):
-        self.api, self.turn, self.next_offset = api, 0, 0
+        self.api, self.requests_count, self.next_offset = api, 0, 0
 
     async def send(self, method, path, **options):
         """Until some node answers."""
         while True:
-            self.turn += 1
+            self.requests_count += 1
             nodes = [one.node.broker_id for one in self.api.cluster.nodes if one.is_up and one.is_ready]
             with suppress(aiohttp.ClientError):
-                answer = nodes and await self.api(method, path, node=nodes[self.turn % len(nodes)], **options)
+                answer = nodes and await self.api(method, path, node=nodes[self.requests_count % len(nodes)], **options)
                 if answer and answer.status != 503:
                     return answer
             await asyncio.sleep(0.05)  # sleeps: as a client does between retries

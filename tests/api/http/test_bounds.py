@@ -23,7 +23,7 @@ class TestDeadlines:
         return quick(header_deadline_s=0.2, body_deadline_s=0.2)
 
     @pytest.mark.parametrize("sent", [b"", b"G", b"GET / HTTP/1.1\r\nHost: x\r\nX-A: "])
-    async def test_a_slow_head_is_cut_off(self, cluster, sent):
+    async def test_a_slow_head_is_disconnected(self, cluster, sent):
         async with RawConnection(cluster.listeners[0].port) as connection:
             await connection.send(sent)
             assert await connection.is_closed()
@@ -46,14 +46,14 @@ class TestDeadlines:
             await connection.send(request[:10])
             assert await connection.is_closed()
 
-    async def test_an_idle_kept_connection_is_not_cut_off_by_it(self, cluster):
+    async def test_an_idle_kept_connection_is_not_closed_by_the_head_deadline(self, cluster):
         async with RawConnection(cluster.listeners[0].port) as connection:
             request = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
             assert 200 == (await connection.ask(request))[0]
             assert not await connection.is_closed(within_s=0.5)
             assert 200 == (await connection.ask(request))[0]
 
-    async def test_nor_where_a_body_came_after_its_head(self, api, cluster):
+    async def test_an_idle_connection_stays_open_after_a_body_that_came_after_its_head(self, api, cluster):
         await api.topic()
         async with RawConnection(cluster.listeners[0].port) as connection:
             await connection.send_head("POST", RECORDS, "Content-Length: 2", "Content-Type: application/json")
@@ -61,7 +61,7 @@ class TestDeadlines:
             assert 200 == (await connection.ask(b"{}"))[0]
             assert not await connection.is_closed(within_s=0.5)
 
-    async def test_a_slow_body_is_refused_and_cut_off(self, api, cluster):
+    async def test_a_slow_body_is_refused_and_disconnected(self, api, cluster):
         await api.topic()
         async with RawConnection(cluster.listeners[0].port) as connection:
             await connection.send_head("POST", RECORDS, "Content-Length: 1000", "Content-Type: application/json")
@@ -183,7 +183,7 @@ class TestSlowReader:
     def settings(self):
         return quick(response_deadline_s=0.2, header_deadline_s=60.0)
 
-    async def test_who_does_not_read_the_answer_is_cut_off(self, api, cluster):
+    async def test_a_client_that_does_not_read_the_answer_is_disconnected(self, api, cluster):
         await api.topic()
         octets = {"Content-Type": "application/octet-stream"}
         assert 200 == (await api("POST", RECORDS, data=b"x" * 900_000, headers=octets)).status

@@ -115,7 +115,7 @@ async def test_files_are_sent_once_and_compressed(api):
 
 
 @pytest.mark.parametrize("name", ["none.js", "console_files.py", "index.html", "%2E%2E%2Fconsole_files.py", "a%00.js"])
-async def test_there_are_no_other_files(api, name):
+async def test_the_console_serves_no_other_files(api, name):
     assert 404 == (await api("GET", f"/console/{name}")).status
 
 

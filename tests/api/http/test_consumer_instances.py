@@ -90,8 +90,8 @@ async def test_an_answer_that_a_forwarding_node_cannot_hold_is_in_doubt(api, mon
     monkeypatch.setattr(coordinating, "request_bytes", lambda: SimpleNamespace(reserve_answer=refuse))
     poll = await client("GET", "/records?timeout=0", node=between)
     assert (429, "unknown") == (poll.status, poll.body["outcome"])
-    look = await client("GET", "/subscription", node=between)
-    assert (429, None) == (look.status, look.body.get("outcome"))
+    shown = await client("GET", "/subscription", node=between)
+    assert (429, None) == (shown.status, shown.body.get("outcome"))
 
 
 @pytest.mark.long

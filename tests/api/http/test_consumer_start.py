@@ -23,7 +23,7 @@ async def consumer(tmp_path, monkeypatch):
         yield client
 
 
-async def test_it_starts_when_the_replicas_have_confirmed_the_coordinator(consumer, monkeypatch):
+async def test_a_consumer_starts_when_the_replicas_have_confirmed_the_coordinator(consumer, monkeypatch):
     async def refuse(_):
         return ErrorCode.NOT_COORDINATOR
 

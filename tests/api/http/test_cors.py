@@ -23,7 +23,7 @@ async def test_without_the_setting_no_page_reads_anything(api):
 
 @pytest.mark.parametrize("settings", [quick(allowed_origins=frozenset({PAGE}))], ids=[""])
 class TestAnAllowedPage:
-    async def test_asks_before_it_writes_and_reads_every_answer(self, api):
+    async def test_an_allowed_page_asks_before_it_writes_and_reads_every_answer(self, api):
         asked = await api("OPTIONS", TOPICS, headers=ASKING)
         assert (204, PAGE) == (asked.status, asked.headers["Access-Control-Allow-Origin"])
         assert "POST" in asked.headers["Access-Control-Allow-Methods"]
@@ -33,14 +33,14 @@ class TestAnAllowedPage:
             assert (status, PAGE) == (answer.status, answer.headers["Access-Control-Allow-Origin"])
             assert "Origin" in answer.headers["Vary"]
 
-    async def test_lets_no_other_page_in(self, api):
+    async def test_no_other_page_is_let_in(self, api):
         for other in ("https://app.example.com:8443", "http://app.example.com", "https://evil.example", "null"):
             assert 403 == (await api("OPTIONS", TOPICS, headers=ASKING | {"Origin": other})).status
             assert 403 == (await api("POST", TOPICS, json={"topic_name": "t"}, headers={"Origin": other})).status
             answer = await api("GET", TOPICS, headers={"Origin": other})
             assert (200, set()) == (answer.status, cors_headers(answer))
 
-    async def test_does_not_reach_a_node_by_a_name_that_leads_there(self, api):
+    async def test_an_allowed_page_does_not_reach_a_node_by_a_name_that_leads_there(self, api):
         assert 403 == (await api("OPTIONS", TOPICS, headers=ASKING | {"Host": "evil.example"})).status
 
 

@@ -44,7 +44,7 @@ async def test_a_reader_of_a_damaged_range_learns_where_to_continue(damaged, nod
 
 
 @pytest.mark.parametrize("node", [1, 2])
-async def test_a_pull_reports_damage_in_the_partitions_place(damaged, node):
+async def test_a_pull_reports_damage_in_the_entry_of_its_partition(damaged, node):
     api = damaged
     positions = [{"partition_id": partition, "offset": 1} for partition in range(2)]
     answer = await api("POST", CONSUME, json={"offsets": positions}, node=node)

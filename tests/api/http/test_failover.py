@@ -61,7 +61,7 @@ async def test_a_write_while_a_leader_is_elected_waits_for_it(api, monkeypatch):
     assert 200 == (await asyncio.wait_for(writing, 10)).status
 
 
-async def test_a_cut_off_leader_forwards_writes_to_its_successor_and_still_serves_reads(api):
+async def test_an_isolated_leader_forwards_writes_to_its_successor_and_still_serves_reads(api):
     old, heir = api.cluster.nodes[:2]
     old.presumed_leader = heir.presumed_leader = lambda image, *_: image.brokers[2]
     refused = await asyncio.wait_for(api("POST", RECORDS, node=1, json={}), 10)

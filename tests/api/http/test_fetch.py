@@ -1,4 +1,4 @@
-"""Records come back as they were sent: by offset, by time, in every form, with honest bounds and a patient poll."""
+"""Records come back as they were sent: by offset, by time, in every form, with honest bounds and a long poll."""
 
 import asyncio
 import base64
@@ -86,7 +86,7 @@ async def test_headers_come_back(api):
     ]
 
 
-async def test_max_records_cuts_inside_a_batch_and_the_next_fetch_goes_on(api):
+async def test_max_records_stops_inside_a_batch_and_the_next_fetch_goes_on(api):
     await api.topic()
     for number in range(3):
         await send(api, *(f"{number}{i}".encode() for i in range(5)))
@@ -130,7 +130,7 @@ async def test_a_record_larger_than_max_bytes_still_comes(api):
         ("timestamp=9999", []),
     ],
 )
-async def test_one_can_begin_at_either_end_or_at_a_time(api, query, offsets):
+async def test_a_fetch_can_begin_at_either_end_or_at_a_time(api, query, offsets):
     await api.topic()
     await send(api, b"a", b"b", b"c")
     answer = await api.fetch(query=query)
@@ -316,7 +316,7 @@ class TestConsume:
             (data["partition_id"], len(data["records"])) for data in answer.body["partition_data_list"]
         ]
 
-    async def test_a_record_of_another_form_is_reported_in_its_partitions_place(self, api):
+    async def test_a_record_of_another_form_is_reported_in_the_entry_of_its_partition(self, api):
         await api.topic(partitions=3)
         for partition, value in ((0, "1"), (1, "no json"), (2, "1"), (1, "1"), (2, "no json")):
             record = {"partition_id": partition, "value": {"type": "STRING", "data": value}}
@@ -351,7 +351,7 @@ class TestConsume:
         assert 12 == len(seen)
         assert {"0", "1", "2"} == {value[0] for value in seen[:3]}
 
-    async def test_it_waits_for_the_first_record_of_any_partition(self, api):
+    async def test_a_fetch_waits_for_the_first_record_of_any_partition(self, api):
         await self.fill(api)
         waiting = asyncio.create_task(api("POST", self.PATH + "?timeout=20000", json={}))
         await asyncio.wait([waiting], timeout=0.05)

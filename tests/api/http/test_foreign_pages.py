@@ -140,13 +140,13 @@ async def test_other_names_are_refused(api, host):
     ids=[""],
 )
 class TestASetting:
-    async def test_names_more_hosts_and_their_pages(self, api):
+    async def test_the_setting_names_more_hosts_and_their_pages(self, api):
         answer = await api("GET", "/v3/clusters", headers={"Host": "Kafka.example.com:8082"})
         assert 200 == answer.status
         proxied = {"Host": "10.1.2.3:8082", "Origin": "https://kafka.example.com", "Sec_Fetch_Site": "cross-site"}
         assert 201 == (await create(api, **proxied)).status
 
-    async def test_is_not_needed_for_the_configured_names(self, api):
+    async def test_the_setting_is_not_needed_for_the_configured_names(self, api):
         assert 200 == (await api("GET", "/v3/clusters", headers={"Host": "node1.example.com"})).status
         assert is_refused(await create(api, Origin="http://node1.example.com:3000"))
 

@@ -128,9 +128,9 @@ async def test_a_registry_that_is_down_is_named():
 )
 async def test_a_password_may_have_any_character(registry, password):
     registry.add(1, "string")
-    place = registry.url.rpartition("@")[2]
+    address = registry.url.rpartition("@")[2]
     for written in (password, quote(password, safe="")):
-        config, _ = load_config(None, {}, [f"schema.registry.url=http://KEY:{written}@{place}"])
+        config, _ = load_config(None, {}, [f"schema.registry.url=http://KEY:{written}@{address}"])
         client = reads.RegistryOverHttp(config.schema_registry_url)
         await client.find(1)
         await client.close()

@@ -49,7 +49,7 @@ async def test_one_request_reaches_partitions_of_both_nodes(led_by_two):
         assert expected == [record.value for record in api.cluster.records("t", partition)]
 
 
-async def test_both_nodes_answer_the_same(led_by_two):
+async def test_the_leader_and_a_forwarding_node_answer_the_same(led_by_two):
     api = led_by_two
     for value in ("a", "b"):
         await api("POST", RECORDS, json={"partition_id": api.there, "value": {"type": "STRING", "data": value}})
@@ -107,7 +107,7 @@ async def test_a_description_knows_the_offsets_of_every_leader(led_by_two):
     assert {api.there: None, api.here: 1} == {p["partition_id"]: p["high_watermark"] for p in listed}
 
 
-async def test_who_would_rather_go_there_is_sent_there(led_by_two):
+async def test_a_client_that_prefers_a_redirect_is_redirected_to_the_leader(led_by_two):
     api = led_by_two
     path = f"/v3/clusters/-/topics/t/partitions/{api.there}/records?offset=0&redirect=1&max_records=5"
     answer = await api("GET", path)
@@ -323,7 +323,7 @@ class TestSlowLink:
         assert (200, 1) == (answer.status, len(answer.body["records"]))
 
 
-async def test_who_refuses_a_connection_is_named_without_a_librarys_words(led_by_two):
+async def test_a_node_that_refuses_a_connection_is_named_without_a_librarys_words(led_by_two):
     api = led_by_two
     port = api.cluster.listeners[1].port
     await api.cluster.listeners[1].stop()

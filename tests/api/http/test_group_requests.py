@@ -202,8 +202,8 @@ async def test_one_record_of_another_form_holds_up_its_partition_only(api):
     for _ in range(2):
         await api.produce("t", 1, "7")
         refused = await client("GET", "/records?timeout=30000")
-        place = tuple(refused.body[name] for name in ("error_code", "topic", "partition", "offset", "next_offset"))
-        assert (422, 42207, "t", 0, 1, 2) == (refused.status, *place)
+        details = tuple(refused.body[name] for name in ("error_code", "topic", "partition", "offset", "next_offset"))
+        assert (422, 42207, "t", 0, 1, 2) == (refused.status, *details)
         assert "offset 1 of partition 0 of topic 't'" in refused.body["message"]
         assert [(1, 7)] == [(one["partition"], one["value"]) for one in await client.poll(30_000)]
     seek = {"offsets": [{"topic": "t", "partition": 0, "offset": refused.body["next_offset"]}]}

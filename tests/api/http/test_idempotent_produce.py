@@ -58,8 +58,8 @@ def offsets_of(body: dict) -> list[int]:
 
 
 def says_duplicate(body: dict) -> bool:
-    places = body.get("successes", [body])
-    said = {place.get("duplicate", False) for place in places}
+    results = body.get("successes", [body])
+    said = {result.get("duplicate", False) for result in results}
     assert 1 == len(said)
     return said.pop()
 

@@ -37,9 +37,9 @@ def may(user, operation):
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def nodes(tmp_path_factory):
     """Nodes that apply ACLs: ann, bob and the throttled tom may write, eve may not, and tests are anonymous."""
-    patient = HttpSettings(unknown_topic_wait_s=5.0, fetch_timeout_s=10.0, drain_kept_s=0.0)
+    long_waits = HttpSettings(unknown_topic_wait_s=5.0, fetch_timeout_s=10.0, drain_kept_s=0.0)
     settings = ["super.users=User:ANONYMOUS"]
-    async with RealCluster(tmp_path_factory.mktemp("joined"), 3, http=patient, settings=settings) as cluster:
+    async with RealCluster(tmp_path_factory.mktemp("joined"), 3, http=long_waits, settings=settings) as cluster:
         api, first = Api(cluster), cluster.running_nodes[0]
         await until(lambda: all(node.image.has_transactions for node in cluster.running_nodes))
         requests = [

@@ -47,7 +47,7 @@ async def test_what_records_hold_does_not_count(api):
 
 
 @pytest.mark.parametrize("size", [1, 3, 7, 20, 1000])
-async def test_lines_are_the_same_wherever_they_are_cut(monkeypatch, size):
+async def test_lines_are_the_same_wherever_they_are_split(monkeypatch, size):
     monkeypatch.setattr(json_guard, "LINES_BYTES", size)
     documents = [b"12", b'{"a":\n[1,\n2]}', b'"x\\n"', b"345", b"{}", b"true"]
     found = await json_guard.decode_lines(b'12\n{"a":\n[1,\n2]}\n"x\\n" 345 {}true\n', count_max=10)
@@ -78,11 +78,11 @@ async def test_a_large_batch_is_read_in_several_answers(api, monkeypatch):
     assert (values, True) == (read, answers > 3)
 
 
-@pytest.mark.parametrize("place", [0, 1, 2])
-async def test_a_record_with_too_many_headers_is_named_and_its_neighbours_are_read(api, place):
+@pytest.mark.parametrize("position", [0, 1, 2])
+async def test_a_record_with_too_many_headers_is_named_and_its_neighbours_are_read(api, position):
     await api.topic()
     records = [(None, b"%d" % number, (), 10 + number) for number in range(3)]
-    records[place] = (None, None, [("", None)] * (RUN_HEADERS_MAX + 1), 10 + place)
+    records[position] = (None, None, [("", None)] * (RUN_HEADERS_MAX + 1), 10 + position)
     batch = bytes(build_batch(records, compression=Compression.GZIP))
     assert 200 == (await api("POST", RECORDS, data=batch, headers={"Content-Type": BATCHES})).status
     read, offset = [], 0
@@ -94,5 +94,5 @@ async def test_a_record_with_too_many_headers_is_named_and_its_neighbours_are_re
             else [one["value"]["data"] for one in answer.body["records"]]
         )
         offset = answer.body["next_offset"]
-    assert [number if number == place else str(number) for number in range(3)] == read
+    assert [number if number == position else str(number) for number in range(3)] == read
     assert 3 == offset

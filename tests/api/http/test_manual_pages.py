@@ -39,7 +39,7 @@ async def test_the_links_and_images_of_a_page_work_below_the_path_of_a_proxy(api
     ["none.md", "operate", "..%2FREADME.md", "%2Fetc%2Fhostname", "a%00.md", "x" * 999],
     ids=lambda name: name[:20],
 )
-async def test_there_are_no_other_files(api, name):
+async def test_the_manual_serves_no_other_files(api, name):
     assert 404 == (await api("GET", f"/console/manual/{name}")).status
 
 

@@ -57,7 +57,7 @@ class TestSlowReader:
 
     @pytest.mark.long
     @pytest.mark.ci
-    async def test_a_client_that_reads_on_is_not_cut_off(self, api, listener, tls):
+    async def test_a_client_that_reads_on_is_not_disconnected(self, api, listener, tls):
         """The deadline counts from the last byte that was taken."""
         await filled(api, 2)
         reading = asyncio.to_thread(read_slowly, listener.port, tls, fetching(), wanted_bytes=2_000_000, slow_s=3 * 2.0)
@@ -95,7 +95,7 @@ class TestFullOfAnswers:
             assert 200 == (await api("POST", RECORDS, data=b"y" * 1_000_000, headers=OCTETS)).status
         await until(lambda: not account.answer_bytes)
 
-    async def test_who_takes_nothing_makes_way(self, api, cluster, monkeypatch):
+    async def test_a_client_that_takes_nothing_makes_way(self, api, cluster, monkeypatch):
         monkeypatch.setattr(sending, "PRESSED_DEADLINE_S", 0.5)
         await filled(api, 4)
         account = cluster.context(1).in_flight

@@ -166,13 +166,13 @@ async def test_no_position_is_resumed_in_another_log(api, member, monkeypatch):
     await reload_coordinator(api, "g")
     await api.committed("g")
     topic = Image.topic
-    for cut in ("t", "__consumer_offsets"):
+    for lossy_topic in ("t", "__consumer_offsets"):
 
-        def with_cut(image, name, cut=cut):
-            return replace(topic(image, name), cut_epochs={0: (1,)}) if name == cut else topic(image, name)
+        def with_log_loss(image, name, lossy_topic=lossy_topic):
+            return replace(topic(image, name), cut_epochs={0: (1,)}) if name == lossy_topic else topic(image, name)
 
         with monkeypatch.context() as patch:
-            patch.setattr(Image, "topic", with_cut)
+            patch.setattr(Image, "topic", with_log_loss)
             assert GONE == failure(await member.resume(2))
     await api("DELETE", f"{C}/topics/t")
     await api.ready("t", 1)
@@ -181,7 +181,7 @@ async def test_no_position_is_resumed_in_another_log(api, member, monkeypatch):
 
 
 @pytest.mark.parametrize("waiting", [(1,), (2, 3)], ids=["a copy of the running request", "an overtaken request"])
-async def test_p3_a_request_whose_number_is_used_up_while_it_waits_for_its_turn_does_not_run(waiting):
+async def test_p3_a_request_whose_number_is_used_up_while_it_waits_in_line_does_not_run(waiting):
     order, may_end, ran = RequestOrder(None, take_back=Mock(), wake=Mock()), asyncio.Event(), []
 
     async def work(sequence):

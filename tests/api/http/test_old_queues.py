@@ -31,11 +31,11 @@ async def api(tmp_path):
 
 
 @pytest.fixture
-async def calls_by_turn(monkeypatch):
-    """A function that watches a method, and returns how often it has been called in each turn of the loop."""
+async def watch_calls(monkeypatch):
+    """A function that watches a method, and returns how often it has been called in each iteration of the loop."""
     turn = 0
 
-    async def count_turns():
+    async def count_iterations():
         nonlocal turn
         while True:
             turn += 1
@@ -51,7 +51,7 @@ async def calls_by_turn(monkeypatch):
         monkeypatch.setattr(owner, name, counted)
         return counts
 
-    counting = asyncio.create_task(count_turns())
+    counting = asyncio.create_task(count_iterations())
     yield watch
     counting.cancel()
 
@@ -121,19 +121,19 @@ async def test_a_leader_sends_its_whole_state_to_a_coordinator_that_has_lost_wri
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_large_states_are_written_and_loaded_in_turns_of_their_own(api, calls_by_turn, monkeypatch):
+async def test_large_states_are_written_and_loaded_in_iterations_of_their_own(api, watch_calls, monkeypatch):
     monkeypatch.setattr(state_writer, "SAVED_BYTES_AT_ONCE", 500)
     monkeypatch.setattr(queue_module, "RANGES_WITHOUT_PAUSE_MAX", 10)
     monkeypatch.setattr(ShareContext, "has_version_8", False)
     queue = await HttpQueue(api).create(partitions=4)
     await fail_every_other_job(queue, 40)
-    written, saved = calls_by_turn(queue_module.Queue, "to_save"), calls_by_turn(ShareGroup, "put_state")
+    written, saved = watch_calls(queue_module.Queue, "to_save"), watch_calls(ShareGroup, "put_state")
     await fail_every_other_job(queue, 2)
     assert (1, 1) == (max(written.values()), max(saved.values()))
     monkeypatch.setattr("broker.groups.shard.LOAD_RECORDS", 1)
     monkeypatch.setattr("broker.coordination.shard.LOAD_BYTES", 500)
-    decoded, loaded = calls_by_turn(records_loader, "read_kind_record"), calls_by_turn(group_module, "replayed")
-    opened = calls_by_turn(queue_module.Queue, "_load")
+    decoded, loaded = (watch_calls(records_loader, "read_kind_record"), watch_calls(group_module, "replayed"))
+    opened = watch_calls(queue_module.Queue, "_load")
     await restart(queue)
     await queue.described(delayed_count=84)
     assert [1] * 4 == list(loaded.values()) == list(opened.values())
@@ -165,12 +165,12 @@ async def rejected_jobs(api, count):
     return queue
 
 
-async def test_old_dead_letters_are_read_in_steps(api, calls_by_turn, monkeypatch):
+async def test_old_dead_letters_are_read_in_steps(api, watch_calls, monkeypatch):
     queue = await rejected_jobs(api, 20)
     assert 200 == (await api("POST", f"{queue.path}/dead-letters:retry", json={"discard": True})).status
     monkeypatch.setattr(dead_letters, "PAGE_OFFSETS", 1)
     monkeypatch.setattr(steps, "STEP_S", 0)
-    pages = calls_by_turn(dead_letters, "visible_batches")
+    pages = watch_calls(dead_letters, "visible_batches")
     assert [] == (await api("GET", f"{queue.path}/dead-letters")).body["letters"]
     assert [1] * 20 == list(pages.values())
 

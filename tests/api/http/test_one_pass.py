@@ -155,7 +155,7 @@ def compare(monkeypatch):
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("logs_count", [40, pytest.param(1500, marks=pytest.mark.long)])
 @pytest.mark.parametrize("is_damaged", [False, True])
-async def test_both_ways_give_the_same_answer(compare, is_damaged, logs_count):
+async def test_one_pass_and_full_parsing_give_the_same_answer(compare, is_damaged, logs_count):
     chance = random.Random(random.getrandbits(64))
     for _ in range(logs_count):
         logs = [random_fetch(chance, is_damaged=is_damaged) for _ in range(chance.choice((1, 2)))]
@@ -183,7 +183,7 @@ async def test_both_ways_give_the_same_answer(compare, is_damaged, logs_count):
     ],
     ids=["late", "too late", "null name", "many headers", "offset"],
 )
-async def test_both_ways_agree_on_odd_records(compare, odd):
+async def test_one_pass_and_full_parsing_agree_on_odd_records(compare, odd):
     data = assemble(0, 3, encode_record(0, 0, None, b"a", []) + odd + encode_record(2, 0, None, b"c", []), 3)
     for start in range(3):
         for max_records in (1, NO_LIMIT):

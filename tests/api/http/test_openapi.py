@@ -54,44 +54,44 @@ def test_an_operation_has_a_name_of_its_own():
     assert sorted(set(names)) == sorted(names)
 
 
-def schemas_in(node, place=""):
-    """Every JSON schema in the document, by its place."""
+def schemas_in(node, location=""):
+    """Every JSON schema in the document, by its location."""
     if isinstance(node, list):
         for index, one in enumerate(node):
-            yield from schemas_in(one, f"{place}/{index}")
+            yield from schemas_in(one, f"{location}/{index}")
     elif isinstance(node, dict):
         for key, value in node.items():
             if key == "schema":
-                yield from parts_of(value, place)
+                yield from parts_of(value, location)
             elif key == "schemas":
                 for name, schema in value.items():
                     yield from parts_of(schema, name)
             elif key not in ("example", "examples"):
-                yield from schemas_in(value, f"{place}/{key}")
+                yield from schemas_in(value, f"{location}/{key}")
 
 
-def parts_of(schema, place):
-    yield place, schema
+def parts_of(schema, location):
+    yield location, schema
     for name, one in schema.get("properties", {}).items():
-        yield from parts_of(one, f"{place}.{name}")
+        yield from parts_of(one, f"{location}.{name}")
     for key in ("items", "additionalProperties"):
         if isinstance(schema.get(key), dict):
-            yield from parts_of(schema[key], f"{place}[]")
+            yield from parts_of(schema[key], f"{location}[]")
     for one in schema.get("anyOf", ()):
-        yield from parts_of(one, place)
+        yield from parts_of(one, location)
 
 
 def test_every_array_has_one_schema_for_its_items(document):
     """Generators of clients do not understand tuples."""
-    arrays = {place: schema for place, schema in schemas_in(document) if schema.get("type") == "array"}
+    arrays = {location: schema for location, schema in schemas_in(document) if schema.get("type") == "array"}
     assert arrays
-    assert [] == [place for place, array in arrays.items() if "prefixItems" in array or array.get("items") is False]
+    assert [] == [at for at, array in arrays.items() if "prefixItems" in array or array.get("items") is False]
 
 
 def test_only_the_data_of_a_record_may_be_anything(document):
     says_something = {"type", "$ref", "anyOf", "const", "enum"}
-    anything = {place for place, schema in schemas_in(document) if not says_something & set(schema)}
-    assert RECORD_DATA == {place for place in anything if not place.endswith("/application/x-ndjson")}
+    anything = {location for location, schema in schemas_in(document) if not says_something & set(schema)}
+    assert RECORD_DATA == {location for location in anything if not location.endswith("/application/x-ndjson")}
 
 
 def reached_from(part, document):
@@ -114,8 +114,8 @@ def test_responses_allow_new_fields_and_values_but_requests_do_not(document):
     for name, schema in (requests | responses).items():
         if "properties" in schema:
             assert (name in responses, True) == (schema["additionalProperties"], "required" in schema), name
-    closed = [place for place, schema in schemas_in({"schemas": responses}) if {"enum", "const"} & schema.keys()]
-    assert [] == [place for place in closed if not place.endswith(".kind")]
+    closed = [location for location, schema in schemas_in({"schemas": responses}) if {"enum", "const"} & schema.keys()]
+    assert [] == [location for location in closed if not location.endswith(".kind")]
     assert "`CREATE_TIME`" in responses["FetchedRecord"]["properties"]["timestamp_type"]["description"]
     assert "STRING" in requests["ProduceRequestData"]["properties"]["type"]["enum"]
 
@@ -140,7 +140,7 @@ def test_the_text_under_a_field_describes_it(document):
 def test_typed_clients_leave_out_what_has_a_default_and_find_what_is_always_there(document):
     schemas = document["components"]["schemas"]
     assert ["topic_name"] == schemas["NewTopic"]["required"]
-    assert not [place for place, schema in schemas_in({"schemas": schemas}) if "default" in schema], (
+    assert not [location for location, schema in schemas_in({"schemas": schemas}) if "default" in schema], (
         "TypeScript would demand these"
     )
     assert {"partition", "offset", "error_code", "error", "outcome"} == set(schemas["OffsetV2"]["required"])
@@ -156,7 +156,7 @@ def test_answers_name_the_headers_that_programs_read(document):
 
 def test_integers_say_their_width(document):
     offset = document["components"]["schemas"]["Error"]["properties"]["next_offset"]
-    assert ("integer", "int64") == (offset["type"], offset["format"]), "a Java client would cut offsets to 32 bits"
+    assert ("integer", "int64") == (offset["type"], offset["format"]), "a Java client would truncate offsets to 32 bits"
 
 
 @pytest.mark.long

@@ -178,7 +178,7 @@ async def test_where_all_or_none_is_written_the_records_at_fault_are_named(api):
     assert [] == api.cluster.records("t")
 
 
-async def test_many_records_are_cut_into_batches_that_the_topic_takes(api):
+async def test_many_records_are_split_into_batches_that_the_topic_takes(api):
     await api.topic(max_message_bytes="5000")
     entries = [{"id": str(i), "value": {"type": "STRING", "data": f"{i:03}" + "x" * 997}} for i in range(100)]
     answer = await api("POST", BATCH, json={"entries": entries})

@@ -1,4 +1,4 @@
-"""Queues at their edges: turns, delays across leaders, and the count of lost jobs (Q2, Q5)."""
+"""Queues at their edges: fair rotation, delays across leaders, and the count of lost jobs (Q2, Q5)."""
 
 import asyncio
 from collections import Counter
@@ -53,8 +53,8 @@ async def test_partitions_with_jobs_take_equal_turns_whatever_lies_between_them(
     for index in busy:
         await queue.produce(*"x" * 40, partition=index)
     await queue.acquire(1, timeout=30_000)
-    turns = Counter([(await queue.acquire(1))[0]["partition_id"] for _ in range(40)])
-    assert all(7 <= turns[index] <= 13 for index in busy), turns
+    served = Counter([(await queue.acquire(1))[0]["partition_id"] for _ in range(40)])
+    assert all(7 <= served[index] <= 13 for index in busy), served
 
 
 @pytest.mark.sampled(1)

@@ -17,8 +17,8 @@ SIZE = 3
 @pytest.fixture
 async def real(tmp_path):
     # on a busy machine new topics and leaders take a while to reach all nodes
-    patient = HttpSettings(unknown_topic_wait_s=2.0, fetch_timeout_s=10.0, drain_kept_s=3.0)
-    async with RealCluster(tmp_path, SIZE, http=patient) as cluster:
+    long_waits = HttpSettings(unknown_topic_wait_s=2.0, fetch_timeout_s=10.0, drain_kept_s=3.0)
+    async with RealCluster(tmp_path, SIZE, http=long_waits) as cluster:
         yield Api(cluster)
 
 

@@ -26,7 +26,7 @@ from wire.records import Record
         (None, None),
     ],
 )
-async def test_long_values_are_cut_between_characters(api, value, shown):
+async def test_long_values_are_truncated_between_characters(api, value, shown):
     await api.topic()
     await send(api, value)
     fetched = await api.fetch(query="offset=0&max_value_bytes=4")

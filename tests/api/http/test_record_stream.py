@@ -179,7 +179,7 @@ class TestDocumentStream:
     """The scanner by itself."""
 
     @pytest.mark.parametrize("size", [1, 2, 3, 5, 7, 1000])
-    def test_finds_the_same_documents_however_they_are_cut(self, size):
+    def test_the_same_documents_are_found_however_the_stream_is_split(self, size):
         documents = [
             b"{}",
             b'{"a":"}{\\"]["}',
@@ -195,7 +195,7 @@ class TestDocumentStream:
         assert [msgspec.json.decode(document) for document in found]
 
     @pytest.mark.parametrize("garbage", [b"[1]", b'"text"', b"1", b"x", b"}", b"]", b",{}"])
-    def test_refuses_what_is_no_object(self, garbage):
+    def test_the_stream_refuses_what_is_no_object(self, garbage):
         with pytest.raises(ApiError, match="object"):
             DocumentStream(document_bytes_max=1000).feed(garbage)
 
@@ -205,7 +205,7 @@ class TestDocumentStream:
         with pytest.raises(ApiError):
             stream.feed(b"{}")
 
-    def test_refuses_an_end_inside_a_document_and_a_document_above_the_bound(self):
+    def test_the_stream_refuses_an_end_inside_a_document_and_a_document_above_the_bound(self):
         stream = DocumentStream(document_bytes_max=100)
         assert [] == stream.feed(b'{"a":')
         with pytest.raises(ApiError, match="ends inside"):

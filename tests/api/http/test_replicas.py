@@ -211,7 +211,7 @@ async def test_what_is_wrong_with_a_move_is_named_and_nothing_moves(api, body, w
     assert before is api.cluster.image.topics
 
 
-async def test_a_partition_is_not_to_be_moved_to_two_places_at_once(api):
+async def test_a_partition_is_not_to_be_moved_to_two_targets_at_once(api):
     one = {"topic_name": "t", "partition_id": 0, "replicas": [4]}
     answer = await api("POST", f"{C}/partitions:reassign", json={"reassignments": [one, one]})
     assert (400, True) == (answer.status, "twice" in answer.body["message"])

@@ -343,5 +343,5 @@ async def test_a_transaction_hides_topics_that_the_client_may_not_describe(world
 async def test_needs_about_bodies_have_one():
     """Otherwise the matrix could not name a topic there."""
     for route in routes():
-        places = {need.place for need in route.needs}
-        assert route.body is not None or NamedIn.BODY not in places or route.path.endswith("/records"), name_of(route)
+        named_in = {need.place for need in route.needs}
+        assert route.body is not None or NamedIn.BODY not in named_in or route.path.endswith("/records"), name_of(route)

@@ -27,7 +27,7 @@ ORDER = rb"""{
 
 
 def is_found(value=b"", stored_key=None, headers=(), **query) -> bool:
-    """Whether a search finds the record; its batch must pass the first look then."""
+    """Whether a search finds the record; its batch must pass the first check then."""
     wanted = RecordFilter(SearchQuery(**query))
     batch = bytes(build_batch([(b"\xff\\", b"\xc3", (), 1), (stored_key, value, headers, 1)]))
     matches = wanted.matches(next(iterate_batches(batch)).records()[1])

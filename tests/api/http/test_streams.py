@@ -36,8 +36,8 @@ async def send_batch(api, batch, partition: int = 0) -> None:
 
 
 @asynccontextmanager
-async def stream_of(api, query: str = "", *, place: str = "", node: int = 1, **headers: str):
-    url = api.cluster.url(f"{TOPIC}{place}/records:stream?{query}", node=node)
+async def stream_of(api, query: str = "", *, subpath: str = "", node: int = 1, **headers: str):
+    url = api.cluster.url(f"{TOPIC}{subpath}/records:stream?{query}", node=node)
     async with api.cluster.client.get(url, headers=SSE | headers) as response:
         assert 200 == response.status, await response.text()
         yield await Events(response).begun()
@@ -68,7 +68,7 @@ async def test_a_stream_begins_where_it_is_asked_to(api, query, values):
     assert ({"event": "start", "id": str(3 - len(values))}, "3", "finished") == (start, end["id"], end["reason"])
 
 
-async def test_a_stream_resumes_exactly_where_it_was_cut_in_all_partitions(two_nodes):
+async def test_a_stream_resumes_exactly_where_it_was_interrupted_in_all_partitions(two_nodes):
     """At every event, at any node: no record is lost, none comes twice."""
     api = two_nodes
     await api.topic(partitions=3)
@@ -76,8 +76,8 @@ async def test_a_stream_resumes_exactly_where_it_was_cut_in_all_partitions(two_n
     for p in range(3):
         await send(api, *(f"{p}.{n}".encode() for n in range(4)), partition=p)
     found, last_id = [], {}
-    for turn in range(len(sent)):
-        async with stream_of(api, "offset=earliest", node=1 + turn % 2, **last_id) as events:
+    for step in range(len(sent)):
+        async with stream_of(api, "offset=earliest", node=1 + step % 2, **last_id) as events:
             found += await events.values(1)
             last_id = {"Last-Event-ID": events.last_id}
     assert sorted(sent) == sorted(found)
@@ -305,10 +305,10 @@ async def test_more_partitions_than_connections_to_their_leader(two_nodes, monke
     api.cluster.apps[0][tails.TAILS]._remote_turns = asyncio.Semaphore(1)
     await api.replicated("t", [[2]] * 4)
     async with stream_of(api) as events:
-        for turn in range(3):
+        for step in range(3):
             for partition in range(4):
-                await send(api, b"%d.%d" % (turn, partition), partition=partition)
-                assert [f"{turn}.{partition}"] == await events.values(1)
+                await send(api, b"%d.%d" % (step, partition), partition=partition)
+                assert [f"{step}.{partition}"] == await events.values(1)
 
 
 async def test_a_wait_that_fails_costs_a_pause_and_no_record(api, monkeypatch):

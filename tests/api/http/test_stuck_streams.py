@@ -32,7 +32,7 @@ class Reader(StreamReader):
         return SimpleNamespace(end_offset=10**6, has_moved=True)
 
 
-async def test_l6_each_reached_partition_has_a_turn_and_then_the_second_failure_ends_the_stream():
+async def test_l6_each_reached_partition_is_read_once_and_then_the_second_failure_ends_the_stream():
     with closing(Reader(UNREACHED, UNREACHED, REACHED, UNREACHED, REACHED)) as reader:
         assert [2, 4] == [(await reader.read(1)).partition for _ in range(2)]
         with pytest.raises(ApiError):

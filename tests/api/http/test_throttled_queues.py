@@ -104,7 +104,7 @@ async def test_a_pause_silences_the_alert_only_if_jobs_are_removed_by_their_age_
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_q8_the_limit_counts_over_all_nodes_and_partitions_and_each_partition_gets_its_turn(nodes):
+async def test_q8_the_limit_counts_over_all_nodes_and_partitions_and_each_partition_is_served(nodes):
     queue = await HttpQueue(nodes).create(partitions=6, share_rate_limit="40/s")
     for partition in range(6):
         await queue.produce(*"x" * 100, partition=partition)

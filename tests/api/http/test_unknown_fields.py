@@ -70,7 +70,7 @@ async def test_the_listed_fields_are_those_of_the_object_that_has_the_unknown_fi
     assert (400, f"{name} is not a field of this request: {valid}") == (answer.status, answer.body["message"])
 
 
-async def test_a_long_name_that_looks_like_a_path_is_cut_and_not_followed(api):
+async def test_a_long_name_that_looks_like_a_path_is_shortened_and_not_followed(api):
     """Splitting such a path into its steps takes quadratic time."""
     answer = await api("POST", "/v3/clusters/-/topics", json={"x` - at `$" + "[" * 20_000: 1})
     assert 400 == answer.status

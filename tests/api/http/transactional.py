@@ -41,11 +41,11 @@ class OpenTransaction:
         """Each value is a record batch."""
         await self.retries.run(self.node.transactions.make_topic)
         await self.id.initialize(600_000, self.retries)
-        place = TransactionPartition(self.topic, 0, self.node.image.topic(self.topic).topic_id)
-        await self.id.ask(AddPartitions(self.id.name, self.id.producer, (place,)), self.retries)
+        named = TransactionPartition(self.topic, 0, self.node.image.topic(self.topic).topic_id)
+        await self.id.ask(AddPartitions(self.id.name, self.id.producer, (named,)), self.retries)
         now_ms = self.node.machine.clock.wall_ms()
         if data := b"".join(build_batch([(None, value.encode(), (), now_ms)]) for value in values):
-            await append_all(self.node, self.id.name, self.id.producer, {place: data}, self.retries)
+            await append_all(self.node, self.id.name, self.id.producer, {named: data}, self.retries)
 
     async def end(self, *, commits):
         call = EndTransaction(

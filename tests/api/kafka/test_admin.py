@@ -307,7 +307,7 @@ async def test_settings_of_one_resource_change_together_or_not_at_all(cluster, c
 
 
 @pytest.mark.parametrize("version", versions(ApiKey.ALTER_CONFIGS))
-async def test_who_replaces_all_settings_resets_what_is_not_named(cluster, client, version):
+async def test_a_request_that_replaces_all_settings_resets_what_is_not_named(cluster, client, version):
     await cluster.create("t", retention_ms="5", segment_bytes="1000000")
     configs = [alter_configs.AlterableConfig("retention.ms", "6")]
     resource = alter_configs.AlterConfigsResource(TOPIC, "t", configs)
@@ -396,7 +396,7 @@ async def deleted(client, topic: str, offset: int, partition: int = 0, *, versio
     return result.error_code, result.low_watermark
 
 
-async def test_each_partition_of_a_deletion_gets_a_turn_of_the_loop(cluster, client, monkeypatch):
+async def test_each_partition_of_a_deletion_gets_an_iteration_of_the_loop(cluster, client, monkeypatch):
     topic = await cluster.create("t", 4)
     for partition in range(4):
         await (
@@ -408,14 +408,14 @@ async def test_each_partition_of_a_deletion_gets_a_turn_of_the_loop(cluster, cli
 
     def note_trim(log, offset):
         events.append("trim")
-        asyncio.get_running_loop().call_soon(events.append, "next turn")
+        asyncio.get_running_loop().call_soon(events.append, "next iteration")
         trim(log, offset)
 
     monkeypatch.setattr(PartitionLog, "delete_records_before", note_trim)
     asked = DeleteRecordsTopic("t", [DeleteRecordsPartition(partition, -1) for partition in range(4)])
     answer = await client.ask(ApiKey.DELETE_RECORDS, DeleteRecordsRequest([asked], 30_000))
     assert [1] * 4 == [one.low_watermark for one in answer.topics[0].partitions]
-    assert ["trim", "next turn"] * 4 == events
+    assert ["trim", "next iteration"] * 4 == events
 
 
 async def test_records_are_deleted_up_to_an_offset_in_every_version(cluster, client):

@@ -178,7 +178,7 @@ async def test_what_cannot_be_fetched_is_refused_at_once_by_kafkas_code(cluster,
     assert (code, b"", -1) == (answer.error_code, bytes(answer.records), answer.high_watermark)
 
 
-async def test_who_reads_committed_gets_a_list_of_aborted_transactions_who_does_not_gets_none(cluster, client):
+async def test_only_a_read_committed_fetch_gets_a_list_of_aborted_transactions(cluster, client):
     topic = await cluster.create("t")
     for level, expected in ((0, None), (1, [])):
         answer = fetched(await client.ask(ApiKey.FETCH, fetch(topic.topic_id, isolation_level=level)))
@@ -389,7 +389,7 @@ async def test_each_listener_returns_its_own_endpoints(cluster):
 # -- more than one broker --------------------------------------------------------------------------------------------
 
 
-async def test_who_does_not_lead_says_who_does_and_where(three):
+async def test_a_broker_that_does_not_lead_says_who_does_and_where(three):
     """KIP-951."""
     topic = await three.create("t", replicas=3)
     leader = three.leader(topic)

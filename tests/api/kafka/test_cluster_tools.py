@@ -101,7 +101,7 @@ async def test_while_the_leader_cannot_be_asked_a_broker_says_what_it_knows(thre
     assert [other.node.broker_id] == known
 
 
-async def test_there_is_one_metadata_log(client):
+async def test_the_cluster_has_one_metadata_log(client):
     asked = DescribeQuorumRequest([QuorumTopic("t", [QuorumPartition(0)])])
     (partition,) = (await client.ask(ApiKey.DESCRIBE_QUORUM, asked)).topics[0].partitions
     assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == partition.error_code

@@ -94,7 +94,7 @@ class TestDeadlines:
     def settings(self):
         return KafkaSettings(frame_deadline_s=1.5, idle_s=2.0)
 
-    async def test_a_frame_that_trickles_in_is_cut_off(self, cluster, client):
+    async def test_a_frame_that_trickles_in_is_disconnected(self, cluster, client):
         """One byte now and then holds a connection no longer than any other unfinished frame."""
         frame = struct.pack(">i", 1000) + bytes(1000)
         began_s = time.monotonic()
@@ -121,7 +121,7 @@ class TestCaps:
     def settings(self):
         return KafkaSettings(connections_per_address_max=3)
 
-    async def test_beyond_the_cap_a_connection_is_closed_and_its_place_is_free_again_after_another(self, cluster):
+    async def test_beyond_the_cap_a_connection_is_closed_and_its_slot_is_free_again_after_another(self, cluster):
         port = cluster.nodes[0].listener.port
         kept = [await RawClient.connect(port) for _ in range(3)]
         await until(lambda: cluster.context.connections.total == 3)

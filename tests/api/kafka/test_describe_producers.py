@@ -40,7 +40,7 @@ async def test_a_partition_names_its_idempotent_producers(cluster, client):
     )
 
 
-async def test_followers_know_them_too(three):
+async def test_followers_know_the_producers(three):
     topic = await three.create("t", replicas=3)
     client = await RawClient.connect(three.leader(topic).clients.port)
     assert 0 == produced(await client.ask(ApiKey.PRODUCE, sent(0, b"a"), 12)).error_code

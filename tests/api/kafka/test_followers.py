@@ -48,7 +48,7 @@ async def refused(client: RawClient, request, version: int | None = None) -> Err
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_who_is_no_broker_of_this_cluster_is_refused_as_a_whole_and_nothing_is_noted(led: Led, capsys):
+async def test_a_follower_from_outside_the_cluster_is_refused_as_a_whole_and_nothing_is_noted(led: Led, capsys):
     client = await RawClient.connect(led.leader.listener.port)
     clients = await RawClient.connect(led.leader.clients.port)
     topic_id, broker_id, epoch = led.topic.topic_id, led.follower.broker_id, led.epoch
@@ -128,7 +128,7 @@ async def test_followers_fetch_in_sessions(led: Led):
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_follower_keeps_one_session_however_many_topics_come_and_go(three: RealCluster):
-    """Each one that it left behind made every append at that leader dearer, and took a consumer's place."""
+    """Each one that it left behind made every append at that leader dearer, and took a consumer's slot."""
     lasting = await three.create("lasting", replicas=3)
     for number in range(12):
         name = f"t{number}"

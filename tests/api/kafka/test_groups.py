@@ -287,7 +287,7 @@ async def test_offset_delete(cluster, client):
 
 
 async def test_members_on_one_connection_each_and_one_that_hangs_up(cluster, client):
-    """Its place is not kept for the rebalance timeout when its connection is gone."""
+    """Its membership is not kept for the rebalance timeout when its connection is gone."""
     joined = await stable(client, 3)
     other = await RawClient.connect(cluster.nodes[0].listener.port)
     other.send(ApiKey.JOIN_GROUP, joining(), 3)

@@ -81,7 +81,7 @@ async def test_a_client_id_that_is_no_utf8_is_one(client):
     assert (await client.ask(ApiKey.METADATA, MetadataRequest(), instead=(b"raw", b"r\xff\xfe"))).brokers
 
 
-async def test_it_is_logged_once(cluster, capsys):
+async def test_input_that_is_no_request_is_logged_once(cluster, capsys):
     for _ in range(5):
         client = await RawClient.connect(cluster.nodes[0].listener.port)
         client.writer.write(framed(header(999, 0)))

@@ -38,7 +38,7 @@ def produce(partitions):
 
 
 @pytest.mark.usefixtures("topic")
-async def test_a_long_produce_is_answered_as_one_and_keeps_its_place_among_others(client):
+async def test_a_long_produce_is_answered_as_one_and_keeps_its_position_among_others(client):
     for partitions in ([0], [*range(1, 3000), 0], [0]):
         client.send(ApiKey.PRODUCE, produce(partitions), 9)
     topics = [(await client.answer()).responses for _ in range(3)]
@@ -63,15 +63,15 @@ async def test_a_long_fetch_has_every_partition_and_its_session_goes_on(client):
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_the_loop_turns_while_a_long_request_is_answered_and_repeats_are_answered_once(client, monkeypatch):
+async def test_the_loop_runs_while_a_long_request_is_answered_and_repeats_are_answered_once(client, monkeypatch):
     monkeypatch.setattr("broker.steps.STEP_S", 0.0)
     names = [f"n{number}" for number in range(2500)]
     request = MetadataRequest([MetadataRequestTopic(name=name) for name in names * 2], allow_auto_topic_creation=False)
-    asking, turns = asyncio.ensure_future(client.ask(ApiKey.METADATA, request)), 0
+    asking, iterations = asyncio.ensure_future(client.ask(ApiKey.METADATA, request)), 0
     while not asking.done():
-        turns += 1
+        iterations += 1
         await asyncio.sleep(0)
-    assert turns > len(names)
+    assert iterations > len(names)
     assert (names, 1) == ([topic.name for topic in asking.result().topics], len(asking.result().brokers))
 
 

@@ -73,7 +73,7 @@ class TestSlowReader:
 
     @pytest.mark.long
     @pytest.mark.ci
-    async def test_a_client_that_reads_on_is_not_cut_off(self, cluster, listener, tls):
+    async def test_a_client_that_reads_on_is_not_disconnected(self, cluster, listener, tls):
         """The deadline counts from the last byte that was taken, not from the first that was not."""
         topic = await filled(cluster, batches=2)
         request = request_of(ApiKey.FETCH, fetch(topic.topic_id, partition_max_bytes=6 * MIB))
@@ -152,7 +152,7 @@ class TestFullOfRequests:
         assert 4 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
         await until(lambda: not cluster.context.bytes_in_flight.held_bytes)
 
-    async def test_one_that_is_never_finished_makes_way(self, cluster, client, monkeypatch):
+    async def test_a_request_that_is_never_finished_makes_way(self, cluster, client, monkeypatch):
         monkeypatch.setattr(incoming, "PRESSED_DEADLINE_S", 0.5)
         topic = await cluster.create("t")
         request = request_of(ApiKey.PRODUCE, produce(topic.topic_id, bytes(900_000)))
@@ -182,7 +182,7 @@ class TestPressedBySlowReaders:
         reader = await RawClient.connect(port)
         assert 900_000 < len(fetched(await reader.ask(ApiKey.FETCH, fetch(topic.topic_id))).records)
 
-    async def test_it_makes_way_for_requests_too(self, cluster, monkeypatch):
+    async def test_an_unread_answer_makes_way_for_requests(self, cluster, monkeypatch):
         """Its own further requests wait behind the answers that it does not take."""
         monkeypatch.setattr(connection, "PRESSED_DEADLINE_S", 0.5)
         topic = await filled(cluster, bytes_each=500_000)

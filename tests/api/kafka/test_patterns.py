@@ -11,7 +11,7 @@ from api.kafka.patterns import matching_names
 from wire.errors import RefusedError
 
 
-async def test_every_name_is_matched_off_the_loop_in_many_turns(monkeypatch):
+async def test_every_name_is_matched_off_the_loop_in_many_slices(monkeypatch):
     def names():
         for name in ("a", "ä", "ab", "a" * 30_000, "中"):
             assert threading.current_thread() is not threading.main_thread()

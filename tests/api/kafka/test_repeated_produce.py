@@ -136,11 +136,11 @@ class Script:
         )
 
 
-async def answers(client: RawClient, frames, turn: random.Random) -> bytes:
+async def answers(client: RawClient, frames, chance: random.Random) -> bytes:
     """What the client receives, bit by bit, for requests of which it has several under way."""
     received, at = b"", 0
     while at < len(frames):
-        some = frames[at : at + turn.choice((1, 1, 2, 5, 20))]
+        some = frames[at : at + chance.choice((1, 1, 2, 5, 20))]
         at += len(some)
         client.writer.write(b"".join(frame for frame, _ in some))
         for _ in range(sum(has_answer for _, has_answer in some)):

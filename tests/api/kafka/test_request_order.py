@@ -71,7 +71,7 @@ async def answers(client: RawClient, *requests) -> list:
 # -- over a real node ------------------------------------------------------------------------------------------------
 
 
-async def test_who_asks_right_behind_a_write_sees_it(cluster, client):
+async def test_a_client_that_asks_right_behind_a_write_sees_it(cluster, client):
     """By name and by id: the requests mean the same partition."""
     topic = await cluster.create("t")
     delete = DeleteRecordsRequest([DeleteRecordsTopic("t", [DeleteRecordsPartition(0, -1)])], 30_000)
@@ -172,7 +172,7 @@ async def test_metadata_behind_a_slow_answer_is_current_when_it_is_sent(cluster,
 
 
 async def test_only_what_was_written_is_waited_for(cluster, client, monkeypatch):
-    """All in one turn of the loop, in which nothing can be answered that takes a disk."""
+    """All in one iteration of the loop, in which nothing can be answered that takes a disk."""
     monkeypatch.setattr("broker.steps.STEP_S", 60)  # on a busy machine Metadata would pause after its first step
     await cluster.create("t", 2)
     await coordinator(client, "g", "other")
@@ -232,7 +232,7 @@ class Handled:
     async def end(self, name: str) -> None:
         self.answers[name].set_result(name)
         for _ in range(5):
-            await asyncio.sleep(0)  # sleeps: turns of the loop, not time
+            await asyncio.sleep(0)  # sleeps: iterations of the loop, not time
 
 
 @pytest.fixture
@@ -274,7 +274,7 @@ async def test_appends_that_wait_keep_their_order(handled):
     assert ["first", "second"] == handled.begun[2:]
 
 
-async def test_who_asks_for_all_waits_for_any(handled):
+async def test_a_client_that_asks_for_all_waits_for_any(handled):
     handled.ask("append", Access.APPENDS, "a")
     handled.ask("all", Access.READS)
     assert ["append"] == handled.begun
@@ -298,7 +298,7 @@ async def test_a_request_that_waits_is_not_carried_out_for_a_connection_that_is_
     change.cancel()
     append.cancel()
     for _ in range(5):
-        await asyncio.sleep(0)  # sleeps: turns of the loop, not time
+        await asyncio.sleep(0)  # sleeps: iterations of the loop, not time
     assert ["append"] == handled.begun
 
 

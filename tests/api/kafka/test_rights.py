@@ -223,7 +223,7 @@ async def test_offsets_of_all_topics_are_those_of_topics_that_the_client_may_des
     assert [("orders", 5)] == [(topic.name, topic.partitions[0].committed_offset) for topic in answer.topics]
 
 
-async def test_who_may_write_to_any_topic_may_be_an_idempotent_producer(cluster):
+async def test_a_user_who_may_write_to_any_topic_may_be_an_idempotent_producer(cluster):
     alice = await connect_as(cluster.nodes[0].listener, "alice")
     request = InitProducerIdRequest(transactional_id=None)
     assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED == (await alice.ask(ApiKey.INIT_PRODUCER_ID, request)).error_code
@@ -246,21 +246,21 @@ async def test_followers_copy_what_clients_may_not_read(tmp_path):
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("last", ["t-last", "secrets"])
 async def test_every_name_of_a_long_subscription_is_checked_with_pauses(cluster, monkeypatch, last):
-    node, turns, turns_of_checks = cluster.nodes[0].node, [0], set()
+    node, iterations, iterations_of_checks = cluster.nodes[0].node, [0], set()
     rights = [allow("alice", READ, TOPIC, "*"), deny("alice", Operation.DESCRIBE, TOPIC, "secrets")]
     await set_acls(node, *rights, allow("alice", READ, ResourceType.GROUP, "g"))
     alice, require = await connect_as(cluster.nodes[0].listener, "alice"), Rights.require
 
-    def note_turn(*arguments):
-        if turns[0] not in turns_of_checks:
-            turns_of_checks.add(turns[0])
-            asyncio.get_running_loop().call_soon(turns.insert, 0, turns[0] + 1)
+    def note_iteration(*arguments):
+        if iterations[0] not in iterations_of_checks:
+            iterations_of_checks.add(iterations[0])
+            asyncio.get_running_loop().call_soon(iterations.insert, 0, iterations[0] + 1)
         require(*arguments)
 
-    monkeypatch.setattr(Rights, "require", note_turn)
+    monkeypatch.setattr(Rights, "require", note_iteration)
     monkeypatch.setattr("broker.steps.STEP_S", 0)
     names = [*(f"t{number}" for number in range(1000)), last]
     request = ConsumerGroupHeartbeatRequest("g", "member", 0, rebalance_timeout_ms=1000, subscribed_topic_names=names)
     answer = await alice.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, request)
     assert (last == "secrets") == (REFUSED == answer.error_code)
-    assert len(turns_of_checks) > 100
+    assert len(iterations_of_checks) > 100

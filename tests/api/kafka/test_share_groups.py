@@ -390,12 +390,12 @@ async def test_partitions_with_jobs_take_equal_turns_in_a_session(node):
     for index in (6, 7):
         await queue.produce(*"abcd", partition=index)
     named = [AcknowledgeTopic(queue.topic.topic_id, [AcknowledgePartition(index, []) for index in range(8)])]
-    turns = []
+    served = []
     for epoch in range(6):
         request = ShareFetchRequest(queue.name, member.name, epoch, max_records=1, max_wait_ms=60_000, topics=named)
         (topic,) = (await member.client.ask(ApiKey.SHARE_FETCH, request)).responses
-        turns += [part.partition_index for part in topic.partitions if part.acquired_records]
-    assert [6, 6, 6, 7, 7, 7] == sorted(turns)
+        served += [part.partition_index for part in topic.partitions if part.acquired_records]
+    assert [6, 6, 6, 7, 7, 7] == sorted(served)
 
 
 async def test_the_bound_on_scattered_offsets_holds_for_all_partitions_of_a_fetch_together(node, monkeypatch):

@@ -20,12 +20,12 @@ class Indexed(AclSet):
         raise AssertionError("looked at all ACLs")
 
 
-async def test_others_get_their_turn_between_filters():
-    turns, removed = [], []
+async def test_other_tasks_run_between_the_filters_of_a_deletion():
+    pauses, removed = [], []
 
     async def others():
         while True:
-            turns.append(len(removed))
+            pauses.append(len(removed))
             await asyncio.sleep(0)
 
     async def ask(request):
@@ -36,7 +36,7 @@ async def test_others_get_their_turn_between_filters():
     busy.cancel()
     assert [[ACLS[0]], [ACLS[1]], [ACLS[2]], []] == found
     assert ACLS == removed
-    assert len(turns) >= 4
+    assert len(pauses) >= 4
 
 
 def test_a_filter_that_names_one_acl_whole_looks_at_no_others():

@@ -93,7 +93,7 @@ def test_only_changes_of_acls_and_control_make_clients_ask_again():
         ([BOB_WRITES], [], {"allow_if_no_acl": True}, None),
     ],
 )
-def test_who_may_have_lost_a_right(added, removed, options, losers):
+def test_the_users_who_may_have_lost_a_right_are_found(added, removed, options, losers):
     cluster = Cluster(AccessControl.ON, acls=[ALICE_WRITES, ALL_WRITE], **options)
     assert not cluster.authorizer.lost_by
     cluster.state = structs.replace(cluster.state, acls=cluster.state.acls.changed(added=added, removed=removed))

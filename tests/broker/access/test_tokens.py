@@ -256,7 +256,7 @@ def server():
         thread.join()
 
 
-def test_the_key_set_comes_from_the_named_place_only_and_is_bounded(server, tmp_path):
+def test_the_key_set_comes_from_the_named_location_only_and_is_bounded(server, tmp_path):
     assert b"keys" == read_key_set(f"{server}/keys")
     with pytest.raises(OSError, match="302"):
         read_key_set(f"{server}/moved")

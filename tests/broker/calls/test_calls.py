@@ -74,10 +74,10 @@ async def test_calls_go_through_a_third_broker_in_their_order_while_a_link_is_cu
     nodes = cluster.running_nodes
     await until(lambda: all(3 == sum(one.in_service for one in node.image.brokers.values()) for node in nodes))
     calls, third = cluster.members[1].node.calls, cluster.members[3].node.calls
-    cut, relayed, log_in = {2}, [], calls._log_in
+    blocked, relayed, log_in = {2}, [], calls._log_in
 
-    async def log_in_unless_cut(broker_id, mechanism):
-        if broker_id in cut:
+    async def log_in_unless_blocked(broker_id, mechanism):
+        if broker_id in blocked:
             raise TimeoutError
         return await log_in(broker_id, mechanism=mechanism)
 
@@ -85,13 +85,13 @@ async def test_calls_go_through_a_third_broker_in_their_order_while_a_link_is_cu
         relayed.append(call)
         return await third._relay(call)
 
-    monkeypatch.setattr(calls, "_log_in", log_in_unless_cut)
+    monkeypatch.setattr(calls, "_log_in", log_in_unless_blocked)
     third.incoming.serve(Relay, relay)
     with pytest.raises(RefusedError, match="not reachable"):
         await calls.call(2, Echo(b"a"))
     assert [b"a", b"b"] == await asyncio.gather(calls.call(2, Echo(b"a")), calls.call(2, Echo(b"b")))
     assert "overtaken" in (await third._relay(relayed[0])).failure.message
-    cut.clear()
+    blocked.clear()
     with pytest.raises(RefusedError, match="as asked"):
         await calls.call(2, Echo(b"refuse"))
     await calls._links[2]._connecting

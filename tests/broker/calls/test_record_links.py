@@ -83,7 +83,7 @@ async def pair():
     assert [] == made.bugs
 
 
-async def test_the_calls_of_one_turn_are_one_write_each_way(pair, monkeypatch):
+async def test_the_calls_of_one_iteration_are_one_write_each_way(pair, monkeypatch):
     await pair.call(b"first")
     writes = []
     for transport in (*pair.opened, *pair.accepted):
@@ -94,7 +94,7 @@ async def test_the_calls_of_one_turn_are_one_write_each_way(pair, monkeypatch):
 
 
 async def test_a_deadline_a_cancellation_and_a_refusal_end_their_own_call_only(pair):
-    patient, cancelled = pair.call(b"wait"), pair.call(b"wait")
+    waiting, cancelled = pair.call(b"wait"), pair.call(b"wait")
     await until(lambda: 2 == len(pair.begun))
     with pytest.raises(OutcomeUnknownError, match="did not respond"):
         await pair.call(b"wait", timeout_s=0.05)
@@ -102,10 +102,10 @@ async def test_a_deadline_a_cancellation_and_a_refusal_end_their_own_call_only(p
     with pytest.raises(RefusedError, match="as asked"):
         await pair.call(b"refuse")
     await until(lambda: len(pair.begun) - 2 == len(pair.cancelled) > 0)
-    assert (b"on", 1, False) == (await pair.call(b"on"), len(pair.opened), patient.done())
+    assert (b"on", 1, False) == (await pair.call(b"on"), len(pair.opened), waiting.done())
     pair.accepted[0].abort()
     with pytest.raises(OutcomeUnknownError, match="was lost"):
-        await patient
+        await waiting
     assert (b"again", 2) == (await pair.call(b"again"), len(pair.opened))
 
 
@@ -174,7 +174,7 @@ async def test_l6_calls_go_through_a_third_broker_while_their_own_link_does_not_
 
     async def connect(broker_id):
         if broker_id == 2:
-            raise ConnectionRefusedError("its link is cut")
+            raise ConnectionRefusedError("its link is blocked")
         return (await loop.create_connection(asyncio.Protocol, *server.sockets[0].getsockname()))[0]
 
     node = stand_in_node(broker_id=3, image=image, quorum=SimpleNamespace(connected_ids={1}))
@@ -191,7 +191,7 @@ async def test_l6_calls_go_through_a_third_broker_while_their_own_link_does_not_
         pair.accepted[0].abort()
         with pytest.raises(OutcomeUnknownError):  # S15: it has reached broker 2
             await waiting
-        with pytest.raises(NoLinkError, match="its link is cut"):
+        with pytest.raises(NoLinkError, match="its link is blocked"):
             await links.call(pair.broker, Echo(b"late"), timeout_s=60)
         image.cluster_metadata_version, pair.is_reachable = METADATA_V6 - 1, True
         with pytest.raises(NoLinkError):

@@ -8,8 +8,8 @@ import pytest
 from broker.comparing.replica_comparison import Comparison, PolledWork
 from logstore.log.compaction_state import NO_BASIS
 from runtime.background.tasks import Tasks
-from tests.broker.cut_replicas import CLEANS_SOON, COMPACTED, elect_the_first, put
 from tests.broker.nodes import LONG_TIMEOUTS, three_nodes
+from tests.broker.truncated_replicas import CLEANS_SOON, COMPACTED, elect_the_first, put
 from tests.clusters import create
 from tests.logstore.cleaning_harness import read_keyed
 from tests.waiting import until
@@ -46,7 +46,7 @@ async def test_replicas_that_are_written_and_compacted_meanwhile_never_differ(tm
 
 
 @pytest.mark.long
-async def test_s25_a_replica_that_was_cut_below_its_compaction_differs(tmp_path: Path, monkeypatch) -> None:
+async def test_s25_a_replica_that_was_truncated_below_its_compaction_differs(tmp_path: Path, monkeypatch) -> None:
     async with three_nodes(tmp_path, *CLEANS_SOON) as three:
         topic_id = await create(three.nodes[1], "t", replication_factor=3, **COMPACTED)
         for key in (b"a", b"b", b"c"):

@@ -99,10 +99,10 @@ def test_a_crash_before_the_rename_leaves_the_old_identity(tmp_path, monkeypatch
     write_meta_properties(tmp_path, IDENTITY)
 
     def crash(*_):
-        raise OSError("power cut")
+        raise OSError("power failure")
 
     monkeypatch.setattr("os.fsync", crash)
-    with pytest.raises(OSError, match="power cut"):
+    with pytest.raises(OSError, match="power failure"):
         write_formation(tmp_path, Formation(CLUSTER, {1: IDENTITY.directory_id}))
     assert IDENTITY == read_meta_properties(tmp_path)
     assert read_formation(tmp_path) is None

@@ -40,7 +40,7 @@ class Quorum:
             callback(change)
 
 
-class Turns:
+class RecordingController:
     """A controller that records with which silences it was activated."""
 
     undecided = ()
@@ -70,40 +70,40 @@ class Clock:
 
 @pytest.fixture
 async def world():
-    quorum, turns, clock = Quorum(), Turns(), Clock()
+    quorum, recorder, clock = Quorum(), RecordingController(), Clock()
     machine = SimpleNamespace(new_id=lambda: pytest.fail("nothing is created"))
     config = SimpleNamespace(broker_session_timeout_ms=None)
     active = ActiveController(
-        stand_in_node(broker_id=ME, quorum=quorum, clock=clock, machine=machine, config=config), turns
+        stand_in_node(broker_id=ME, quorum=quorum, clock=clock, machine=machine, config=config), recorder
     )
     running = asyncio.ensure_future(active.run())
-    yield quorum, turns, clock
+    yield quorum, recorder, clock
     running.cancel()
 
 
 async def test_the_silence_of_a_dead_leader_counts_from_its_last_message(world):
-    quorum, turns, clock = world
+    quorum, recorder, clock = world
     quorum.elect(2)
     quorum.elect(None, silent_ms=600)
     clock.now_ms += 250
     quorum.elect(ME, silent_ms=850)
-    assert {2: 9_400} == await turns.activations.get()
+    assert {2: 9_400} == await recorder.activations.get()
 
 
 async def test_a_controller_elected_twice_in_a_row_reports_no_silent_leader(world):
-    quorum, turns, clock = world
+    quorum, recorder, clock = world
     quorum.elect(2)
     quorum.elect(ME, silent_ms=500)
-    assert {2: 9_500} == await turns.activations.get()
+    assert {2: 9_500} == await recorder.activations.get()
     clock.now_ms += 60_000
     quorum.elect(None, silent_ms=60_500)
     quorum.elect(ME, silent_ms=60_500)
-    assert {} == await turns.activations.get()
+    assert {} == await recorder.activations.get()
 
 
 async def test_after_its_own_stall_a_controller_leaves_time_for_heartbeats_before_it_fences(world):
-    quorum, turns, clock = world
+    quorum, recorder, clock = world
     quorum.elect(ME)
-    stalled_s = await turns.ticks.get()
+    stalled_s = await recorder.ticks.get()
     clock.now_ms += 4_000
-    assert await turns.ticks.get() - stalled_s >= AFTER_STALL_S
+    assert await recorder.ticks.get() - stalled_s >= AFTER_STALL_S

@@ -199,7 +199,7 @@ async def test_a_controller_of_an_older_release_gets_no_request_that_it_cannot_r
     [(OutcomeUnknown, 8_000, None), (OutcomeUnknown, 1, OutcomeUnknownError), (PeerUnavailable, 8_000, RefusedError)],
 )
 async def test_l6_only_a_request_in_doubt_waits_for_a_slow_election(monkeypatch, first, election_timeout_ms, error):
-    """With a long election timeout, nodes are out of touch in an ordinary failover."""
+    """With a long election timeout, the controller is unreachable in an ordinary failover."""
     monkeypatch.setattr("broker.retry_budget.CONTROLLER_UNREACHABLE_WAIT_S", 0)
     quorum = Leaders([first("no response"), PeerUnavailable("no connection"), DONE])
     config = SimpleNamespace(quorum_election_timeout_ms=election_timeout_ms)

@@ -114,14 +114,14 @@ async def test_a_caller_that_times_out_or_is_cancelled_does_not_affect_others():
     quorum = Quorum()
     ids = quorum.ids()
     quorum.gate.clear()
-    patient = asyncio.create_task(ids.allocate())
+    remaining = asyncio.create_task(ids.allocate())
     with pytest.raises(RefusedError, match=r"0\.01 s\): try again soon"):
         await ids.allocate(timeout_s=0.01)
     cancelled = asyncio.create_task(ids.allocate())
     await asyncio.sleep(0)
     cancelled.cancel()
     quorum.gate.set()
-    assert Producer(0, 0) == await patient
+    assert Producer(0, 0) == await remaining
     assert 1 == quorum.asked
 
 

@@ -28,8 +28,8 @@ VALUES = [b"on all", b"on two", b"on two too"]
 
 
 def log_end(end_offset: int, *, last_epoch: int = 1, is_intact: bool = True) -> LogEnd:
-    place = {"topic_id": uuid.UUID(int=1), "topic_name": "t", "partition": 0, "size_bytes": 1}
-    return LogEnd(**place, is_intact=is_intact, last_epoch=last_epoch, end_offset=end_offset)
+    replica_fields = {"topic_id": uuid.UUID(int=1), "topic_name": "t", "partition": 0, "size_bytes": 1}
+    return LogEnd(**replica_fields, is_intact=is_intact, last_epoch=last_epoch, end_offset=end_offset)
 
 
 def test_an_intact_log_is_best_and_then_the_later_epoch_and_then_the_longer_log():

@@ -48,10 +48,10 @@ async def test_an_unknown_processor_leaves_all_syncs_to_threads(monkeypatch):
 
 
 @pytest.mark.usefixtures("queue")
-@pytest.mark.parametrize("place", [0, 2, 3], ids=["io_setup", "io_submit", "io_getevents"])
-async def test_a_system_that_lacks_any_of_the_calls_leaves_all_syncs_to_threads(monkeypatch, tmp_path, place):
+@pytest.mark.parametrize("position", [0, 2, 3], ids=["io_setup", "io_submit", "io_getevents"])
+async def test_a_system_that_lacks_any_of_the_calls_leaves_all_syncs_to_threads(monkeypatch, tmp_path, position):
     numbers = list(CALL_NUMBERS[os.uname().machine])
-    numbers[place] = -1  # no system call has this number
+    numbers[position] = -1  # no system call has this number
     monkeypatch.setitem(CALL_NUMBERS, os.uname().machine, tuple(numbers))
     with contextlib.closing(KernelSyncs(asyncio.get_running_loop())) as made, (tmp_path / "file").open("wb") as file:
         assert (0, RUNNING_MAX) == (made.begin([file.fileno()]), made.free_slots())

@@ -36,7 +36,7 @@ async def records(replica):
 
 
 async def test_the_cleaners_checkpoints_are_prepared_in_steps(tmp_path: Path, monkeypatch):
-    """Otherwise the indexes of all logs would be written in one turn of the loop."""
+    """Otherwise the indexes of all logs would be written in one iteration of the loop."""
     prepared = []
     monkeypatch.setattr(log_directories, "CHECKPOINTED_AT_ONCE", 2)
     monkeypatch.setattr(LogDirectory, "prepare_checkpoint", lambda _, keys: prepared.append(len(keys)))

@@ -113,7 +113,7 @@ def test_a_disk_that_is_nearly_full_gets_all_space_at_once(segment):
     assert ["unlink"] == remove(segment, Disk(free_bytes=TOTAL_BYTES // 4), reserved_bytes=TOTAL_BYTES // 5)
 
 
-def test_there_are_no_pauses_while_writers_use_the_space_up(segment):
+def test_removals_do_not_pause_while_writers_use_the_space_up(segment):
     assert ["unlink", "sync", 2, 1, 0] == remove(segment, Disk(gain_bytes=STEP_BYTES // 2))
 
 

@@ -35,14 +35,14 @@ async def restarted(folder):
 @pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="the cold cache needs /proc to find a file's name")
 async def test_a_miss_of_the_page_cache_does_not_restart_the_search(tmp_path, monkeypatch):
     async with restarted(tmp_path) as replica:
-        files, looks, real = ColdFiles(monkeypatch, "history"), [], Segment.find_max_timestamp_ms
-        monkeypatch.setattr(Segment, "find_max_timestamp_ms", lambda one, **how: looks.append(one) or real(one, **how))
+        files, calls, real = ColdFiles(monkeypatch, "history"), [], Segment.find_max_timestamp_ms
+        monkeypatch.setattr(Segment, "find_max_timestamp_ms", lambda one, **how: calls.append(one) or real(one, **how))
         assert 30 == (await replica.find_timestamp(29_001)).offset
         assert not replica.log.segments[31].is_loaded
         assert 1000 * (SEGMENTS - 1) == await replica.newest_timestamp_ms()
         assert await replica.find_timestamp(1000 * SEGMENTS) is None
         files.check_and_drop()
-        assert looks.count(replica.log.segments[0]) < SEGMENTS // 2
+        assert calls.count(replica.log.segments[0]) < SEGMENTS // 2
 
 
 async def test_a_search_through_cached_files_pauses_too(tmp_path, monkeypatch):

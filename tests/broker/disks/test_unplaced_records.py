@@ -1,4 +1,4 @@
-"""Whole nodes whose redo log has records without a place: a loss is reported, and a deletion is not (S27)."""
+"""Whole nodes whose redo log has records that fit no log: a loss is reported, and a deletion is not (S27)."""
 
 import shutil
 from pathlib import Path
@@ -45,7 +45,7 @@ class Crashed:
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize(("is_moved", "reason"), [(True, "pay-0 on broker 1 is damaged"), (False, "(pay-0) lost the")])
-async def test_a_folder_that_is_taken_away_after_a_power_cut_is_not_complete(tmp_path, is_moved, reason):
+async def test_a_folder_that_is_taken_away_after_a_power_failure_is_not_complete(tmp_path, is_moved, reason):
     site = Crashed(tmp_path)
     await site.crash()
     shutil.move(site.folder, site.second if is_moved else tmp_path)

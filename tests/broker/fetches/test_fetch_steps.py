@@ -28,7 +28,7 @@ def backlog(partitions: int, *, memory_bytes: int = 1 << 30) -> World:
 
 @pytest.mark.parametrize("follower", [None, FOLLOWER])
 @pytest.mark.parametrize("max_wait_ms", [0, 500])
-async def test_a_turn_reads_one_step_and_the_bytes_count_until_the_answer(follower, max_wait_ms):
+async def test_an_iteration_reads_one_step_and_the_bytes_count_until_the_answer(follower, max_wait_ms):
     world = backlog(8)
     memory, fetched = world.fetches.memory, world.set(follower=follower, max_bytes=STEP_BYTES // 2 + BATCH_BYTES)
     answer = world.fetch(fetched, max_bytes=50 * MIB, max_wait_ms=max_wait_ms)

@@ -339,7 +339,7 @@ async def test_records_wait_for_refills_only_briefly_and_only_behind_a_full_wind
     assert {2: 1} == counts(answers)
 
 
-async def test_l6_a_cut_off_leader_serves_what_it_has_and_refuses_only_the_partitions_that_are_at_their_end():
+async def test_l6_an_isolated_leader_serves_what_it_has_and_refuses_only_the_partitions_that_are_at_their_end():
     world = World(2)
     world.replicas[0].append(3)
     for replica in world.replicas:
@@ -350,7 +350,7 @@ async def test_l6_a_cut_off_leader_serves_what_it_has_and_refuses_only_the_parti
 
 
 @pytest.mark.parametrize("was_waiting", [False, True])
-async def test_l6_the_refusal_of_a_cut_off_leader_ends_a_long_wait_but_not_at_once(monkeypatch, was_waiting):
+async def test_l6_the_refusal_of_an_isolated_leader_ends_a_long_wait_but_not_at_once(monkeypatch, was_waiting):
     """Java's consumer fetches again without a pause, so a refusal that came at once would make it spin."""
     monkeypatch.setattr("broker.fetches.partition_fetches.ISOLATED_WAIT_S", 0.05)
     world, now_s = World(1), asyncio.get_running_loop().time

@@ -317,7 +317,7 @@ def test_a_static_leader_that_restarts_assigns_nothing(version, skips):
     assert b"A" == group.synced(group.sync(again, instance_id="ia")).assignment
 
 
-def test_a_static_member_keeps_its_place_until_its_session_expires():
+def test_a_static_member_keeps_its_membership_until_its_session_expires():
     group = Conversation()
     a = group.joined(group.join(name="a", instance_id="ia"))
     group.sync(a, {a.member_id: b"A"}, instance_id="ia")

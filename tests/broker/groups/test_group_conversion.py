@@ -27,18 +27,18 @@ def old(group):
 
 
 @pytest.mark.parametrize("fails_over", [False, True])
-def test_there_and_back(group, old, fails_over):
+def test_a_group_converts_to_the_consumer_protocol_and_back(group, old, fails_over):
     new = Consumer(group, "new")
 
-    def look():
+    def check():
         nonlocal group
         group = fail_over(group, old, new) if fails_over else group
         assert 7 == group.offset()
         return group.current.type, group.current.is_mixed
 
-    assert ("", (GroupType.CONSUMER, True)) == (new.step(), look())
+    assert ("", (GroupType.CONSUMER, True)) == (new.step(), check())
     assert (REJOIN, "t0 t1", "") == (old.beat(), old.step(ALL), new.step())
-    look()
+    check()
     assert (REJOIN, "t0 t1", "t2 t3", ErrorCode.NONE) == (old.beat(), old.step("t0 t1"), new.step(), old.beat())
     late, present = (
         group.commit(9 - n, old.joined.member_id, old.joined.generation_id - n, partition=3) for n in (1, 0)
@@ -46,7 +46,7 @@ def test_there_and_back(group, old, fails_over):
     assert (ErrorCode.ILLEGAL_GENERATION, ErrorCode.NONE) == (group.code(late), group.code(present))
     assert 9 == group.offset("t", 3)
     new.step(member_epoch=-1)
-    assert ((GroupType.CLASSIC, False), REJOIN) == (look(), old.beat())
+    assert ((GroupType.CLASSIC, False), REJOIN) == (check(), old.beat())
     old.join("t0 t1")
     assert (old.joined.member_id, ALL) == (old.joined.leader, old.sync(ALL))
     assert {1, 2} == {key[1] for key, value in dict(group.log).items() if value}, "only offsets and the classic record"
@@ -137,7 +137,7 @@ def test_a_conversion_that_is_refused_changes_nothing(group, old):
     assert GroupState.EMPTY is group.current.state
 
 
-def test_a_conversion_that_is_cut_short_leaves_the_classic_member_its_partitions(group, old):
+def test_a_conversion_that_is_interrupted_leaves_the_classic_member_its_partitions(group, old):
     new, began = Consumer(group, "new"), len(group.log)
     new.step()
     new.step(member_epoch=-1)
@@ -150,7 +150,7 @@ def test_a_conversion_that_is_cut_short_leaves_the_classic_member_its_partitions
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
-def test_the_rest_of_a_cut_conversion_never_comes_back_though_the_log_refuses_its_deletion(group, old, is_deleted):
+def test_the_rest_of_an_interrupted_conversion_stays_away_though_its_deletion_is_refused(group, old, is_deleted):
     began = len(group.log)
     Consumer(group, "new").step()
     whole = group.log

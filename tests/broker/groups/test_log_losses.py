@@ -1,4 +1,4 @@
-"""A commit from before a cut of its log moves back to the cut, once, and no other commit moves (G4)."""
+"""A commit from before a log loss moves back to the loss offset, once, and no other commit moves (G4)."""
 
 import pytest
 from msgspec import UNSET, structs
@@ -15,17 +15,17 @@ T0 = TopicPartition("t", 0)
 PRODUCER = Producer(7, 0)
 
 
-def cut(group: Conversation, *leader_epochs: int, forks=UNSET) -> None:
-    """Let the metadata know these cuts of t-0."""
+def lose_records(group: Conversation, *leader_epochs: int, forks=UNSET) -> None:
+    """Let the metadata know these log losses of t-0."""
     topic = structs.replace(group.image.topic("t"), cut_epochs={0: leader_epochs}, forks=forks)
     group.image = structs.replace(group.image, topics={**group.image.topics, topic.topic_id: topic})
 
 
-def answer(group: Conversation, cut_offsets: dict[int, int]) -> list[Move]:
-    """Do what the driver does with the leader's offsets of cuts, which are given by their leader epoch."""
+def answer(group: Conversation, loss_offsets: dict[int, int]) -> list[Move]:
+    """Do what the driver does with the leader's loss offsets, which are given by their leader epoch."""
     moves, cuts = [], group.core.offsets.cuts
     cuts.on_move = moves.append
-    known = {LogLoss(group.image.topic_ids["t"], 0, epoch): offset for epoch, offset in cut_offsets.items()}
+    known = {LogLoss(group.image.topic_ids["t"], 0, epoch): offset for epoch, offset in loss_offsets.items()}
     cuts.learn(known, group.now)
     for _ in known:
         group.core.move_to_losses("g", known, group.now)
@@ -40,35 +40,35 @@ def commit(group: Conversation, offset: CommittedOffset, producer: Producer | No
 
 @pytest.mark.parametrize(("committed", "expected"), [(60, 20), (21, 20), (20, 20), (5, 5)])
 @pytest.mark.parametrize("has_new_coordinator", [False, True])
-def test_g4_a_commit_beyond_the_cut_moves_back_once(committed, expected, has_new_coordinator):
+def test_g4_a_commit_beyond_the_loss_offset_moves_back_once(committed, expected, has_new_coordinator):
     group = Conversation()
     group.commit(committed, metadata="mine")
-    cut(group, 3)
+    lose_records(group, 3)
     group = group.successor() if has_new_coordinator else group
     assert {} == group.core.offsets.stable_offsets("g", [T0])
     assert [Move("g", T0, committed, 20)] * (committed > 20) == answer(group, {3: 20})
     kept = group.successor().core.offsets.stable_offsets("g", [T0])[T0]
     assert (expected, "mine") == (kept.offset, kept.metadata)
 
-    group.commit(1000)  # beyond the cut and the log's end, but made after the cut
+    group.commit(1000)  # beyond the loss offset and the log's end, but made after the loss
     group = group.successor()
     assert [] == answer(group, {3: 20})
     assert 1000 == group.offset()
 
 
-def test_g4_of_several_cuts_those_after_the_commit_count():
+def test_g4_of_several_log_losses_those_after_the_commit_count():
     early, late = Conversation(), Conversation()
     early.commit(60)
-    cut(late, 3)
+    lose_records(late, 3)
     late.commit(60)
     for group in (early, late):
-        cut(group, 3, 5)
+        lose_records(group, 3, 5)
         answer(group, {3: 20, 5: 50})
     assert [20, 50] == [early.offset(), late.offset()]
 
 
 @pytest.mark.parametrize("protocol", ["classic", "static", "consumer"])
-def test_g4_a_running_member_cannot_commit_its_position_from_before_the_cut(protocol):
+def test_g4_a_running_member_cannot_commit_its_position_from_before_the_log_loss(protocol):
     group = Conversation()
     if protocol == "consumer":
         settle(member := Consumer(group, "a"))
@@ -78,7 +78,7 @@ def test_g4_a_running_member_cannot_commit_its_position_from_before_the_cut(prot
         group.synced(group.sync(joined, instance_id="i" if protocol == "static" else None))
         sender = (joined.member_id, joined.generation_id)
     group.commit(10, *sender)
-    cut(group, 3)
+    lose_records(group, 3)
     assert ErrorCode.NONE == group.code(group.commit(50, *sender))  # while the leader is asked
     answer(group, {3: 20})
     for coordinator in (group, group.successor()):
@@ -89,7 +89,7 @@ def test_g4_a_running_member_cannot_commit_its_position_from_before_the_cut(prot
 def test_g4_a_consumer_without_membership_is_known_by_the_epoch_of_its_last_record():
     group = Conversation()
     commit(group, CommittedOffset(10, leader_epoch=2))
-    cut(group, 3)
+    lose_records(group, 3)
     answer(group, {3: 20})
     stored = []
     for offset in (CommittedOffset(60, 2), CommittedOffset(15, 2), CommittedOffset(60, 3), CommittedOffset(70)):
@@ -105,7 +105,7 @@ def test_g4_a_consumer_without_membership_is_known_by_the_epoch_of_its_last_reco
 def test_g4_a_reader_of_the_records_that_a_take_over_has_brought_is_not_moved_again(cut_epochs):
     group = Conversation()
     commit(group, CommittedOffset(60, leader_epoch=2))
-    cut(group, *cut_epochs, forks={0: ((5, 20),)})
+    lose_records(group, *cut_epochs, forks={0: ((5, 20),)})
     answer(group, dict.fromkeys(cut_epochs, 20))
     assert 20 == group.offset()
     commit(group, CommittedOffset(50, leader_epoch=2))  # the store's records keep their leader epochs
@@ -117,7 +117,7 @@ def test_g4_the_pending_offset_of_a_transaction_moves_when_it_takes_effect(commi
     group = Conversation()
     group.commit(10)
     commit(group, CommittedOffset(60), PRODUCER)
-    cut(group, 3)
+    lose_records(group, 3)
     answer(group, {3: 20})
     assert [T0] == list(group.core.offsets.unstable_partitions("g")), "the check must not end the transaction's claim"
     group.core.offsets.end_transaction(PRODUCER.producer_id, commits=commits)
@@ -131,7 +131,7 @@ def test_g4_a_move_does_not_undo_a_change_that_is_under_way(change):
     group = Conversation()
     group.commit(60)
     group.commit(1, topic="u")
-    cut(group, 3)
+    lose_records(group, 3)
     group.is_prompt = False
     _ = group.commit(5) if change == "commit" else group.delete_offsets(T0)
     answer(group, {3: 20})
@@ -142,7 +142,7 @@ def test_g4_a_move_does_not_undo_a_change_that_is_under_way(change):
 def test_g4_a_move_holds_on_a_full_disk():
     group = Conversation()
     group.commit(60)
-    cut(group, 3)
+    lose_records(group, 3)
     group.is_full = True
     answer(group, {3: 20})
     successor = group.successor()
@@ -152,7 +152,7 @@ def test_g4_a_move_holds_on_a_full_disk():
 
 @pytest.mark.parametrize("expires_at_ms", [None, 99])
 @pytest.mark.parametrize("cut_epoch", [-1, 3])
-def test_only_an_offset_of_a_log_that_was_cut_has_the_newer_format(expires_at_ms, cut_epoch):
+def test_only_an_offset_after_a_log_loss_has_the_newer_format(expires_at_ms, cut_epoch):
     committed = CommittedOffset(60, -1, "mine", 9, expires_at_ms, cut_epoch)
     key, value = offset_record("g", T0, committed)
     assert committed == read_record(key, value).committed

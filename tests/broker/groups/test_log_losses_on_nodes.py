@@ -78,7 +78,7 @@ async def test_g4_a_lost_redo_log_moves_commits(tmp_path: Path):
                 shutil.copytree(folder, on_disk)
             await send(replica, b"old")
         await commit(node, "fast", 6)
-    # A power cut has taken the ring and four records, of which no checkpoint knows.
+    # A power failure has taken the ring and four records, of which no checkpoint knows.
     shutil.rmtree(folder)
     shutil.copytree(on_disk, folder)
     for name in ("redo-log", ".kraft_cleanshutdown", "replication-offset-checkpoint", RECOVERY_POINT_FILE):
@@ -127,7 +127,7 @@ async def read_over_http(cluster: RealCluster, instance: str, count: int) -> lis
 
 @pytest.mark.long
 async def test_g4_running_consumers_get_every_record_after_an_unclean_election(tmp_path: Path):
-    """The coordinator runs throughout, and the log has grown beyond the old positions when the readers look again."""
+    """The coordinator runs throughout, and the log has grown beyond the old positions when the readers poll again."""
     quick = ("broker.session.timeout.ms=2500", "replica.lag.time.max.ms=2500", "min.insync.replicas=1")
     async with RealCluster(tmp_path, 3, (*GROUPS, *quick), http=HttpSettings()) as cluster:
         node = cluster.members[1].node

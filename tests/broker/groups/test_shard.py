@@ -84,7 +84,7 @@ class Driven:
         self.log = LogInMemory(self.purgatory)
         self.settings = GroupSettings(**({"initial_rebalance_delay_ms": 0} | settings))
         self.context = stand_in_node(purgatory=self.purgatory, image=image_with(t=1))
-        self.turn = asyncio.Lock()
+        self.load_lock = asyncio.Lock()
         self.shard = self.new_shard()
         self._ids = itertools.count(1)
 
@@ -92,7 +92,7 @@ class Driven:
         return GroupShard(self.log, self.context, self.settings)
 
     async def load(self) -> "Driven":
-        await self.shard.load(self.turn)
+        await self.shard.load(self.load_lock)
         return self
 
     def commit(self, offset: int, *, group_id: str = "g"):
@@ -188,7 +188,7 @@ async def test_a_member_that_disconnects_while_it_joins_is_removed(driven):
 async def test_a_new_leader_loads_the_whole_log_before_it_answers():
     driven = Driven()
     driven.log.append_now(build_batch([(*offset_record("g", T0, CommittedOffset(5)), (), 0)]), acks=-1)
-    loading = asyncio.create_task(driven.shard.load(driven.turn))
+    loading = asyncio.create_task(driven.shard.load(driven.load_lock))
     await asyncio.sleep(0.01)  # sleeps: nothing may happen
     assert not driven.shard.is_loaded
     driven.log.commit()
@@ -240,7 +240,7 @@ async def test_a_commit_that_is_too_large_for_one_batch_is_written_as_several_ba
     driven.log.commit()
     assert {ErrorCode.NONE} == set((await answer).values())
     again = driven.new_shard()
-    await again.load(driven.turn)
+    await again.load(driven.load_lock)
     assert 400 == len(again.core.offsets.committed("g"))
     again.resign()
 
@@ -308,18 +308,18 @@ async def test_shards_read_their_logs_in_turns(driven):
     for offset in range(3):
         driven.commit(offset)
     driven.log.commit()
-    turns = []
+    readers = []
     fetch_now = driven.log.fetch_now
 
     async def load(name):
         shard = driven.new_shard()
         shard.replica = SimpleNamespace(**vars(driven.log), earliest_offset=0, name=name)
-        shard.replica.fetch_now = lambda *wanted, **how: (turns.append(name), fetch_now(*wanted, **how))[1]
-        await shard.load(driven.turn)
+        shard.replica.fetch_now = lambda *wanted, **how: (readers.append(name), fetch_now(*wanted, **how))[1]
+        await shard.load(driven.load_lock)
         assert shard.is_loaded
 
     await asyncio.gather(load("a"), load("b"))
-    assert [*"aaabbb"] == turns
+    assert [*"aaabbb"] == readers
 
 
 def with_topic_ids(image):

@@ -185,9 +185,9 @@ def test_voters_that_reach_each_other_are_expected_to_elect_a_leader():
 @pytest.mark.parametrize("leader_id", [None, 3])
 def test_a_node_without_a_controller_session_names_the_broken_link(leader_id):
     """If the others had no leader, this node would get their vote requests; an observer learns the leader from them."""
-    cut_off = view(unreached=(3,), has_controller_session=False)
+    isolated = view(unreached=(3,), has_controller_session=False)
     expected = ["nodes 1 and 3 can't reach each other: fix the network between them"]
-    assert expected == health(cluster(), leader_id=leader_id, view=cut_off).reasons
+    assert expected == health(cluster(), leader_id=leader_id, view=isolated).reasons
 
 
 @pytest.mark.parametrize("is_in_kubernetes", [False, True])

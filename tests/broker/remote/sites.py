@@ -25,7 +25,7 @@ def files_in(folder):
 
 
 class TieredSite(Site):
-    def stored(self, name="t", partition=0):
+    def uploaded(self, name="t", partition=0):
         image = self.node.image
         return image.remote.partition(image.topic_ids[name], partition)
 

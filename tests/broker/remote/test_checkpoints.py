@@ -20,7 +20,7 @@ def kinds_in(folder):
     return sorted(name.rpartition(".")[2] if "." in name else "checkpoint" for name in files_in(folder))
 
 
-async def test_a_checkpoint_now_needs_a_stored_topic(tmp_path, folder, kraft):
+async def test_a_checkpoint_now_needs_a_tiered_topic(tmp_path, folder, kraft):
     async with tiered_site(tmp_path / "site", folder, settings=["log.remote.storage.enable=false"]) as site:
         await site.create("plain")
         assert "no topic is tiered" in (await kraft(site, "backup", code=4)).err
@@ -47,8 +47,8 @@ async def test_r5_a_checkpoint_waits_for_a_transaction_or_names_it_and_holds_the
     async with open_transaction(site, "slow") as producer:
         await site.fill(3)
         await site.commit("g", 2)
-        with monkeypatch.context() as impatient:
-            impatient.setattr(completeness, "WAIT_MAX_S", 0.0)
+        with monkeypatch.context() as no_wait:
+            no_wait.setattr(completeness, "WAIT_MAX_S", 0.0)
             ended = await kraft(site, "backup", code=1)
         assert "t-0 lacks up to 4 records: transaction 'slow' was still open" in ended.err
         assert (2, 1) == await end_and_offset(folder)
@@ -111,7 +111,7 @@ async def test_checkpoints_come_by_themselves_and_an_idle_partition_makes_no_req
     async with tiered_site(tmp_path / "site", folder, settings=settings) as site:
         await site.create(**TIERED)
         await site.fill(30)
-        await until(lambda: site.stored().end_offset == 30)
+        await until(lambda: site.uploaded().end_offset == 30)
         for _ in range(4):
             await site.checkpoint()
         keys, run = [], FolderStore._run
@@ -151,7 +151,7 @@ async def test_r3_the_sweep_deletes_nothing_of_a_partition_whose_manifest_is_dam
     await site.create(**TIERED)
     await site.fill(30)
     await site.free()
-    (path,) = folder.rglob(site.stored().manifest)
+    (path,) = folder.rglob(site.uploaded().manifest)
     path.write_bytes(path.read_bytes()[:-1])
     before = files_in(folder / "topics")
     await site.http("DELETE", "/topics/t")
@@ -189,12 +189,12 @@ async def test_a_compacted_topic_stays_whole_and_its_copy_follows_the_cleaner(tm
         for number in range(80):
             await site.write(records(b"%0100d" % number, key=b"%d" % (number % 4)))
         await site.checkpoint()
-        log, size_bytes = site.replica().log, site.stored().size_bytes
+        log, size_bytes = site.replica().log, site.uploaded().size_bytes
         assert (0, size_bytes) == (log.log_start_offset, log.size_bytes)
         await site.configure(min_cleanable_dirty_ratio="0.01")
         await until(lambda: 2 * log.size_bytes < size_bytes)
         await site.checkpoint()
-        assert 2 * site.stored().size_bytes < size_bytes
+        assert 2 * site.uploaded().size_bytes < size_bytes
         async with running_site(tmp_path / "other") as other:
             await kraft(other, "restore", folder)
             assert (await site.read())[2][-4:] == (await other.read())[2][-4:]
@@ -248,7 +248,7 @@ asyncio.run(main())
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_a_cluster_without_a_stored_topic_imports_nothing_for_it(tmp_path, request):
+async def test_a_cluster_without_a_tiered_topic_imports_nothing_for_it(tmp_path, request):
     command = [sys.executable, "-c", PROGRAM, str(tmp_path)]
     ran = await asyncio.to_thread(subprocess.run, command, cwd=request.config.rootpath, capture_output=True, text=True)
     light = ["archive", "archive.group_offsets", "broker.remote.context", "broker.remote.remote_storage"]

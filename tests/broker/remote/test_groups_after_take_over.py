@@ -80,7 +80,7 @@ async def test_g4_readers_go_back_to_a_transaction_that_only_the_store_has_commi
 async def test_r2_a_transaction_at_the_end_of_the_store_has_one_outcome(
     site, tmp_path, kraft, monkeypatch, in_store, on_disks
 ):
-    """The disks have every stored batch. The marker is not stored, because a second transaction is open before it."""
+    """The disks have every uploaded batch. The marker is not uploaded, as a second transaction is open before it."""
     monkeypatch.setattr(completeness, "WAIT_MAX_S", 0.0)
     await site.create()
     await site.checkpoint()
@@ -102,9 +102,9 @@ async def test_r2_a_transaction_at_the_end_of_the_store_has_one_outcome(
         await site.end(7, commits=on_disks == "commit")
     await site.commit("g", 5)
     await run_advice(kraft, site, "--take-over")
-    stored = [0, 3] if in_store == "commit" else [3]
+    uploaded = [0, 3] if in_store == "commit" else [3]
     is_log_kept = in_store == on_disks
-    assert ([*stored, 4] if is_log_kept else stored) == [record["offset"] for record in (await site.read())[2]]
+    assert ([*uploaded, 4] if is_log_kept else uploaded) == [record["offset"] for record in (await site.read())[2]]
     assert (5 if is_log_kept else 0 if in_store == "commit" else 4) == await starting_offset(site, "g")
     await write_each(site, b"next", 1)
     before = await site.read()

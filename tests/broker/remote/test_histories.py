@@ -21,7 +21,7 @@ from wire.errors import ErrorCode
 
 @pytest.fixture(params=["today", "checkpoint without CRCs", "metadata without CRCs"])
 def age(request, monkeypatch):
-    """Release 0.2.0 wrote checkpoints without CRCs, and its metadata version has no place for them."""
+    """Release 0.2.0 wrote checkpoints without CRCs, and its metadata version has no field for them."""
     if request.param == "checkpoint without CRCs":
         copy = checkpoints.PartitionCopy
         monkeypatch.setattr(checkpoints, "PartitionCopy", lambda **fields: replace(copy(**fields), last_crc=-1))
@@ -44,11 +44,11 @@ async def test_r2_the_store_wins_over_another_history_with_the_same_epochs(site,
     copy = await copy_directories(site, tmp_path / "copy")
     await write_each(site, b"stored", 5)
     await site.checkpoint()
-    stored = await site.read()
+    uploaded = await site.read()
     await put_back(site, copy)
     await write_each(site, b"later", later_count)
     await run_advice(kraft, site, "--take-over")
-    assert stored == await site.read()
+    assert uploaded == await site.read()
     await until(lambda: "set aside" in " ".join(site.node.health().notices))
     await write_each(site, b"next", 2)
     served = await site.read()
@@ -94,7 +94,7 @@ async def test_r2_no_replica_keeps_the_other_history(tmp_path, folder, kraft, mo
             await restart(shutil.copytree)
             await site.end(7, commits=True)
         await site.checkpoint()
-        stored = await site.read()
+        uploaded = await site.read()
         await restart(replace_by_copy)
         await write_each(site, b"later", 8)
         await run_advice(kraft, site, "--take-over")
@@ -102,7 +102,7 @@ async def test_r2_no_replica_keeps_the_other_history(tmp_path, folder, kraft, mo
             lambda: [(7, 7)] * 3 == [(each.log.log_start_offset, each.log.log_end_offset) for each in replicas()]
         )
         assert [[]] * 3 == [each.log.open_transactions() for each in replicas()]
-        assert stored == await site.read()
+        assert uploaded == await site.read()
 
 
 @pytest.mark.long
@@ -127,16 +127,16 @@ async def test_r2_the_store_wins_over_a_longer_copy_that_the_metadata_names(site
     await site.checkpoint()
     older = await copy_directories(site, tmp_path / "older")
     await site.fill(60)
-    await until(lambda: site.stored().end_offset > 10)
+    await until(lambda: site.uploaded().end_offset > 10)
     longer = await copy_directories(site, tmp_path / "longer")
     await put_back(site, older)
     await run_advice(kraft, site, "cluster confirm")
     await write_each(site, b"stored", 3)
     await site.checkpoint()
-    stored = await site.read()
+    uploaded = await site.read()
     await put_back(site, longer)
     await run_advice(kraft, site, "--take-over")
-    assert stored == await site.read()
+    assert uploaded == await site.read()
 
 
 @pytest.mark.sampled(1)
@@ -193,7 +193,7 @@ async def test_r4_readers_wait_for_records_that_older_metadata_has_forgotten(sit
     assert (0, ErrorCode.KAFKA_STORAGE_ERROR) == ((await site.offset(-2)).offset, (await site.offset(1)).error_code)
     await site.http("GET", "/topics/t/partitions/0/records?offset=earliest", status=503)
     await run_advice(kraft, site, advice)
-    await until(lambda: site.stored().has_records and not site.reasons())
+    await until(lambda: site.uploaded().has_records and not site.reasons())
     assert served == await site.read()
 
 
@@ -212,10 +212,10 @@ async def test_h3_health_advises_no_trim_of_records_that_a_take_over_brings_back
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize("has_stored_topic", [False, True])
-async def test_a_recovered_topic_that_was_only_trimmed_begins_at_its_log(site, has_stored_topic):
+@pytest.mark.parametrize("has_tiered_topic", [False, True])
+async def test_a_recovered_topic_that_was_only_trimmed_begins_at_its_log(site, has_tiered_topic):
     await site.create(remote_storage_enable="false")
-    if has_stored_topic:
+    if has_tiered_topic:
         await site.create("other")
         await site.checkpoint()
     backup = await copy_directories(site, site.cluster.directories[1] / "backup", "metadata")

@@ -1,15 +1,15 @@
-"""Queues and groups go back to a cut, even if the records after the cut have left the disk meanwhile (G4, Q2)."""
+"""Queues and groups go back to a log loss, even if the records after the loss have left the disk meanwhile (G4, Q2)."""
 
 import shutil
 
 from broker.groups.log_loss_watch import FindCuts
-from broker.groups.log_losses import Cut
+from broker.groups.log_losses import LogLoss
 from tests.broker.remote.sites import TIERED
 from tests.cli.copying.queues import acknowledge, acquire
 from tests.waiting import until
 
 
-async def test_q2_g4_a_cut_is_found_in_the_store(site):
+async def test_q2_g4_a_log_loss_is_found_in_the_store(site):
     topic = await site.create(**TIERED)
     await site.fill(5)
     await site.free()
@@ -24,7 +24,7 @@ async def test_q2_g4_a_cut_is_found_in_the_store(site):
         jobs = await acquire(site, timeout=60_000, max_records=9)
         await acknowledge(site, accept=list(jobs.values()))
         done += len(jobs)
-    assert 5 == site.stored().end_offset
+    assert 5 == site.uploaded().end_offset
     await site.cluster.members[1].stop()
     shutil.rmtree(folder)
     shutil.move(backup, folder)
@@ -35,5 +35,5 @@ async def test_q2_g4_a_cut_is_found_in_the_store(site):
     await site.free()
 
     (cut_epoch,) = site.node.image.topic("t").loss_epochs_of(0)
-    assert [5] == await site.node.calls.call(1, FindCuts([Cut(topic.topic_id, 0, cut_epoch)]))
+    assert [5] == await site.node.calls.call(1, FindCuts([LogLoss(topic.topic_id, 0, cut_epoch)]))
     assert [5] == [offset for offset, _ in await acquire(site, timeout=60_000, max_records=1)]

@@ -70,7 +70,7 @@ async def run_advice(site, kraft):
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("how", ["missing", "cut"])
-async def test_r1_a_disk_is_freed_only_after_its_lost_object_is_stored_again(site, folder, how):
+async def test_r1_a_disk_is_freed_only_after_its_lost_object_is_uploaded_again(site, folder, how):
     written = await fill(site)
     before = files_in(folder / "topics")
     lose(objects_in(folder)[0], how)
@@ -88,7 +88,7 @@ async def test_r1_a_disk_is_freed_only_after_its_lost_object_is_stored_again(sit
         *(pytest.param(*rare, marks=pytest.mark.long) for rare in product(["manifest", "page"], ["delete", "compact"])),
     ],
 )
-async def test_a_sweep_has_lost_files_stored_again_from_the_disk(site, target, folder, kraft, kinds, policy):
+async def test_a_sweep_has_lost_files_uploaded_again_from_the_disk(site, target, folder, kraft, kinds, policy):
     written = await fill(site, 40, cleanup_policy=policy)
     for kind in kinds.split():
         for path in list(folder.rglob(f"*.{kind}")):
@@ -136,7 +136,7 @@ async def test_a_loss_is_in_health_and_checkpoints_until_the_file_is_back(site, 
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_an_object_that_a_reader_finds_cut_short_is_in_health_and_checkpoints(site, folder, kraft):
+async def test_an_object_that_a_reader_finds_truncated_is_in_health_and_checkpoints(site, folder, kraft):
     """The sweep does not notice such an object, because it compares only names."""
     written = await fill(site, 40)
     await free(site)
@@ -213,7 +213,7 @@ async def test_a_manifest_that_is_lost_with_an_object_costs_only_what_is_on_no_d
 async def test_a_take_over_names_a_lost_object_and_does_without_a_manifest(tmp_path, folder, kraft, kind):
     async with tiered_site(tmp_path / "lost", folder) as former:
         written = (await fill(former, 30))[2]
-        manifest = former.stored().manifest
+        manifest = former.uploaded().manifest
     path = objects_in(folder)[0] if kind == "batches" else next(folder.rglob(manifest))
     path.unlink()
     async with tiered_site(tmp_path / "new", folder) as site:

@@ -137,7 +137,7 @@ async def test_a_trim_and_retention_move_the_start_in_the_store(site):
     site.node.apply_retention()
     await until(lambda: site.replica().earliest_offset > 10)
     start, end, found = await site.read()
-    assert 5000 <= site.stored().size_bytes < 7500
+    assert 5000 <= site.uploaded().size_bytes < 7500
     assert list(range(start, end)) == [record["offset"] for record in found]
 
 
@@ -214,7 +214,7 @@ async def test_h2_uploads_that_neither_end_nor_fail_make_the_cluster_not_well(si
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_more_partitions_than_the_cache_holds_all_get_their_turn(tmp_path, folder, monkeypatch):
+async def test_more_partitions_than_the_cache_holds_all_served(tmp_path, folder, monkeypatch):
     monkeypatch.setattr(chunks, "UNREAD_BYTES", 3 * chunks.OVERHEAD_BYTES)
     monkeypatch.setattr(chunks, "CACHE_BYTES", 4 * chunks.OVERHEAD_BYTES)
     async with tiered_site(tmp_path / "site", folder) as site:
@@ -263,5 +263,5 @@ async def test_an_upload_lets_a_thread_wait_for_the_disk(tmp_path, monkeypatch):
         files = ColdFiles(monkeypatch, "t")
         await site.fill(5)
         await site.checkpoint()
-        assert site.stored().has_records
+        assert site.uploaded().has_records
         files.check_and_drop()

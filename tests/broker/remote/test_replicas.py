@@ -7,9 +7,9 @@ import pytest
 from api.http.settings import HttpSettings
 from broker.replication.replica import ACKS_ALL
 from metadata.requests import ElectLeadersRequest, PartitionReassignment, ReassignPartitionsRequest
-from tests.broker.cut_replicas import elect_the_first
 from tests.broker.nodes import LONG_TIMEOUTS, set_aside, three_nodes
 from tests.broker.remote.sites import TIERED, TieredSite, tiered_site
+from tests.broker.truncated_replicas import elect_the_first
 from tests.cli.copying.sites import records
 from tests.clusters import create
 from tests.waiting import until
@@ -61,12 +61,12 @@ async def test_r2_a_leader_whose_log_ends_below_the_store_sets_it_aside(site):
     assert 1 == len(list(data.glob("set-aside/*/t-0*/*.log")))
     await site.write(records(b"next"))
     await site.checkpoint()
-    assert 11 == site.stored().end_offset
+    assert 11 == site.uploaded().end_offset
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("new_count", [pytest.param(2, marks=pytest.mark.ci), 3, 5])
-async def test_s21_records_that_a_cut_gave_up_are_set_aside_although_their_offsets_are_stored(
+async def test_s21_records_that_a_log_loss_gave_up_are_set_aside_although_their_offsets_are_uploaded(
     tmp_path, folder, new_count
 ):
     """The new leader has freed its disk up to an offset below, at or beyond the end of the returning log."""
@@ -114,7 +114,7 @@ async def test_r1_no_disk_is_freed_while_a_replicas_broker_has_another_folder(tm
         await site.create(partitions=3, replicas=3, **TIERED)
         for partition in range(3):
             await site.fill(40, partition=partition)
-        await until(lambda: any(site.stored(partition=partition).has_records for partition in range(3)))
+        await until(lambda: any(site.uploaded(partition=partition).has_records for partition in range(3)))
         await until(lambda: "is empty, although the cluster has stored records" in site.reasons())
         written = await site.checkpoint()
         assert 1 == len(written["stale_partitions"])

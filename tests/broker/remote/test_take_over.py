@@ -52,7 +52,7 @@ async def test_a_lost_cluster_comes_back_from_its_store_without_copying(tmp_path
         for _ in range(3):
             await site.checkpoint()
         assert [*before[0][2]] == (await site.read())[2][:-1]
-        assert (53, []) == (site.stored().end_offset, site.node.health().reasons)
+        assert (53, []) == (site.uploaded().end_offset, site.node.health().reasons)
         await kraft(None, "restore", store_url, "--dry-run")
         assert "owns" in (await kraft(site, "restore", store_url, "--take-over", "-y", code=4)).err
 
@@ -63,11 +63,11 @@ async def test_r3_the_new_owner_deletes_the_former_ones_files_when_it_drops_them
     async with tiered_site(tmp_path / "lost", folder) as lost:
         await history(lost)
         await lost.fill(40)
-        await until(lambda: lost.stored().end_offset > 52)
+        await until(lambda: lost.uploaded().end_offset > 52)
         former = lost.node.image.quorum_id.hex
     async with tiered_site(tmp_path / "new", folder) as site:
         await kraft(site, "restore", folder, "--take-over", "-y")
-        number = site.stored().number
+        number = site.uploaded().number
         await site.http("POST", "/topics/t/partitions/0/records:trim", json={"before_offset": None})
         for _ in range(3):
             await site.checkpoint()
@@ -79,7 +79,7 @@ async def test_r3_the_new_owner_deletes_the_former_ones_files_when_it_drops_them
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("step", ["adopt", "take-over"])
-async def test_a_take_over_that_is_cut_short_goes_on(tmp_path, folder, kraft, monkeypatch, step):
+async def test_a_take_over_that_is_interrupted_goes_on(tmp_path, folder, kraft, monkeypatch, step):
     async with tiered_site(tmp_path / "lost", folder) as lost:
         before = await history(lost)
     files, send = files_in(folder), take_over._send
@@ -173,7 +173,7 @@ async def test_a_cluster_whose_store_is_taken_over_stores_and_frees_nothing_more
         await until(lambda: f"belongs to cluster {new.node.cluster_id}" in site.reasons())
         await site.fill(40)
         await kraft(site, "backup", code=5)
-        assert (52, 52) == (site.stored().end_offset, site.replica().log.log_start_offset)
+        assert (52, 52) == (site.uploaded().end_offset, site.replica().log.log_start_offset)
 
 
 @pytest.mark.sampled(1)
@@ -191,7 +191,7 @@ async def test_r3_a_recovered_quorum_deletes_nothing_that_it_has_forgotten(site,
     if has_later_checkpoint:
         await site.free("late")
     await site.fill(60)
-    await until(lambda: site.replica().log.log_start_offset > 100 and site.stored("late").has_records)
+    await until(lambda: site.replica().log.log_start_offset > 100 and site.uploaded("late").has_records)
     before, late = await site.read(), await site.read("late")
     await recover_from(site, backup)
     objects = {name for name in files_in(folder) if name.endswith(".batches")}

@@ -170,7 +170,7 @@ async def test_r2_two_histories_that_an_earlier_release_has_joined_count_as_dama
         assert "topic table" in (await kraft(site, "restore", folder, "--take-over", "-y", code=1)).err
         await site.write(records(b"next"))
         await site.checkpoint()
-        assert 4 == site.stored().end_offset
+        assert 4 == site.uploaded().end_offset
 
 
 @pytest.mark.parametrize("is_damaged", [pytest.param(False, marks=pytest.mark.long), True])
@@ -202,9 +202,9 @@ async def test_h3_a_take_over_names_the_way_past_a_topic_that_was_created_again(
     await site.create(cleanup_policy=policy)
     await write_each(site, b"second", 3)
     await site.checkpoint()
-    stored = await site.read()
+    uploaded = await site.read()
     await put_back(site, copy)
     refusal = (await kraft(site, "restore", folder, "--take-over", "-y", code=4)).err
     await kraft(site, *shlex.split(re.search(r"`kraft (topic [^`]+)`", refusal)[1]), "-y")
     await kraft(site, "restore", folder, "--take-over", "-y")
-    assert stored == await site.read()
+    assert uploaded == await site.read()

@@ -90,7 +90,7 @@ def test_r6_an_empty_voter_does_not_turn_a_copy_into_the_original(answers, expec
     assert expected is cluster_placement(answers, voters_count=3)
 
 
-def place_in(directory, host="127.0.0.1"):
+def location_of(directory, host="127.0.0.1"):
     settings = ["node.id=1", f"node.directory={directory}", f"controller.quorum.voters=1@{host}:9093"]
     return NodeLocation(load_config(None, {}, settings)[0])
 
@@ -101,25 +101,25 @@ def directory(tmp_path):
     return tmp_path / "node"
 
 
-def test_a_new_address_or_a_link_to_the_directory_is_no_other_place(directory, tmp_path):
-    place_in(directory).adopt()
+def test_a_new_address_or_a_link_to_the_directory_is_no_other_location(directory, tmp_path):
+    location_of(directory).adopt()
     (tmp_path / "link").symlink_to(directory)
-    for place in (place_in(directory, "127.0.0.2"), place_in(tmp_path / "link")):
-        assert (SAME, False) == (place.placement, place.may_be_drill)
+    for location in (location_of(directory, "127.0.0.2"), location_of(tmp_path / "link")):
+        assert (SAME, False) == (location.placement, location.may_be_drill)
 
 
-def test_r6_another_path_is_another_place_at_every_start(directory, tmp_path):
-    place_in(directory).adopt()
+def test_r6_another_path_is_another_location_at_every_start(directory, tmp_path):
+    location_of(directory).adopt()
     moved = directory.rename(tmp_path / "moved")
-    assert [MOVED, MOVED] == [place_in(moved).placement for _ in range(2)]
+    assert [MOVED, MOVED] == [location_of(moved).placement for _ in range(2)]
     (moved / LOCATION_PROPERTIES).unlink()
-    assert NEW is place_in(moved).placement
-    place_in(moved).join_copy()
-    assert MOVED is place_in(moved).placement
+    assert NEW is location_of(moved).placement
+    location_of(moved).join_copy()
+    assert MOVED is location_of(moved).placement
 
 
 def test_v14_a_copy_at_another_address_is_a_drill_also_without_a_store(directory, tmp_path):
-    place_in(directory)
+    location_of(directory)
     restored, drill = (shutil.copytree(directory, tmp_path / name) for name in ("restored", "drill"))
-    assert (NEW, False) == (place_in(restored).placement, place_in(restored).may_be_drill)
-    assert [True, True] == [place_in(drill, "127.0.0.2").may_be_drill for _ in range(2)]
+    assert (NEW, False) == (location_of(restored).placement, location_of(restored).may_be_drill)
+    assert [True, True] == [location_of(drill, "127.0.0.2").may_be_drill for _ in range(2)]

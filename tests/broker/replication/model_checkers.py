@@ -65,7 +65,7 @@ class Checkers:
     def will_truncate(self, broker_id: int, offset: int) -> None:
         """S5: a log that has a committed record never truncates it."""
         matching = self.matching(broker_id)
-        self._require("S5", offset >= matching, f"broker {broker_id} cuts from {offset}, committed up to", matching)
+        self._require("S5", offset >= matching, f"broker {broker_id} drops from {offset}, committed up to", matching)
         self._matching[broker_id] = min(matching, offset)
 
     def will_start_at(self, broker_id: int, offset: int) -> None:
@@ -75,7 +75,7 @@ class Checkers:
         self._matching[broker_id] = offset
 
     def lost(self, broker_id: int, broker_epoch: int, *, counted: bool) -> None:
-        """A power cut; `counted` if the replica may have lost records that counted as durable."""
+        """A power failure; `counted` if the replica may have lost records that counted as durable."""
         log = self._logs[broker_id]
         self._matching[broker_id] = min(self._matching[broker_id], log.log_end_offset)
         if counted:

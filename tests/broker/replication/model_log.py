@@ -1,4 +1,4 @@
-"""A partition's log as a list of records, with power cuts; it has the attributes of `PartitionLog` that the cores read.
+"""A partition's log as a list of records, with power failures and the `PartitionLog` attributes that the cores read.
 
 A record is (leader epoch, value). Invariant: `log_start_offset <= synced_end_offset <= log_end_offset`.
 """

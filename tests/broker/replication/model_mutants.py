@@ -183,15 +183,15 @@ def truncation_by_watermark() -> Iterator[Cores]:
     take_role = ModelBroker._fetch
 
     def fetch(broker: ModelBroker, follower: PartitionFollower) -> None:
-        if not hasattr(follower, "has_cut"):
-            follower.has_cut = True
+        if not hasattr(follower, "has_truncated"):
+            follower.has_truncated = True
             if broker.log.high_watermark < broker.log.log_end_offset:
                 broker.cluster.checkers.will_truncate(broker.broker_id, broker.log.high_watermark)
                 broker.log.truncate_to(broker.log.high_watermark)
         take_role(broker, follower)
 
     class Follower(PartitionFollower):
-        """A subclass without slots, for `has_cut`."""
+        """A subclass without slots, for `has_truncated`."""
 
     with patch.object(ModelBroker, "_fetch", fetch):
         yield Cores(follower=Follower)

@@ -73,7 +73,7 @@ class Nemesis:
     # ---- faults
 
     def crash(self, broker: ModelBroker, *, down_ms: float) -> None:
-        """Stop a broker by kill -9, a power cut or a lost disk, and restart it."""
+        """Stop a broker by kill -9, a power failure or a lost disk, and restart it."""
         if self.is_over or not broker.is_running:
             return
         rng, log = self.rng, broker.log

@@ -53,7 +53,7 @@ def test_s5_the_follower_truncates_to_the_point_of_divergence(logs: tuple[ListLo
         end = end_of_epoch(leader, epoch, leader_epoch=LEADER_EPOCH, epoch_start_offset=start_offset)
         if not has_diverged(end, fetch_offset=follower.log_end_offset, last_fetched_epoch=epoch):
             break
-        cut = truncation_point(follower, end)
-        assert shared <= cut < follower.log_end_offset
-        follower.truncate_to(cut)
+        point = truncation_point(follower, end)
+        assert shared <= point < follower.log_end_offset
+        follower.truncate_to(point)
     assert shared == follower.log_end_offset

@@ -532,12 +532,12 @@ async def test_an_invalid_host_name_of_a_leader_is_a_connection_error(host: str)
 
 
 async def test_a_follower_appends_a_large_answer_in_steps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    turn_appends, append = [0], LeaderFetcher._append
+    iteration_appends, append = [0], LeaderFetcher._append
 
     def count(*arguments: Any) -> None:
-        if not turn_appends[-1]:
-            asyncio.get_running_loop().call_soon(turn_appends.append, 0)
-        turn_appends[-1] += len(arguments[-1]) > 0
+        if not iteration_appends[-1]:
+            asyncio.get_running_loop().call_soon(iteration_appends.append, 0)
+        iteration_appends[-1] += len(arguments[-1]) > 0
         append(*arguments)
 
     monkeypatch.setattr(LeaderFetcher, "_append", count)
@@ -548,4 +548,4 @@ async def test_a_follower_appends_a_large_answer_in_steps(tmp_path: Path, monkey
             one.lead(state, partition).append_now(batch(bytes(STEP_BYTES)), acks=ACKS_LEADER)
         followers = [two.follow(one, state, partition) for partition in range(4)]
         await until(lambda: all(follower.log.log_end_offset for follower in followers))
-    assert 1 == max(turn_appends)
+    assert 1 == max(iteration_appends)

@@ -26,8 +26,8 @@ def test_refusals_count_once_they_have_gone_on_for_a_minute_and_end_when_they_st
 
 def test_refusals_now_and_then_or_of_different_partitions_do_not_add_up():
     unserved = UnservedClients()
-    for turn in range(100):
-        unserved.on_refusal(f"t-{turn % 3}", "refused", now_ms=turn * RETRY_GAP_MS // 2)
+    for step in range(100):
+        unserved.on_refusal(f"t-{step % 3}", "refused", now_ms=step * RETRY_GAP_MS // 2)
     assert [] == unserved.reasons(99 * RETRY_GAP_MS // 2)
 
 

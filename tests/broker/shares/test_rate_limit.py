@@ -38,9 +38,9 @@ def test_q8_busy_leaders_share_the_whole_rate_and_get_no_more(limit, wanted_coun
         excess, before_ms = max(0, excess - rate_per_s * (now_ms - before_ms) / 1000) + count, now_ms
         assert excess <= max(1, rate_per_s * (1 - PERMIT_MS / 1000)) + 1e-6
     assert sum(count for *_, count in grants) >= 0.97 * rate_per_s * duration_s
-    turns = Counter(leader for now_ms, leader, _ in grants if now_ms > 1000)
+    grant_counts = Counter(leader for now_ms, leader, _ in grants if now_ms > 1000)
     rounds_count = (duration_s - 1) * min(rate_per_s, 1000 / PORTION_MS) / len(wanted_counts)
-    assert min(turns[leader] for leader in range(len(wanted_counts))) >= 0.8 * rounds_count - 1
+    assert min(grant_counts[leader] for leader in range(len(wanted_counts))) >= 0.8 * rounds_count - 1
 
 
 def test_the_nearest_leader_does_not_always_win_when_a_slow_worker_returns():

@@ -192,8 +192,8 @@ async def test_a_verification_does_not_outlive_its_transaction(writer):
 async def test_a_former_coordinator_verifies_nothing(writer):
     await writer.add()
     of_successor = Marker(*writer.producer, commits=False, coordinator_epoch=99)
-    place = MarkedPartition(writer.topic.topic_id, 0, writer.replica().leader_epoch)
-    asked = WriteMarkers(of_successor, raised_epoch=False, partitions=(place._replace(leader_epoch=77), place))
+    marked = MarkedPartition(writer.topic.topic_id, 0, writer.replica().leader_epoch)
+    asked = WriteMarkers(of_successor, raised_epoch=False, partitions=(marked._replace(leader_epoch=77), marked))
     assert [ErrorCode.NOT_LEADER_OR_FOLLOWER, 0] == await writer.node.participant.write_markers(asked)
     verified = await writer.node.participant.verify("w", writer.producer, [writer.replica()], adds=False)
     with pytest.raises(RefusedError, match="may have ended"):

@@ -22,6 +22,6 @@ def fail_after(monkeypatch, owner, method, is_counted, count, error):
     monkeypatch.setattr(owner, method, call)
 
 
-def cut_off_after(monkeypatch, part_of_path, count):
+def interrupt_after(monkeypatch, part_of_path, count):
     error = Failure("the network is gone", ExitCode.UNAVAILABLE)
     fail_after(monkeypatch, HttpClient, "request", lambda _, call: part_of_path in call.target, count, error)

@@ -1,4 +1,4 @@
-"""Backups and restores that are cut short, stores that fail or belong to others, and logs that change their history."""
+"""Interrupted backups and restores, stores that fail or belong to others, and logs that change their history."""
 
 import json
 import shutil
@@ -15,7 +15,7 @@ from archive.store import StoreError
 from broker.node import Node
 from cli.client.http_client import HttpClient
 from kraft_log.core.session import CALLS
-from tests.cli.copying.failures import cut_off_after, fail_after, files_in
+from tests.cli.copying.failures import fail_after, files_in, interrupt_after
 from tests.cli.copying.sites import records, running_site
 
 
@@ -25,13 +25,13 @@ async def new_bytes(kraft, site, folder):
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_a_backup_that_was_cut_short_restores_nothing_and_goes_on(
+async def test_a_backup_that_was_interrupted_restores_nothing_and_goes_on(
     kraft, source, folder, small_objects, monkeypatch
 ):
     await source.create("t")
     await source.fill(100)
     with monkeypatch.context() as broken:
-        cut_off_after(broken, "/batches", 7)
+        interrupt_after(broken, "/batches", 7)
         await kraft(source, "backup", folder, code=5)
     assert "was interrupted" in (await kraft(source, "restore", folder, "--prefix", "x", code=3)).err
     assert 0 < await new_bytes(kraft, source, folder) < source.replica().log.size_bytes / 2
@@ -56,7 +56,7 @@ async def test_a_full_store_ends_a_backup_and_keeps_the_earlier_one(kraft, sourc
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize(("part_of_path", "count"), [("/batches", 5), ("offsets:commit", 0), ("configs:alter", 1)])
-async def test_r5_a_restore_that_was_cut_short_is_read_only_and_goes_on(
+async def test_r5_a_restore_that_was_interrupted_is_read_only_and_goes_on(
     kraft, source, folder, small_objects, monkeypatch, part_of_path, count
 ):
     for name in "ab":
@@ -69,7 +69,7 @@ async def test_r5_a_restore_that_was_cut_short_is_read_only_and_goes_on(
     for name in "ab":
         await source.http("DELETE", f"/topics/{name}")
     with monkeypatch.context() as broken:
-        cut_off_after(broken, part_of_path, count)
+        interrupt_after(broken, part_of_path, count)
         assert "again to resume it" in (await kraft(source, "restore", folder, code=5)).err
     await source.http("POST", "/topics/b/records", json={"value": {"type": "JSON", "data": 1}}, status=409)
     assert "resume with --checkpoint 2" in (await kraft(source, "restore", folder, "--checkpoint", 1, code=4)).err
@@ -104,14 +104,14 @@ async def test_every_damaged_or_missing_file_is_named_and_no_record_is_skipped(k
     assert (await source.read("t"))[2][:end] == found
 
 
-def cut_last_byte(path):
+def drop_last_byte(path):
     path.write_bytes(path.read_bytes()[:-1])
 
 
 @pytest.mark.sampled(2)
-@pytest.mark.parametrize("damage", [Path.unlink, cut_last_byte])
+@pytest.mark.parametrize("damage", [Path.unlink, drop_last_byte])
 @pytest.mark.parametrize("pattern", ["*.batches", "*.manifest"])
-async def test_a_backup_does_not_build_on_files_that_are_gone_or_cut(kraft, source, folder, pattern, damage):
+async def test_a_backup_does_not_build_on_files_that_are_gone_or_truncated(kraft, source, folder, pattern, damage):
     await source.create("t")
     await source.fill(3)
     await kraft(source, "backup", folder)

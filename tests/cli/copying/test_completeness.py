@@ -17,7 +17,7 @@ from archive.completeness import hold_groups_back, lack_lines, with_gaps
 from archive.frames import decode_frame
 from archive.group_offsets import GroupOffset, QueueCopy
 from cli.copying.partition_routes import PartitionRoutes
-from tests.cli.copying.failures import cut_off_after
+from tests.cli.copying.failures import interrupt_after
 from tests.cli.copying.sites import open_transaction, records
 from tests.waiting import until
 
@@ -139,7 +139,7 @@ async def test_a_half_restored_topic_is_recorded_and_its_restore_goes_on_after_a
         await source.http("DELETE", "/topics/t")
     restore = "restore", folder, "--topics", "t", "--prefix", prefix
     with monkeypatch.context() as broken:
-        cut_off_after(broken, "/batches", 2)
+        interrupt_after(broken, "/batches", 2)
         await kraft(source, *restore, code=5)
     assert f"{prefix}t was being restored" in (await kraft(source, "backup", folder, code=1)).err
     assert "Resuming the restore from checkpoint 1" in (await kraft(source, *restore)).err

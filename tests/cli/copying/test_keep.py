@@ -148,7 +148,7 @@ async def test_the_check_of_the_age_counts_only_complete_checkpoints_of_the_same
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("deletions_count", [1, 2, 3])
-async def test_r7_a_deletion_that_is_refused_or_cut_short_is_reported_and_the_next_run_completes_it(
+async def test_r7_a_deletion_that_is_refused_or_interrupted_is_reported_and_the_next_run_completes_it(
     kraft, source, folder, monkeypatch, deletions_count
 ):
     await source.create("t")

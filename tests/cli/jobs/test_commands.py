@@ -94,7 +94,7 @@ def test_a_command_names_its_delay_on_any_line_which_is_not_its_reason(text, del
 
 
 def test_the_reason_is_the_beginning_of_a_line_that_is_too_long():
-    """A cut at the front could go through a password, whose rest would then not be masked."""
+    """Shortening at the front could split a password, whose rest would then not be masked."""
     assert run_job("printf 'begin%0200000d' 0 >&2; exit 1").reason.startswith("exit code 1: begin000")
 
 

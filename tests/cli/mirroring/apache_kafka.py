@@ -14,7 +14,7 @@ from tests.waiting import wait_until
 
 NODE_IDS = (1, 2, 3)
 USER, PASSWORD = "mirror", "the mirror's password"
-PATIENCE_S = 240.0
+TIMEOUT_S = 240.0
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 SETTINGS = {
     "process.roles": "broker,controller",
@@ -61,7 +61,7 @@ class ApacheKafka:
             self._format()
             self.start(*NODE_IDS)
             self.admin = admin.AdminClient({"bootstrap.servers": self.servers, "log_level": 0})
-            wait_until(lambda: len(self._metadata().brokers) == len(NODE_IDS), "Kafka is up", timeout_s=PATIENCE_S)
+            wait_until(lambda: len(self._metadata().brokers) == len(NODE_IDS), "Kafka is up", timeout_s=TIMEOUT_S)
             yield self
         finally:
             self.admin = None
@@ -106,7 +106,7 @@ class ApacheKafka:
         for node_id in node_ids:
             self._processes[node_id] = self._run(node_id, "kafka.Kafka", self._folder / f"{node_id}.properties")
         for node_id in node_ids:
-            wait_until(lambda at=node_id: self._listens(at), f"Kafka's node {node_id} listens", timeout_s=PATIENCE_S)
+            wait_until(lambda at=node_id: self._listens(at), f"Kafka's node {node_id} listens", timeout_s=TIMEOUT_S)
 
     def kill(self, node_id):
         process = self._processes.pop(node_id)

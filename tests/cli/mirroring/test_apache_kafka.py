@@ -16,7 +16,7 @@ from confluent_kafka.admin import ConfigResource
 from cli.mirroring.commands import source_addresses
 from cli.mirroring.source import Source
 from cli.mirroring.source_login import SourceLogin
-from tests.cli.mirroring.apache_kafka import NODE_IDS, PATIENCE_S, ApacheKafka
+from tests.cli.mirroring.apache_kafka import NODE_IDS, TIMEOUT_S, ApacheKafka
 from tests.cli.mirroring.kafka_settings import GROUP_KEYS_4_3, TOPIC_KEYS_4_3
 from tests.clients.application import Application
 from tests.clients.conversation import RealClient
@@ -35,7 +35,7 @@ QUIET = {"log_level": 0}
 
 
 def soon(condition, what):
-    wait_until(condition, what, timeout_s=PATIENCE_S)
+    wait_until(condition, what, timeout_s=TIMEOUT_S)
 
 
 @pytest.fixture(scope="module")
@@ -150,7 +150,7 @@ class Load:
                 producer.produce("table", None if index == 9 else b"%050d" % number, key)
             if self._stopping.wait(0.1):
                 break
-        assert not producer.flush(PATIENCE_S)
+        assert not producer.flush(TIMEOUT_S)
 
     def close(self):
         self._stopping.set()
@@ -204,14 +204,14 @@ class Group:
         self._client.start(servers)
         self._client.call("join", group=self.name, topics=["orders"], strategy="range", session_timeout_ms=45_000)
 
-    def look(self):
+    def poll(self):
         self._taken += [(one["p"], one["o"]) for one in self._client.call("state")["records"]]
         return self._taken
 
     def stop(self):
-        self.look()
+        self.poll()
         self._client.call("commit")
-        self.look()
+        self.poll()
         self._client.call("leave")
         self.close()
         offsets = committed(self._servers, self.name)
@@ -263,7 +263,7 @@ def test_m1_m4_applications_move_in_under_load_and_kills_and_back_again(kafka, j
         for group in groups:
             stack.enter_context(contextlib.closing(group)).start(kafka.servers)
         for group in groups:
-            soon(lambda group=group: len(group.look()) > 300, "the group reads")
+            soon(lambda group=group: len(group.poll()) > 300, "the group reads")
         soon(lambda: asyncio.run(start_share_group(kafka.servers, 25)), "Kafka has a share group")
         for made in kafka.admin.delete_records([TopicPartition("orders", 0, 5)]).values():
             made.result()
@@ -291,10 +291,10 @@ def test_m1_m4_applications_move_in_under_load_and_kills_and_back_again(kafka, j
 
         with contextlib.closing(Load(cluster.kafka_servers)):
             for group in groups:
-                soon(lambda group=group: max(group.look(), default=(0, 0)) > max(orders[0]), "new records are read")
+                soon(lambda group=group: max(group.poll(), default=(0, 0)) > max(orders[0]), "new records are read")
         expected = read_all(cluster.kafka_servers, "orders", PARTITIONS)[0]
         for group in groups:
-            soon(lambda group=group: expected.keys() <= {*group.read, *group.look()}, "the group has read all")
+            soon(lambda group=group: expected.keys() <= {*group.read, *group.poll()}, "the group has read all")
             group.stop()
             assert sorted(expected) == sorted(one for one in group.read if one >= (0, 5))
     move_back(kafka, java, cluster, expected, tmp_path)
@@ -322,7 +322,7 @@ def move_back(kafka, java, cluster, expected, folder):
     cluster.kraft("topic", "create", "dlq.large", "-c", "retention.ms=-1", *own)
     producer = Producer({"bootstrap.servers": cluster.kafka_servers, "message.max.bytes": 3_000_000, **QUIET})
     producer.produce("dlq.large", bytes(2_000_000), partition=0)
-    assert not producer.flush(PATIENCE_S)
+    assert not producer.flush(TIMEOUT_S)
     unread = [offset for index, offset in sorted(expected) if index == 0][-20:]
     cluster.kraft("group", "seek", "late", "-t", "orders:0", "--to", str(unread[0]))
 
@@ -350,7 +350,7 @@ def test_m1_an_unclean_election_stops_the_partition_of_a_running_mirror_and_of_a
         producer = Producer({"bootstrap.servers": kafka.servers, "enable.idempotence": False, **QUIET})
         for _ in range(count):
             producer.produce("fragile", value)
-            assert not producer.flush(PATIENCE_S)
+            assert not producer.flush(TIMEOUT_S)
 
     def end_here():
         with contextlib.suppress(AssertionError):

@@ -99,7 +99,7 @@ class Expected:
         """The directory's proof at the append of each offset."""
         self.start = self.acknowledged = self.committed = 0
         self.deleted_to = 0
-        """The offset of the last deletion that has returned. `start` includes a deletion that was cut off."""
+        """The offset of the last deletion that has returned. `start` includes a deletion that was interrupted."""
         self.epoch = 1
 
 

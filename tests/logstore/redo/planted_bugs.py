@@ -163,7 +163,7 @@ def the_ring_is_emptied_before_the_verdict_is_stored():
     return patch.object(LogDirectory, "_note_lost_redo", lambda directory: (directory.redo.empty(), real(directory)))
 
 
-# ---- what has no place is kept
+# ---- what fits no log is kept
 
 
 @bug

@@ -1,4 +1,4 @@
-"""Logs whose latest records are only in the redo log, and what a power cut and other harms leave of them."""
+"""Logs whose latest records are only in the redo log, and what a power failure and other harms leave of them."""
 
 from random import Random
 

@@ -101,8 +101,8 @@ class RoughHistory(History):
         offset = max(log.log_start_offset, log.high_watermark - 2)
         expected.start = max(expected.start, offset)
         log.delete_records_before(offset)
-        if (cut := find_shortening_point(log, 0)) is not None:
-            shortening = Shortening(log, cut)
+        if (point := find_shortening_point(log, 0)) is not None:
+            shortening = Shortening(log, point)
             while shortening.prepare() or shortening.copy():
                 pass
             self.seen["shortened"] += shortening.replace()

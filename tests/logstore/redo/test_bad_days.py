@@ -1,4 +1,4 @@
-"""A second failure beside a power cut: the ring is deleted, unreadable or doubtful, or the disk is full (S26, S27)."""
+"""A power failure and a second one: the ring is deleted, unreadable or doubtful, or the disk is full (S26, S27)."""
 
 import contextlib
 import errno
@@ -76,7 +76,7 @@ def test_without_space_for_the_entries_the_ring_stays_and_the_message_says_so():
 
 @pytest.mark.long
 @pytest.mark.ci
-def test_a_full_disk_does_not_prevent_the_replay_even_if_that_is_cut_off():
+def test_a_full_disk_does_not_prevent_the_replay_even_if_that_is_interrupted():
     for changes in range(40):
         storage, owner, logs = using_the_ring(1, storage=FragileStorage())
         for _ in range(changes):  # so that the needed frames lie anywhere in the ring

@@ -129,7 +129,7 @@ def test_the_deletion_of_logs_waits_for_no_sync():
     assert {"rename"} == {call for call, _ in storage.calls}
 
 
-def test_a_deleted_folder_that_a_power_cut_brings_back_is_whole():
+def test_a_deleted_folder_that_a_power_failure_brings_back_is_whole():
     storage, owner, (log, other, _) = using_the_ring()
     write_round(owner, [log], b"second")
     owner.directory.delete_log(*log.key)
@@ -317,7 +317,7 @@ def test_one_damaged_copy_of_the_header_costs_nothing(position):
 
 
 @pytest.mark.parametrize("harm", ["shorter", "missing"])
-def test_an_entry_without_a_place_damages_only_its_log_and_creates_no_file(harm):
+def test_an_entry_that_fits_no_segment_damages_only_its_log_and_creates_no_file(harm):
     storage = after_a_power_failure()
     path = storage.paths(".log")[0]
     if harm == "shorter":

@@ -78,7 +78,7 @@ async def test_one_mechanism_changes_alone_and_the_last_one_takes_the_user_along
     assert {"bob": ErrorCode.RESOURCE_NOT_FOUND} == await alter(admin, ScramCredentialDeletion("bob", SCRAM_SHA_512))
 
 
-async def test_who_is_asked_for_twice_gets_an_error(admin):
+async def test_a_user_who_is_asked_for_twice_gets_an_error(admin):
     assert {"alice": ErrorCode.DUPLICATE_RESOURCE} == await describe(admin, "alice", "alice")
 
 
