@@ -62,7 +62,7 @@ class GapCause(StrEnum):
     NOT_COPIED = "not copied"
     """The topic's records are not uploaded, because it has `remote.log.copy.disable`."""
     LOST = "lost"
-    """A file of the partition's copy is missing in the store, or is cut short."""
+    """A file of the partition's copy is missing in the store, or is truncated."""
 
 
 class Gap(Struct, frozen=True, kw_only=True, omit_defaults=True):

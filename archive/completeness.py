@@ -189,7 +189,7 @@ def lack_lines(checkpoint: Checkpoint) -> list[str]:
     lines = [line for topic in checkpoint.topics for line in _topic_lines(topic)]
     if checkpoint.has_earlier_groups:
         groups = "groups will read records again: they have earlier offsets, or begin at the start of a partition"
-        lines.insert(min(1, len(lines)), groups)  # near the top, because a long list is cut
+        lines.insert(min(1, len(lines)), groups)  # near the top, because a long list is shortened
     if reason := checkpoint.earlier_schedules_reason:
         lines.insert(min(1, len(lines)), f"the pending schedules are those of an earlier checkpoint: {reason}")
     if has_older_writer(checkpoint):

@@ -26,7 +26,7 @@ HEADS_AT_ONCE: Final = 16
 
 
 class Copy(Protocol):
-    """The description of a partition's stored records, which can come from a checkpoint or from the metadata."""
+    """The description of a partition's uploaded records, which can come from a checkpoint or from the metadata."""
 
     @property
     def manifest(self) -> str | None: ...

@@ -56,7 +56,7 @@ class Manifest(Struct, frozen=True, kw_only=True):
     start_offset: int
     end_offset: int
     last_leader_epoch: int = -1
-    """The leader epoch of the last batch that was stored, or -1 if there was no batch."""
+    """The leader epoch of the last batch that was uploaded, or -1 if there was no batch."""
     last_crc: int = -1
     """The CRC of the batch that ends at `end_offset`.
 

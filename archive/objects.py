@@ -158,9 +158,9 @@ def decode_head(data: Buffer, *, place: str) -> ObjectHead:
 
 def decode_object(data: Buffer, *, place: str) -> ArchiveObject:
     """Decode an object's whole file and check all its CRCs. Raises DamagedFileError or NewerFormatError."""
-    stored = ArchiveObject(*decode_frame(_KIND, ObjectHead, data, place=place), data)
-    check_blocks(stored.head.blocks, stored.batches, place=place)
-    return stored
+    decoded = ArchiveObject(*decode_frame(_KIND, ObjectHead, data, place=place), data)
+    check_blocks(decoded.head.blocks, decoded.batches, place=place)
+    return decoded
 
 
 def check_blocks(blocks: Sequence[Block], data: Buffer, *, place: str) -> None:

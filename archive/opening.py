@@ -9,7 +9,7 @@ from archive.s3_store import S3Store
 from archive.store import RetryLimits, Store
 from archive.store_url import FolderUrl, S3Url
 
-NODE_PATIENCE: Final = RetryLimits(5.0)
+NODE_RETRY_LIMITS: Final = RetryLimits(5.0)
 """How long a node repeats a request to the store before the request fails.
 
 It is short because the node's own loops try again for ever, and readers and health must learn the cause soon.
@@ -17,7 +17,7 @@ It is short because the node's own loops try again for ever, and readers and hea
 
 
 def open_store(
-    url: FolderUrl | S3Url, environment: Mapping[str, str] = os.environ, *, patience: RetryLimits = NODE_PATIENCE
+    url: FolderUrl | S3Url, environment: Mapping[str, str] = os.environ, *, patience: RetryLimits = NODE_RETRY_LIMITS
 ) -> Store:
     """Return the store at a URL, without sending a request. Raises StoreError if S3's library or keys are missing."""
     return FolderStore(url.path) if isinstance(url, FolderUrl) else S3Store(url, environment, patience)

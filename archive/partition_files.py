@@ -32,7 +32,7 @@ class PartitionFiles:
 
     async def read_manifest(self, name: str) -> Manifest:
         data = await self.store.read(self.prefix + name)
-        manifest, _ = decode_frame(_MANIFEST, Manifest, data, place=self._place(name))
+        manifest, _ = decode_frame(_MANIFEST, Manifest, data, place=self._label(name))
         entries = (*manifest.pages, *manifest.objects)
         self._check(name, manifest, fits=is_gapless(entries, manifest.start_offset, manifest.end_offset))
         return manifest
@@ -40,7 +40,7 @@ class PartitionFiles:
     async def read_page(self, entry: Entry) -> tuple[Entry, ...]:
         """Read the page that an entry of `Manifest.pages` names, and return its objects from the entry's start on."""
         data = await self.store.read(self.prefix + entry.name)
-        page, _ = decode_frame(_PAGE, Page, data, place=self._place(entry.name))
+        page, _ = decode_frame(_PAGE, Page, data, place=self._label(entry.name))
         self._check(entry.name, page, fits=is_gapless(page.objects, entry.base_offset, entry.end_offset))
         return entries_from(page.objects, entry.base_offset)
 
@@ -57,13 +57,13 @@ class PartitionFiles:
         data = await self.store.read(self.prefix + entry.name)
         if len(data) < entry.head_bytes + entry.size_bytes:
             raise truncated_file(self.store, self.prefix + entry.name, entry.head_bytes + entry.size_bytes)
-        stored = decode_object(data, place=self._place(entry.name))
-        self._check_head(entry, stored.head)
-        return stored
+        decoded = decode_object(data, place=self._label(entry.name))
+        self._check_head(entry, decoded.head)
+        return decoded
 
     async def read_head(self, entry: Entry) -> ObjectHead:
         data = await self.store.read(self.prefix + entry.name, 0, entry.head_bytes)
-        head = decode_head(data, place=self._place(entry.name))
+        head = decode_head(data, place=self._label(entry.name))
         self._check_head(entry, head)
         return head
 
@@ -71,7 +71,7 @@ class PartitionFiles:
         """Download consecutive blocks of an object with one request, check their CRCs, and return their batches."""
         start, end = blocks[0].position, blocks[-1].position + blocks[-1].size_bytes
         data = await self.store.read(self.prefix + entry.name, entry.head_bytes + start, entry.head_bytes + end)
-        check_blocks(blocks, data, place=self._place(entry.name))
+        check_blocks(blocks, data, place=self._label(entry.name))
         return data
 
     async def check_presence(self, manifest: Manifest, offset: int) -> None:
@@ -85,7 +85,7 @@ class PartitionFiles:
                 raise missing_file(self.store, self.prefix + entry.name)
 
     async def check_sizes(self, manifest: Manifest, offset: int) -> None:
-        """Raise MissingFileError if an object from `offset` on is missing, or DamagedFileError if it is cut short."""
+        """Raise MissingFileError if an object from `offset` on is missing, or DamagedFileError if it is truncated."""
         sizes = await self.store.sizes(self.prefix)
         async for entry in self.objects_from(manifest, offset):
             key = self.prefix + entry.name
@@ -105,11 +105,11 @@ class PartitionFiles:
 
     def _check(self, name: str, content: Manifest | Page | ObjectHead, *, fits: bool) -> None:
         if (content.topic_id, content.partition) != (self.topic_id, self.partition):
-            raise damaged_file(self._place(name), "it belongs to another partition")
+            raise damaged_file(self._label(name), "it belongs to another partition")
         if not fits:
-            raise damaged_file(self._place(name), "it has other offsets than it must")
+            raise damaged_file(self._label(name), "it has other offsets than it must")
 
-    def _place(self, name: str) -> str:
+    def _label(self, name: str) -> str:
         return f"{self.prefix}{name} in {self.store.url}"
 
     # ---- writing: begin with `next_manifest`, change that draft, and end with `put_manifest`
@@ -124,18 +124,18 @@ class PartitionFiles:
             topic_id=self.topic_id, partition=self.partition, number=number, start_offset=offset, end_offset=offset
         )
 
-    async def append(self, draft: Manifest, stored: ArchiveObject, writer: Writer, *, now_ms: int = 0) -> Manifest:
+    async def append(self, draft: Manifest, built: ArchiveObject, writer: Writer, *, now_ms: int = 0) -> Manifest:
         """Write an object that begins at the draft's end, and return the draft with that object.
 
         If the object fills a page, the page is written too.
         """
-        head = stored.head
+        head = built.head
         assert (head.topic_id, head.partition) == (self.topic_id, self.partition), "the object is another partition's"
         assert head.base_offset == draft.end_offset < head.end_offset, "the object does not continue the draft (R2)"
         name = writer.new_name(draft.number, FileKind.OBJECT)
-        await self.store.put(self.prefix + name, stored.data)
+        await self.store.put(self.prefix + name, built.data)
         entry = Entry(
-            name, head.base_offset, head.end_offset, head.size_bytes, head.newest_ms, stored.head_bytes, now_ms
+            name, head.base_offset, head.end_offset, head.size_bytes, head.newest_ms, built.head_bytes, now_ms
         )
         epoch = head.last_leader_epoch if head.blocks else draft.last_leader_epoch
         return replace(await self.add_entry(draft, entry, writer), last_leader_epoch=epoch)

@@ -33,7 +33,7 @@ STALL_S: Final = 30.0
 UNREACHABLE_S: Final = 0.5
 """How long requests are retried if the server has never answered, because its address is then probably wrong.
 
-The same short limit applies after a request has used up the store's patience.
+The same short limit applies after a request has reached the store's retry limit.
 """
 PAUSE_FIRST_S: Final = 0.1
 PAUSE_MAX_S: Final = 10.0
@@ -102,16 +102,16 @@ class UploadWatch:
 
 
 class S3Store:
-    def __init__(self, url: S3Url, environment: Mapping[str, str], patience: RetryLimits) -> None:
+    def __init__(self, url: S3Url, environment: Mapping[str, str], retry_limits: RetryLimits) -> None:
         """Set up the client, without a request.
 
         Raises StoreError if the library or the keys are missing, or if an environment variable has a wrong value.
         """
         self._settings = choose_settings(url, environment)
-        self._patience = patience
+        self._retry_limits = retry_limits
         self._has_answered = False
         self._has_given_up = False
-        """Whether a request has used up the store's patience, and no request has succeeded since.
+        """Whether a request has reached the store's retry limit, and no request has succeeded since.
 
         Further requests then fail quickly instead of waiting for minutes, so that a failed command can end.
         """
@@ -282,7 +282,7 @@ class S3Store:
                 await self._request("delete", "files", lambda: self._reader.delete_async(tuple(keys)))
 
     async def _request(self, verb: str, key: str, attempt: Callable[[], Awaitable[T]], *, end: int | None = None) -> T:
-        """Run `attempt`, and retry it while the server is busy or unreachable, until the store's patience ends."""
+        """Run `attempt`, and retry it while the server is busy or unreachable, up to the store's retry limit."""
         loop, backoff = asyncio.get_running_loop(), Backoff(PAUSE_FIRST_S, PAUSE_MAX_S)
         first_failure_s = None
         while True:
@@ -299,10 +299,10 @@ class S3Store:
                 return result
             now_s = loop.time()
             first_failure_s = now_s if first_failure_s is None else first_failure_s
-            is_patient = self._has_answered and not self._has_given_up
-            left_s = first_failure_s + (self._patience.limit_s if is_patient else UNREACHABLE_S) - now_s
+            has_full_limit = self._has_answered and not self._has_given_up
+            left_s = first_failure_s + (self._retry_limits.limit_s if has_full_limit else UNREACHABLE_S) - now_s
             if left_s <= 0:
-                self._has_given_up = is_patient or self._has_given_up
+                self._has_given_up = has_full_limit or self._has_given_up
                 raise error
             if now_s - first_failure_s >= REPORTED_AFTER_S:
                 self._report_delay(error, now_s)
@@ -311,9 +311,9 @@ class S3Store:
 
     def _report_delay(self, error: StoreError, now_s: float) -> None:
         """Call `on_delay`, but at most once in `RetryLimits.limit_s`, because many requests wait at the same time."""
-        if self._reported_s is None or now_s - self._reported_s > self._patience.limit_s:
+        if self._reported_s is None or now_s - self._reported_s > self._retry_limits.limit_s:
             self._reported_s = now_s
-            self._patience.on_delay(error)
+            self._retry_limits.on_delay(error)
 
     @contextlib.contextmanager
     def _library_failures(self) -> Iterator[None]:

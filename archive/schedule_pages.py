@@ -40,5 +40,5 @@ def encode_export(export: ScheduleExport) -> bytes:
 
 
 def decode_export(data: bytes, *, place: str) -> ScheduleExport:
-    """Return the part in `data`. Raises DamagedFileError or NewerFormatError, which name its source as `place`."""
+    """Return the part in `data`. Raises DamagedFileError or NewerFormatError, which name the part as `place`."""
     return decode_frame(_EXPORT_KIND, ScheduleExport, data, place=place)[0]

@@ -19,7 +19,7 @@ class MissingFileError(StoreError):
 
 
 class DamagedFileError(StoreError):
-    """A file is cut short, fails its CRC check, or has other content than its name promises."""
+    """A file is truncated, fails its CRC check, or has other content than its name promises."""
 
 
 class TruncatedFileError(DamagedFileError):

@@ -34,11 +34,11 @@ class S3Url(NamedTuple):
 
     def __str__(self) -> str:
         """The whole URL, which `parse_store_url` reads back, so that a message can advise a command with it."""
-        place = f"s3://{self.bucket}/{self.prefix}".rstrip("/")
+        address = f"s3://{self.bucket}/{self.prefix}".rstrip("/")
         credentials = "instance" if self.uses_instance_credentials else None
         options = {"endpoint": self.endpoint, "region": self.region, "credentials": credentials}
         query = "&".join(f"{name}={value}" for name, value in options.items() if value)
-        return f"{place}?{query}" if query else place
+        return f"{address}?{query}" if query else address
 
 
 def parse_store_url(text: str) -> FolderUrl | S3Url:
@@ -60,8 +60,8 @@ def parse_store_url(text: str) -> FolderUrl | S3Url:
 
 
 def _parse_s3(rest: str) -> S3Url:
-    place, _, query = rest.partition("?")
-    bucket, _, prefix = place.partition("/")
+    address, _, query = rest.partition("?")
+    bucket, _, prefix = address.partition("/")
     if ":" in bucket or "@" in bucket:
         raise ValueError(f"an S3 URL begins with the bucket: {_FORMS}; keys belong in {KEY_VARIABLES}")
     if not _BUCKET.fullmatch(bucket):

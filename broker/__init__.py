@@ -6,7 +6,7 @@ directly, and uses HTTP only to fetch the keys of a token provider.
 The node and the cluster:
 - `configuration/`: the node's settings.
 - `formation/`: the first start of a node.
-- `place/`: whether the node's directory was copied or moved.
+- `location/`: whether the node's directory was copied or moved.
 - `controller/`: the active controller, and the broker's requests to it.
 - `recovering/`: `kraft quorum recover`.
 - `calls/`: calls between brokers, and the links that carry forwarded records.

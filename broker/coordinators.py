@@ -56,7 +56,7 @@ class Coordinators:
         self.schedules.resign()
 
     def send_waiting_on(self) -> None:
-        """Refuse the requests that wait at the coordinators and queues whose partition's leader is cut off (L6).
+        """Refuse the requests that wait at the coordinators and queues whose partition's leader is isolated (L6).
 
         Schedules are left out, because a change must hold its schedule until its write has an outcome (D3). Their
         requests have a short timeout instead.

@@ -1,16 +1,16 @@
 """What a node does for its clients while it has no contact with the controller (L6).
 
-The node may be cut off from the others, which have then replaced it. Or the others may be down, so that it is the only
+The node may be isolated from the others, which have then replaced it. Or the others may be down, so that it is the only
 node that has the records. It can't distinguish these cases, because a firewall looks like a dead machine. So it does
 what is right in both:
 
-- A leader that is *cut off* (`replication/write_admission.py`) still serves its committed records, but refuses
+- A leader that is *isolated* (`replication/write_admission.py`) still serves its committed records, but refuses
   everything else with errors that make clients look for another node. This part ends the requests that already wait.
 - A follower sends its consumers to the leader (S31).
 - Its image is getting old, so it can only guess who leads. A wrong guess must not last, because librdkafka keeps asking
-  the node with which it has spoken last. So it names the possible leaders in turns, and itself every second turn, for
-  the readers that have no other node.
-- When the node is *out of touch*, no request waits for a new leader, because the node would never learn of one.
+  the node with which it has spoken last. So it names the possible leaders in rotation, and itself every second period,
+  for the readers that have no other node.
+- When the controller is *unreachable*, no request waits for a new leader, because the node would never learn of one.
 """
 
 import asyncio
@@ -25,16 +25,16 @@ from wire.errors import RefusedError
 
 POLL_INTERVAL_S: Final = 0.25
 CONTROLLER_UNREACHABLE_MS: Final = 2_000
-"""How long after the end of its session a node is out of touch. The election of a controller takes less time."""
+"""How long after the end of its session a node takes the controller for unreachable. An election takes less time."""
 TURN_MS: Final = 2_000
 """How long the node names the same leader. Kafka's clients ask about once a second while they don't reach a leader."""
 
 
 class LostContact:
-    """Sends this node's clients on. Use it on the node's loop."""
+    """Redirects this node's clients. Use it on the node's loop."""
 
     def __init__(self, node: NodeContext, session: ControllerSession, send_waiting_on: Callable[[], None]) -> None:
-        """`send_waiting_on` refuses the requests that wait at the coordinators and queues of cut-off leaders."""
+        """`send_waiting_on` refuses the requests that wait at the coordinators and queues of isolated leaders."""
         self._node = node
         self._session = session
         self._send_waiting_on = send_waiting_on
@@ -45,19 +45,19 @@ class LostContact:
         self._is_silent.set()
 
     async def run(self) -> None:
-        """While the session is over, end the waits at each follower, and at each leader as soon as it is cut off."""
+        """While the session is over, end the waits at each follower, and at each leader as soon as it is isolated."""
         while True:
             await self._is_silent.wait()
             for replica in self._node.replicas():
                 replica.wake_follower_readers()
             known: set[object] = set()
             while self._overdue_ms() >= 0:
-                cut_off = [replica for replica in self._node.replicas() if replica.is_isolated]
-                if news := [replica for replica in cut_off if replica not in known]:
+                isolated = [replica for replica in self._node.replicas() if replica.is_isolated]
+                if news := [replica for replica in isolated if replica not in known]:
                     for replica in news:
                         replica.end_waits()
                     self._send_waiting_on()
-                known = set(cut_off)
+                known = set(isolated)
                 await asyncio.sleep(POLL_INTERVAL_S)
             self._is_silent.clear()
 
@@ -70,7 +70,7 @@ class LostContact:
         return self._overdue_ms() >= CONTROLLER_UNREACHABLE_MS
 
     def is_beyond_reach(self, broker_id: int) -> bool:
-        """Whether this node is out of touch and has no link to that other node, so that asking it would waste time."""
+        """Whether the controller is unreachable and that other node has no link to this one, so asking it is futile."""
         node = self._node
         return (
             broker_id != node.broker_id
@@ -81,7 +81,7 @@ class LostContact:
     # ---- who leads
 
     def presumed_leader(self, image: Image, topic: Topic, partition: int) -> Broker | None:
-        """Return the leader in the image, or its likely successor if that leader is this broker and is cut off."""
+        """Return the leader in the image, or its likely successor if that leader is this broker and is isolated."""
         leader = image.leader_of(topic, partition)
         if leader is None or not self._is_isolated(leader, topic, partition):
             return leader
@@ -91,7 +91,7 @@ class LostContact:
         """Return the broker that Kafka clients should ask for this partition, or None.
 
         That is the leader in the image, unless this node can't know whether that broker still leads. Then the presumed
-        leader and the other replicas take turns. With `serves_readers`, a cut-off leader gets every second turn itself.
+        leader and the other replicas rotate. With `serves_readers`, an isolated leader is named in every second period.
         """
         leader = image.leader_of(topic, partition)
         if (overdue_ms := self._overdue_ms()) < 0:
@@ -99,17 +99,17 @@ class LostContact:
         is_isolated = leader is not None and self._is_isolated(leader, topic, partition)
         if leader is not None and not is_isolated and not self.is_beyond_reach(leader.broker_id):
             return leader
-        # The first turn is longer, so that the clients that were waiting at the cut all get the best guess.
-        turn = int(max(0.0, overdue_ms - CONTROLLER_UNREACHABLE_MS) // TURN_MS)
+        # The first period is longer, so that all clients that were waiting when the network failed get the best guess.
+        period = int(max(0.0, overdue_ms - CONTROLLER_UNREACHABLE_MS) // TURN_MS)
         if is_isolated and serves_readers:
-            turn, is_own_turn = divmod(turn, 2)
-            if is_own_turn:
+            period, is_own_period = divmod(period, 2)
+            if is_own_period:
                 return leader
         presumed = self.presumed_leader(image, topic, partition)
         replica_ids = topic.partitions[partition].replicas
         others = (image.brokers.get(broker_id) for broker_id in replica_ids if broker_id != self._node.broker_id)
         guesses = [presumed, *(other for other in others if other is not presumed)]
-        return guesses[turn % len(guesses)]
+        return guesses[period % len(guesses)]
 
     def _is_isolated(self, leader: Broker, topic: Topic, partition: int) -> bool:
         if leader.broker_id != self._node.broker_id or self._overdue_ms() < 0:

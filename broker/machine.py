@@ -41,7 +41,7 @@ def _threads(count: int, name: str) -> Executor:
 
 
 def _open_store(url: str) -> "Store":
-    from archive.opening import open_store  # noqa: PLC0415 - only a cluster with a stored topic pays for it
+    from archive.opening import open_store  # noqa: PLC0415 - only a cluster with remote storage pays for it
     from archive.store_url import parse_store_url  # noqa: PLC0415 - the same
 
     return open_store(parse_store_url(url))

@@ -17,7 +17,7 @@ from logstore.log_answers import AppendResult
 RECENT_REQUESTS: Final = 1_000
 """How many of an API's latest requests are kept for its quantiles. Kafka samples the same number."""
 FOLLOWERS: Final = -1
-"""The key under which the fetches of followers are counted, in the place of an API's key."""
+"""The key under which the fetches of followers are counted, in place of an API's key."""
 BOUNDS_S: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """The upper bounds of a histogram's buckets; the last bucket has none."""
 

@@ -1,6 +1,6 @@
 """An answer that is there at once, or a future of it.
 
-Most requests need not wait, and a future would cost each of them a turn of the event loop.
+Most requests need not wait, and a future would cost each of them an iteration of the event loop.
 """
 
 import asyncio

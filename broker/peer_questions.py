@@ -85,7 +85,7 @@ class LeaderBatch(Struct, frozen=True, kw_only=True, tag=True):
 class AskPlacement(Struct, frozen=True, kw_only=True, tag=True):
     """Asks a voter whether its directories have moved.
 
-    With `adopts`, the voter then records its present place as the right place.
+    With `adopts`, the voter then records its present location as the right one.
     """
 
     adopts: bool = False

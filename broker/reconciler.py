@@ -10,7 +10,7 @@ loop. A partition that a request needs is handled at once. The replicas of a lar
 - S21, V11: such a folder is set aside instead if the metadata may be older than the folder, as after a restore or a
   recovery.
 - S22: before a replica follows, its log is compared with the leader's log if either may be of another history.
-- S25: a log from before a cut is compared too if it is compacted, or if retention has emptied it.
+- S25: a log from before a log loss is compared too if it is compacted, or if retention has emptied it.
 - S3, S19: a replica on a failed disk is reported as lost for as long as the image has it in sync or eligible.
 - R2: a new leader's log continues the records in the store, or is set aside.
 - S18: a damaged replica does not follow while the image has it in sync or eligible. After that it starts empty.
@@ -51,7 +51,7 @@ from wire.errors import ErrorCode, RefusedError
 SLICE_S = 0.005
 RETRY_S = 5.0
 DELETED_AT_ONCE = 20
-"""How many replicas of a deleted topic are deleted in the first turn. Each one renames a folder on the event loop."""
+"""How many replicas of a deleted topic are deleted in the first iteration of the loop. Each one renames a folder."""
 
 MakeReplica = Callable[[PartitionLog], Replica]
 
@@ -67,7 +67,7 @@ class KeptCopies:
 
     The leader may fail before the copy is complete, and the next leader may lack records. So the damaged log is moved
     to the folder `cut-tails/` instead of being deleted. It is deleted once the new log has its last batch, and
-    therefore all earlier batches. Otherwise it stays for as long as any other cut tail. A damaged log is not kept if
+    therefore all earlier batches. Otherwise it stays as long as any truncated tail. A damaged log is not kept if
     the new copy would not fit on the disk beside it.
 
     The damaged logs that this process has kept, until their replicas are in sync again.
@@ -78,7 +78,7 @@ class KeptCopies:
         self._kept: dict[Key, _Kept] = {}
 
     def start_empty(self, replica: Replica) -> None:
-        """Empty the log of a damaged follower, and keep its records as a cut tail if possible.
+        """Empty the log of a damaged follower, and keep its records as a truncated tail if possible.
 
         Raise OSError or RefusedError if the log can't be emptied.
         """
@@ -105,7 +105,7 @@ class KeptCopies:
             self._directories.remove_tail(replica.key, kept.folder)
 
     def forget(self, key: Key) -> None:
-        """Forget a replica that was removed. Its kept log stays for as long as any other cut tail."""
+        """Forget a replica that was removed. Its kept log stays for as long as any other truncated tail."""
         self._kept.pop(key, None)
 
     def _has_space(self, log: PartitionLog) -> bool:
@@ -326,7 +326,7 @@ class Reconciler:
                     yield topic.topic_id, index
 
     def reconcile_soon(self, partitions: Iterable[tuple[UUID, int]]) -> None:
-        """Schedule these partitions to be matched with the image in the next turns of the loop."""
+        """Schedule these partitions to be matched with the image in the next iterations of the loop."""
         added = dict.fromkeys(partitions)
         self._due.update(added)
         if added and self._paced is not None:
@@ -401,7 +401,7 @@ class Reconciler:
         leader = self._image.leader_of(topic, replica.partition)
         self.comparisons.cancel(replica.key)
         replica.is_electable = self._broker_id in (*state.in_sync_replicas, *state.eligible_leader_replicas)
-        replica.cut_epoch = max(topic.loss_epochs_of(replica.partition), default=-1)
+        replica.loss_epoch = max(topic.loss_epochs_of(replica.partition), default=-1)
         replica.doubtful_epoch = (topic.doubtful_epochs or {}).get(replica.partition, -1)
         if self._directories.is_offline(*replica.key):
             leader = None
@@ -420,7 +420,7 @@ class Reconciler:
         if leader is not None and leader.broker_id != self._broker_id and self._may_follow(replica, topic, state):
             if topic.loss_epochs_of(replica.partition):
                 # After its first fetch the replica may be about to join the in-sync replicas, so a comparison for an
-                # earlier cut must not begin any more. It might empty the log (S3).
+                # earlier log loss must not begin any more. It might empty the log (S3).
                 self._compared_epochs[replica.key] = state.leader_epoch
             self._fetchers.follow(replica, state, leader)
         else:
@@ -432,10 +432,10 @@ class Reconciler:
         A log that does not continue them starts again at the store's end. If the disk refuses that, the step is retried
         later and the result is False.
         """
-        stored = self._image.remote.partition(*replica.key)
+        uploaded = self._image.remote.partition(*replica.key)
         try:
             if is_overruled(replica.log, self._image.remote):
-                replica.start_at_uploaded_end(stored.next_offset, start_offset=stored.start_offset)
+                replica.start_at_uploaded_end(uploaded.next_offset, start_offset=uploaded.start_offset)
             replica.log.limit_basis()
         except (OSError, RefusedError) as error:
             replica.abandon()
@@ -481,14 +481,14 @@ class Reconciler:
     def _doubts_leader(self, replica: Replica, topic: Topic) -> bool:
         """Whether the leader's log may differ from this log in a way that leader epochs do not show.
 
-        After an unclean election, the leader's log may be of another history. After any cut, one of the two logs may
+        After an unclean election, the leader's log may be of another history. After any log loss, either log may
         have been compacted on account of records that are gone, and an empty log may start beyond offsets that have
         got new records. Only events since this log last agreed with a leader count.
         """
         log = replica.log
         is_empty = log.log_start_offset == log.log_end_offset
-        cut_epochs = topic.loss_epochs_of(replica.partition) if is_empty or log.may_have_holes else ()
-        if (doubted_epoch := max((topic.unclean_epoch(replica.partition), *cut_epochs))) < 0 or not log.log_end_offset:
+        loss_epochs = topic.loss_epochs_of(replica.partition) if is_empty or log.may_have_holes else ()
+        if (doubted_epoch := max((topic.unclean_epoch(replica.partition), *loss_epochs))) < 0 or not log.log_end_offset:
             return False
         compared_epoch = self._compared_epochs.get(replica.key, -1)
         return max(last_record_epoch(log), log.basis.leader_epoch, compared_epoch) < doubted_epoch
@@ -551,7 +551,7 @@ class Reconciler:
         return config
 
     def _delete_topics(self, topics: Mapping[UUID, Topic]) -> None:
-        """Delete the replicas of these deleted topics: `DELETED_AT_ONCE` of them now, and the rest in the next turns.
+        """Delete the replicas of these deleted topics: `DELETED_AT_ONCE` now, and the rest in later loop iterations.
 
         The remaining replicas leave `replicas` at once, so that no request finds them.
         """

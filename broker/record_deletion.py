@@ -55,7 +55,7 @@ async def _delete_records(
     await replica.wait_for_trim_iteration()
     start_offset = _start_offset(replica, before_offset)
     if log.config.is_tiered:
-        return await _trim_stored(replica, start_offset, timeout_s=deadline_s - asyncio.get_running_loop().time())
+        return await _trim_uploaded(replica, start_offset, timeout_s=deadline_s - asyncio.get_running_loop().time())
     try:
         log.delete_records_before(start_offset)
     except OSError as error:
@@ -80,8 +80,8 @@ async def _delete_records(
     return reached
 
 
-async def _trim_stored(replica: Replica, start_offset: int, *, timeout_s: float) -> int:
-    """Move the start of a stored partition to `start_offset`, and return the new start.
+async def _trim_uploaded(replica: Replica, start_offset: int, *, timeout_s: float) -> int:
+    """Move the start of a partition with remote storage to `start_offset`, and return the new start.
 
     That start is part of the metadata, so it holds for every replica once it is committed.
     """

@@ -11,7 +11,7 @@ from broker.event_log import logger
 from metadata.broker_reports import WEBHOOKS_NAMED_MAX, RefusedWebhooks
 
 OTHER_TOPICS: Final = "(other topics)"
-"""Stands for the topics that are not named, in the place of a name. No topic can have this name."""
+"""Stands for the topics that are not named, in place of a name. No topic can have this name."""
 KINDS_MAX: Final = 200
 """How many pairs of a topic and a status are counted by themselves."""
 MISSING_TOPICS_MAX: Final = 20

@@ -1,6 +1,6 @@
 """Decides how long a client's request may wait for a leader or a coordinator, and pauses between its attempts.
 
-Invariant (L6): on a node that is out of touch, no attempt begins later than `CONTROLLER_UNREACHABLE_WAIT_S` after the
+Invariant (L6): if the controller is unreachable, no attempt begins later than `CONTROLLER_UNREACHABLE_WAIT_S` after the
 first.
 """
 
@@ -13,7 +13,7 @@ from runtime.background.backoff import Alarm, Backoff
 FIRST_PAUSE_S: Final = 0.01
 PAUSE_S_MAX: Final = 0.2
 CONTROLLER_UNREACHABLE_WAIT_S: Final = 0.5
-"""How long a node that is out of touch retries a request. It only keeps a client without a pause from spinning."""
+"""How long a request is retried while the controller is unreachable. It only keeps a client from spinning."""
 
 
 class RetryingNode(Protocol):
@@ -26,7 +26,7 @@ class RetryingNode(Protocol):
 
 
 class RetryBudget:
-    """The time that one request has for its attempts. It ends early if the node is out of touch, or `is_draining`."""
+    """The time for one request's attempts. It ends early if the controller is unreachable, or `is_draining`."""
 
     def __init__(self, node: RetryingNode, wait_s: float, *, is_draining: Callable[[], bool] | None = None) -> None:
         self._now_s = asyncio.get_running_loop().time

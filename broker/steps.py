@@ -37,7 +37,7 @@ keeps that step short, whatever the client asks for.
 FILTERED_AT_ONCE: Final = 200
 SORTED_AT_ONCE: Final = 2_000
 TASKS_AT_ONCE: Final = 50
-"""How many tasks are created between two pauses, since all new tasks begin in the same turn of the loop."""
+"""How many tasks are created between two pauses, since all new tasks begin in the same iteration of the loop."""
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -154,7 +154,7 @@ def _itself(item: Any) -> Any:
 async def gather(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Result]:
     """Run the coroutines concurrently and return their results, as `asyncio.gather` does.
 
-    The tasks begin over several turns of the loop, and the first error cancels the other tasks.
+    The tasks begin over several iterations of the loop, and the first error cancels the other tasks.
     """
     tasks: list[asyncio.Task[Result]] = []
     try:
@@ -162,7 +162,7 @@ async def gather(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> list[Resu
             if tasks:
                 await asyncio.sleep(0)
             tasks += map(asyncio.create_task, run)
-        # `asyncio.gather` would queue a callback for each task that has succeeded already, all in the same turn.
+        # `asyncio.gather` would queue a callback for each task that has succeeded already, all in the same iteration.
         await asyncio.gather(*(task for task in tasks if not task.done() or task.cancelled() or task.exception()))
         return [task.result() for task in tasks]
     except BaseException:
@@ -174,7 +174,7 @@ async def first_results(coroutines: Iterable[Coroutine[Any, Any, Result]]) -> li
     """Run the coroutines concurrently until the first of them ends, and cancel the others.
 
     Return a result for each coroutine, which is None if it had not ended. The tasks are created and cancelled over
-    several turns of the loop.
+    several iterations of the loop.
     """
     tasks: list[asyncio.Task[Result]] = []
     try:

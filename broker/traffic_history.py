@@ -28,7 +28,7 @@ A topic's current rate is measured from the second-latest mark, so it covers the
 MINUTE_MARKS: Final = 3
 BUSIEST: Final = 100
 AT_ONCE: Final = 1_000
-"""How many topics' counts are read before other work on the loop gets its turn."""
+"""How many topics' counts are read before other work on the loop may run."""
 
 
 class TopicTraffic(NamedTuple):

@@ -1,7 +1,7 @@
 """The leaders' side of a transaction that another broker runs: append its records, and wait until they can be read.
 
 The names of the calls and of their fields are part of the protocol between brokers. Invariant (T1, T3): records are
-appended in the same turn of the loop in which their verification is checked.
+appended in the same iteration of the loop in which their verification is checked.
 """
 
 import asyncio

@@ -60,7 +60,7 @@ class Reply(Struct, frozen=True, array_like=True):
 class Relay(BrokerCall[Reply], frozen=True):
     """Asks a broker to pass a request on to `broker_id`, which the request's sender can't reach.
 
-    The request keeps its number, and so its place in the order of the sender's calls.
+    The request keeps its number, and so its position in the order of the sender's calls.
     """
 
     broker_id: int

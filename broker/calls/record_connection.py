@@ -1,4 +1,4 @@
-"""One end of a record link: a connection for calls that sends all messages of one turn of the loop in one write."""
+"""One end of a record link: a connection for calls that sends all messages of one loop iteration in one write."""
 
 import asyncio
 from collections.abc import Callable
@@ -11,7 +11,7 @@ from runtime.sockets.unsent_bytes import can_send
 from wire.frames import LENGTH_BYTES, ReceiveBuffers
 
 WRITE_BYTES_MAX: Final = 256 * 1024
-"""Once so many bytes are queued, they are written at once, without waiting for the end of the loop's turn."""
+"""Once so many bytes are queued, they are written at once, without waiting for the end of the loop's iteration."""
 
 _encode_into: Final = msgpack.Encoder().encode_into
 
@@ -44,7 +44,7 @@ class RecordConnection(CallConnection[Received]):
         return self._frames.pending_bytes > 0
 
     def queue(self, fields: tuple[Any, ...]) -> None:
-        """Queue a `Request` or `Reply`, given as the tuple of its fields, to be sent with this turn's other messages.
+        """Queue a `Request` or `Reply`, given as the tuple of its fields, to send with this iteration's other messages.
 
         The call or answer in the tuple is not encoded yet, which saves a copy.
         """

@@ -48,7 +48,7 @@ class NoLinkError(RefusedError):
 
 
 def check_within_reach(node: NodeContext, broker_id: int) -> None:
-    """Raise NoLinkError if the node is out of touch and has no peer link to the broker, so a call would hang (L6)."""
+    """Raise NoLinkError if a call would hang: the controller is unreachable and the broker has no peer link (L6)."""
     if node.is_controller_unreachable and broker_id not in node.quorum.connected_ids:
         raise NoLinkError(broker_id, f"node {node.broker_id} does not reach the controller either: ask another node")
 

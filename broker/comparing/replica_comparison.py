@@ -115,7 +115,7 @@ class ReplicaComparison:
         self._calls = calls
         self._comparisons = PolledWork[Comparison](node.tasks, "comparison of replicas")
         self._digests = PolledWork[Digest | RefusedError](node.tasks, "digest of a log")
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         """Lets one log be read at a time, which limits the memory for keys and the delay for clients."""
         calls.incoming.serve(DescribeExtent, self._describe_extent)
         calls.incoming.serve(DigestLog, self._digest_log)
@@ -182,7 +182,7 @@ class ReplicaComparison:
         return found
 
     async def _digest(self, call: DigestLog) -> Digest | RefusedError:
-        async with self._turn:
+        async with self._lock:
             try:
                 replica = self._node.replica(call.topic_id, call.partition)
                 return await digest_of(replica.log, call.offsets, replica.read_when_cached)

@@ -2,7 +2,7 @@
 
 The quorum's leader holds them, in the same way as an operator's (`unclean_elections.py`). Nodes that start together do
 not come into service at the same moment, and the first of them may have the shortest log. So an election waits for a
-replica whose node runs but has not said yet how long its log is, for `PATIENCE_MS` at most.
+replica whose node runs but has not said yet how long its log is, for `REPLICA_WAIT_MS` at most.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from metadata.topic_configs import allows_unclean_election
 from runtime.background.backoff import wait_for_event
 from wire.errors import RefusedError
 
-PATIENCE_MS: Final = 10_000
+REPLICA_WAIT_MS: Final = 10_000
 RETRY_S: Final = 0.5
 TIMEOUT_S: Final = 5.0
 
@@ -80,7 +80,7 @@ class AutomaticElections:
         due = [
             (name, choice.leader)
             for name, choice in choices.items()
-            if name in allowed and (not self._awaits_replica(choice) or now_ms - since_ms[name] >= PATIENCE_MS)
+            if name in allowed and (not self._awaits_replica(choice) or now_ms - since_ms[name] >= REPLICA_WAIT_MS)
         ]
         for leaders in runs(due, MAX_CHANGES_PER_COMMAND):
             await send_elections(node, partial(node.admin, timeout_s=TIMEOUT_S), dict(leaders), choices)

@@ -66,7 +66,7 @@ class ControllerLink:
         deadline_s = loop.time() + timeout_s
         budget = RetryBudget(self._node, timeout_s) if fail_fast else None
         envelope = Envelope(request=request, command_id=command_id)
-        patient_until_s: float | None = None
+        retry_deadline_s: float | None = None
         in_doubt = False
         reason = "the metadata quorum has no leader"
         while (left_s := deadline_s - loop.time()) > ATTEMPT_S_MIN:
@@ -78,8 +78,8 @@ class ControllerLink:
             except OutcomeUnknown as error:
                 in_doubt, reason = True, str(error)
             except RefusedError as refused:
-                patient_until_s = patient_until_s or loop.time() + HEARTBEATS_DUE_S
-                if refused.code is not ErrorCode.BROKER_NOT_AVAILABLE or loop.time() > patient_until_s:
+                retry_deadline_s = retry_deadline_s or loop.time() + HEARTBEATS_DUE_S
+                if refused.code is not ErrorCode.BROKER_NOT_AVAILABLE or loop.time() > retry_deadline_s:
                     raise _outcome_unknown(refused.message) if in_doubt else refused from None
                 reason = refused.message
             else:

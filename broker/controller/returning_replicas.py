@@ -99,7 +99,7 @@ class ReturningReplicas:
             await node.admin(request, timeout_s=TIMEOUT_S)
 
     def _prepare(self, key: Key, end: SyncedEnd) -> bool:
-        """Return whether a replica may lead again. Cut off what a failed sync has broken beyond its synced end."""
+        """Return whether a replica may lead again. Truncate what a failed sync has broken beyond its synced end."""
         replica, heartbeats = self._node.replica(*key), self._heartbeats()
         log = replica.log
         # A report of a loss that is still under way would take the partition from its new leader.

@@ -71,7 +71,7 @@ async def read_next_object(
 
     def build() -> NextObject:
         batch, records_count = _survey(parts, offset, aborts)
-        stored = build_object(
+        built = build_object(
             parts,
             topic_id=log.topic_id,
             partition=log.partition,
@@ -83,7 +83,7 @@ async def read_next_object(
         last_crc = -1 if batch is None else batch.crc
         # The cleaner may have run during the read, and replaced a record by one that came after `end_offset`.
         stable_offset = later_end_offset if is_cleaned else end_offset
-        return NextObject(stored, start_offset, stable_offset, last_crc, is_cleaned, high_watermark, producer_id)
+        return NextObject(built, start_offset, stable_offset, last_crc, is_cleaned, high_watermark, producer_id)
 
     return await asyncio.to_thread(build) if sum(map(len, parts)) > LOOP_BYTES_MAX else build()
 

@@ -113,8 +113,8 @@ class DiskSpace:
         kept_bytes: dict[PartitionLog, int] = {}
         for log in list(directory.logs.values()):
             try:
-                if (cut := find_shortening_point(log, self._deletion_ms())) is not None:
-                    kept_bytes[log] = cut.kept_bytes
+                if (point := find_shortening_point(log, self._deletion_ms())) is not None:
+                    kept_bytes[log] = point.kept_bytes
             except (RefusedError, OSError) as error:
                 self._on_failure(log, error)
             await asyncio.sleep(0)
@@ -124,24 +124,24 @@ class DiskSpace:
         """Shorten the log if it still has a deletable part. If the copy does not fit on the disk, return its sizes."""
         await asyncio.sleep(0)
         try:
-            cut = find_shortening_point(log, self._deletion_ms())
-            if cut is not None and cut.needed_bytes > directory.free_bytes:
-                return UnfreedLog(log.topic_name, log.partition, cut.freed_bytes, cut.needed_bytes)
-            if cut is not None:
-                await self._shorten(log, cut)
+            point = find_shortening_point(log, self._deletion_ms())
+            if point is not None and point.needed_bytes > directory.free_bytes:
+                return UnfreedLog(log.topic_name, log.partition, point.freed_bytes, point.needed_bytes)
+            if point is not None:
+                await self._shorten(log, point)
         except (RefusedError, OSError) as error:
             self._on_failure(log, error)
         return None
 
-    async def _shorten(self, log: PartitionLog, cut: ShorteningPoint) -> None:
-        shortening, loop = Shortening(log, cut), asyncio.get_running_loop()
+    async def _shorten(self, log: PartitionLog, point: ShorteningPoint) -> None:
+        shortening, loop = Shortening(log, point), asyncio.get_running_loop()
         try:
-            while shortening.prepare():  # noqa: ASYNC110 - each turn does a step of the work
+            while shortening.prepare():  # noqa: ASYNC110 - each iteration does a step of the work
                 await asyncio.sleep(0)
             while shortening.is_current and await loop.run_in_executor(self._executor, shortening.copy):
                 pass
             if shortening.replace():
-                self._log.info("segment shortened", log=log.name, freed_bytes=cut.freed_bytes, offset=cut.offset)
+                self._log.info("segment shortened", log=log.name, freed_bytes=point.freed_bytes, offset=point.offset)
         finally:
             discarded = loop.run_in_executor(self._executor, shortening.discard)  # after a step that still runs
         await discarded

@@ -371,7 +371,7 @@ class LogDirectories:
         )
 
     async def _expire_in_steps(self) -> None:
-        """Run retention, and let other work have its turn while the ages of segments are read from the disk."""
+        """Run retention, and let other work run while the ages of segments are read from the disk."""
         pace = Pace()
         for directory in self._directories:
             await pace.finish(directory.prepare_retention(self._deletion_ms()))
@@ -481,7 +481,7 @@ class LogDirectories:
         return log
 
     async def checkpoint(self, keys: Iterable[tuple[UUID, int]]) -> None:
-        """Begin to write the checkpoints of these partitions' directories. With many logs, that takes several turns."""
+        """Begin to write the checkpoints of these partitions' directories. Many logs take several loop iterations."""
         for home in dict.fromkeys(self._homes[key] for key in keys if key in self._homes):
             await _checkpoint_in_steps(home)
 
@@ -492,7 +492,7 @@ class LogDirectories:
             home.delete_log(topic_id, partition)
 
     def remove_tail(self, key: tuple[UUID, int], folder: str) -> None:
-        """Delete a cut tail of this partition. Call it when the partition's log has the tail's records again."""
+        """Delete a truncated tail of this partition. Call it when the partition's log has the tail's records again."""
         self._homes[key].remove_tail(folder)
 
     def set_unknown_aside(self, topic_id: UUID, partition: int) -> None:

@@ -5,7 +5,7 @@ of 1 GiB that can occupy the disk for a second. So a large file is freed in step
 Invariants:
 
 - A file is shortened only when it durably has no name, and nobody else has it open. So no reader, hard link or start
-  after a power cut ever finds a shortened file. If the process dies meanwhile, the kernel frees the rest.
+  after a power failure ever finds a shortened file. If the process dies meanwhile, the kernel frees the rest.
 - The pauses never make a disk full. They are left out while space is short or writers use it up half as fast as it is
   freed, and when the node stops.
 """

@@ -91,7 +91,7 @@ class UnplacedRecords:
             del self._due[run]
 
     def _set_aside(self, directory: LogDirectory, run: Run, topic_name: str) -> None:
-        place = permanent_folder("redo", self._clock.wall_ms())
+        target = permanent_folder("redo", self._clock.wall_ms())
         self._on_set_aside()
-        folder = set_run_aside(directory.storage, directory.path, run, place=place, topic_name=topic_name)
+        folder = set_run_aside(directory.storage, directory.path, run, place=target, topic_name=topic_name)
         logger().error("records of the redo log set aside", log=f"{topic_name}-{run.name.partition}", place=folder)

@@ -38,7 +38,7 @@ class FetchWait:
         raise NotImplementedError
 
     def end_soon(self) -> None:
-        """Answer at the next turn of the loop, also without records."""
+        """Answer in the next iteration of the loop, also without records."""
         raise NotImplementedError
 
     def finish(self) -> None:
@@ -275,7 +275,7 @@ class FetchSet:
         """Note that a partition was read. Unless it `has_more` records, it is skipped until it changes.
 
         A partition that has more records moves behind the other unread partitions if it `had_its_turn`, and otherwise
-        keeps its place.
+        keeps its position.
         """
         if had_its_turn or not has_more:
             self.unread.pop(partition, None)

@@ -6,14 +6,14 @@ caller checks who may fetch as a follower (S9). This module checks what consumer
 wait can outlive the ACLs that allowed it. Invariants:
 
 - A fetch is answered once, at its deadline at the latest (L1). An error, a diverging epoch or a preferred read
-  replica (`RackReader`) ends the wait at once, unless the consumer was just sent on. So does a new high watermark for a
-  follower with consumers. If a follower's fetch is waiting for refills (`Refills`), it is answered when that short wait
-  ends.
+  replica (`RackReader`) ends the wait at once, unless the consumer was just redirected. So does a new high watermark
+  for a follower with consumers. If a follower's fetch waits for refills (`Refills`), it is answered when that short
+  wait ends.
 - A consumer's fetch waits for the leader's sync, if it would be empty only because acknowledged records (acks=1) are
   not synced yet.
 - A consumer learns that its offset is beyond the log only after the leader has confirmed that it still leads (S23). The
   confirmation may outlast the deadline.
-- A leader that is cut off refuses a consumer that has read all its records (L6). That refusal ends a wait only after
+- An isolated leader refuses a consumer that has read all its records (L6). That refusal ends a wait only after
   `ISOLATED_WAIT_S`, because Java's consumer asks again at once.
 - If a partition has more records than its answer can hold, the fetch does not wait for `min_bytes`.
 - If any partition has records, the answer has at least one batch, whatever `max_bytes` says, so that clients make
@@ -40,7 +40,7 @@ from broker.access.read_rights import ReadRights
 from broker.errors import IsolatedLeaderError
 from broker.fetches.fetch_set import FetchedPartition, FetchSet, FetchWait
 from broker.fetches.fetch_values import AnswerMemory, FetchBounds, FetchResult
-from broker.fetches.rack_reader import SENT_ON_PAUSE_S
+from broker.fetches.rack_reader import REDIRECT_PAUSE_S
 from broker.replication.fetch_settings import IDLE_WAIT_MS
 from broker.replication.leader_sync_wait import LEADER_SYNC_S_MAX
 from broker.replication.replica import Replica
@@ -61,7 +61,7 @@ READ_AGAIN_S: Final = 0.005
 Such a fetch is not read at each append, because each read goes through all of its records again.
 """
 UNCOUNTED_BYTES_MAX: Final = 64 * 1024
-"""An answer up to this size is not counted toward the limit on memory in the turn before its connection takes it.
+"""An answer up to this size does not count toward the memory limit in the iteration before its connection takes it.
 
 That saves the loop a callback. Any fetch may return so much, however little memory is free.
 """
@@ -382,7 +382,7 @@ class _Reading:
             if isinstance(answered.refused, IsolatedLeaderError):
                 self.short_wait_s = self.short_wait_s or ISOLATED_WAIT_S
             elif found is not None and found.preferred_id >= 0 and rack_reader is not None and rack_reader.must_pause():
-                self.short_wait_s = SENT_ON_PAUSE_S
+                self.short_wait_s = REDIRECT_PAUSE_S
             else:
                 self.must_answer = True
             if not is_follower and (found is None or found.diverging is not None):
@@ -449,7 +449,7 @@ class _Reading:
 
 
 class _WokenFetches:
-    """The waiting fetches that read again in the next turn of the loop. One callback serves them all."""
+    """The waiting fetches that read again in the next iteration of the loop. One callback serves them all."""
 
     __slots__ = ("_fetches", "loop")
 
@@ -469,7 +469,7 @@ class _WokenFetches:
 
 
 class _WaitingFetch(FetchWait):
-    """A fetch that waits for more records. It reads changed partitions again, at most once per turn of the loop."""
+    """A fetch that waits for more records. It reads changed partitions again, at most once per loop iteration."""
 
     __slots__ = (
         "_again",
@@ -545,7 +545,7 @@ class _WaitingFetch(FetchWait):
         self._again = self._loop.call_later(wait_s, self._read_again)
 
     def end_soon(self) -> None:
-        """Answer at the next turn of the loop, also without records."""
+        """Answer in the next iteration of the loop, also without records."""
         self._is_over = True
         self.on_change()
 
@@ -564,7 +564,7 @@ class _WaitingFetch(FetchWait):
     def _on_deadline(self, _: object) -> None:
         self._is_over = True
         if self._reading.rest:
-            return  # the next step is due anyway, and a second step in this turn would delay other requests
+            return  # the next step is due anyway, and a second step in this iteration would delay other requests
         if self._again is not None:
             self._again.cancel()
         self._read_again()

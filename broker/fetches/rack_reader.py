@@ -10,7 +10,7 @@ leader names a follower in the consumer's rack, and every other broker names the
   holds when follower reads have been turned off, and when the broker no longer has the replica.
 - A leader sends a connection to a follower at most once in `RETURN_MS` for each partition. So a consumer that comes
   back is served, even if the leader does not know why the follower can't serve it.
-- A connection is sent on at most once in `SENT_ON_PAUSE_S`, if its fetch may wait. Clients follow without a pause, so
+- A connection is redirected at most once in `REDIRECT_PAUSE_S`, if its fetch may wait. Clients follow at once, so
   they would spin between an old leader and a new leader that has not heard of its election.
 """
 
@@ -30,7 +30,7 @@ from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH, NO_OFFSET
 
 RETURN_MS: Final = 60_000
-SENT_ON_PAUSE_S: Final = 0.05
+REDIRECT_PAUSE_S: Final = 0.05
 
 
 class RackReader:
@@ -112,7 +112,7 @@ class RackReader:
         """Note that a result names another broker, and return whether the previous such result was only just now."""
         now_ms = self._node.clock.monotonic_ms()
         is_too_soon = now_ms < self._pause_until_ms
-        self._pause_until_ms = now_ms + SENT_ON_PAUSE_S * 1000
+        self._pause_until_ms = now_ms + REDIRECT_PAUSE_S * 1000
         return is_too_soon
 
     def on_sent(self, replica: Replica, fetched: Fetched) -> None:

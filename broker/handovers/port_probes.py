@@ -32,11 +32,11 @@ from metadata.broker_reports import NAMED_MAX, ClusterTroubles, UnreachedPort
 from metadata.image import METADATA_V6, METADATA_V7, Broker
 from runtime.background.timer import Timer
 
-TURN_S: Final = 0.1
-TURNS_MAX: Final = 20
-"""A probe fails if its login, or its large answer, takes this many pauses of `TURN_S`.
+TICK_S: Final = 0.1
+TICKS_MAX: Final = 20
+"""A probe fails if its login, or its large answer, takes this many ticks of `TICK_S`.
 
-The time is counted in pauses, so that it stretches while this node's own loop is overloaded or stands still.
+The time is counted in ticks, so that it stretches while this node's own loop is overloaded or stands still.
 """
 
 
@@ -159,18 +159,18 @@ class PortProbes:
             return None
         connection, has_logged_in, has_large_answer = None, False, False
         try:
-            async with _patience():
+            async with _timeout_in_ticks():
                 connection = await open_connection(
                     endpoint, client_id=f"broker-{node.broker_id}-probe", leader_id=owner_id, tls=node.replication_tls
                 )
                 await connection.log_in(node.broker_id, node.image.access.secret)
             has_logged_in = True
             if node.image.cluster_metadata_version >= METADATA_V7:
-                async with _patience():
+                async with _timeout_in_ticks():
                     await connection.ask_for_large_answer(is_request_large=False)
                 has_large_answer = True
                 if self._tests_requests:
-                    async with _patience():
+                    async with _timeout_in_ticks():
                         await connection.ask_for_large_answer(is_request_large=True)
         except OSError as error:
             host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
@@ -195,19 +195,19 @@ class PortProbes:
 
 
 @asynccontextmanager
-async def _patience() -> AsyncIterator[None]:
-    """Raise TimeoutError if the block takes more than `TURNS_MAX` pauses."""
+async def _timeout_in_ticks() -> AsyncIterator[None]:
+    """Raise TimeoutError if the block takes more than `TICKS_MAX` ticks."""
     loop = asyncio.get_running_loop()
     timer = Timer(loop)
 
-    def count_down(turns_left: int) -> None:
-        if turns_left:
-            timer.set_after(TURN_S, count_down, turns_left - 1)
+    def count_down(ticks_left: int) -> None:
+        if ticks_left:
+            timer.set_after(TICK_S, count_down, ticks_left - 1)
         else:
             deadline.reschedule(loop.time())
 
     async with asyncio.timeout(None) as deadline:
-        timer.set_after(0, count_down, TURNS_MAX)
+        timer.set_after(0, count_down, TICKS_MAX)
         try:
             yield
         finally:

@@ -32,7 +32,7 @@ LATE_MS: Final = 750
 LASTING_MS: Final = {Impairment.UNREACHED: 1_000, Impairment.BLOCKED_LINKS: 4_000}
 """For how long the reports must show an impairment of links before the broker acts on it.
 
-Which broker is to blame for cut links is known only when all brokers have probed them, which takes a few seconds.
+Which broker is to blame for blocked links is known only when all brokers have probed them, which takes a few seconds.
 """
 REST_MS: Final = 60_000
 """After a handover for its links or its clock, the broker must be fit for this long before it gets partitions back.

@@ -80,7 +80,7 @@ class Health:
     on_one_machine: list[NamedPartition]
     """The partitions whose replicas are all on one machine, although brokers on other machines are in service."""
     bytes_waiting_for_store: int | None = None
-    """How many bytes still have to be uploaded to the store, or None while no topic is stored."""
+    """How many bytes still have to be uploaded to the store, or None while no topic has remote storage."""
     keeping: list[str] = field(default_factory=list)
     """Lines about the cluster's automatic upkeep.
 
@@ -266,10 +266,10 @@ class PartitionSurvey:
         for topic in sorted(self.image.topics.values(), key=lambda topic: (is_internal(topic), topic.name)):
             minimum = topic_configs.min_in_sync_replicas(topic.configs, self.broker_defaults)
             for index, partition in enumerate(topic.partitions):
-                self._look_at(topic, index, partition, minimum)
+                self._check_partition(topic, index, partition, minimum)
                 yield
 
-    def _look_at_leaderless(self, topic: Topic, index: int, partition: Partition) -> None:
+    def _check_leaderless(self, topic: Topic, index: int, partition: Partition) -> None:
         name = (topic.name, index)
         self.leaderless.append(name)
         candidates = {*partition.in_sync_replicas, *partition.eligible_leader_replicas}
@@ -279,11 +279,11 @@ class PartitionSurvey:
         elif not candidates:
             self.lost.append(name)
 
-    def _look_at(self, topic: Topic, index: int, partition: Partition, min_in_sync_replicas: int) -> None:
+    def _check_partition(self, topic: Topic, index: int, partition: Partition, min_in_sync_replicas: int) -> None:
         name = (topic.name, index)
         self.holding.update(partition.replicas)
         if self.image.leader_of(topic, index) is None:
-            self._look_at_leaderless(topic, index, partition)
+            self._check_leaderless(topic, index, partition)
         missing = {*partition.replicas} - {*partition.in_sync_replicas, *partition.adding_replicas}
         if missing:
             self.under_replicated.append(name)
@@ -306,7 +306,7 @@ class PartitionSurvey:
 
     def reasons(self, troubles: ClusterTroubles, *, full: set[int], slow: frozenset[int]) -> Iterator[Finding]:
         """Yield the reasons about silent nodes and partitions. `full` and `slow` are the brokers with such disks."""
-        # The cluster can't know whether a silent node has stopped, hangs or is cut off, so the advice covers all three.
+        # The cluster can't know whether a silent node has stopped, hangs or is isolated, so the advice covers each.
         silent = self.fenced - running_brokers(troubles)
         if needed := sorted(silent & self.holding):
             yield Finding(Condition.NODE_DOWN, _silence_reason(needed, has_replicas=True))
@@ -342,10 +342,10 @@ class PartitionSurvey:
         return f": waiting for any of the brokers {sorted(waiting_for)}{advice}"
 
     def _catching_up_hint(self, troubles: ClusterTroubles, *, full: set[int], slow: frozenset[int]) -> str:
-        running, cut_off = self.behind - self.fenced, {node_id for link in troubles.cut_links for node_id in link}
-        cut_off |= {port.broker_id for port in troubles.unreached_ports or ()}
+        running, unreached_ids = self.behind - self.fenced, {node_id for link in troubles.cut_links for node_id in link}
+        unreached_ids |= {port.broker_id for port in troubles.unreached_ports or ()}
         causes = {
-            "are catching up": running - full - slow - cut_off,
+            "are catching up": running - full - slow - unreached_ids,
             "have a full disk": running & full,
             "stay out of the in-sync replicas until their disks are fast again": (running & slow) - full,
         }
@@ -354,21 +354,21 @@ class PartitionSurvey:
 
 
 def early_end_reasons(survey: PartitionSurvey) -> Iterator[Finding]:
-    """Yield a reason if partitions that were cut, as by a recovery, may hide committed records from their readers.
+    """Yield a reason if partitions with a log loss, as after a recovery, may hide committed records from readers.
 
     The new leader of such a partition may not know how far its log was committed, and it can't commit anything while
     it has too few replicas. The image does not say whether it had enough in between, so the text names that condition.
     """
     image, leaderless = survey.image, set(survey.leaderless)
-    cut = [
+    lossy = [
         (name, index)
         for name, index in survey.under_min_in_sync
         if (name, index) not in leaderless and image.topics[image.topic_ids[name]].loss_epochs_of(index)
     ]
-    if cut:
+    if lossy:
         yield Finding(
             Condition.READS_END_EARLY,
-            f"{_counted(cut, 'was', 'were')} recovered, so readers may reach the end early: the last acknowledged "
+            f"{_counted(lossy, 'was', 'were')} recovered, so readers may reach the end early: the last acknowledged "
             "records appear only once enough replicas have been in sync again",
         )
 

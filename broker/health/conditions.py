@@ -19,7 +19,7 @@ Severity = Literal["critical", "warning", "notice"]
 
 @unique
 class Condition(Enum):
-    """One kind of reason or notice. Each row has a severity, a meaning, and the place of the runbook below docs/."""
+    """One kind of reason or notice. Each row has a severity, a meaning, and the path of the runbook below docs/."""
 
     # Nodes and the quorum.
     CLUSTER_DOWN = ("critical", "No node runs.", "operate/node-failures.md")

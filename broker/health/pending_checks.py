@@ -1,6 +1,6 @@
 """Says which checks of health have not run yet, so that a missing finding is not taken for "All well" (H4). Pure.
 
-Most findings come from the image, or from a measurement at the time of the question. The others need a look into the
+Most findings come from the image, or from a measurement at the time of the question. The others need a check of the
 store, a question to another node or a heartbeat, and are empty until then.
 """
 

@@ -56,7 +56,7 @@ class NodeView:
     set_aside: Collection[SetAsideRecords] = ()
     """The records that are set aside in this node's own log directories."""
     store: StoreReport | None = None
-    """This node's own report about the store, or None while no topic is stored."""
+    """This node's own report about the store, or None while no topic has remote storage."""
     unserved: Unserved | None = None
     """The reason why this node's own clients have waited for over a minute, or None if they have not."""
     wrong_clock: WrongClock | None = None
@@ -74,8 +74,8 @@ class NodeView:
 
 def running_brokers(troubles: ClusterTroubles) -> set[int]:
     """Return the brokers that are known to run although they have a trouble."""
-    cut_off = (node_id for link in troubles.cut_links for node_id in link)
-    return {*cut_off, *troubles.hanging, *troubles.without_disk, *_losing_large_packets(troubles)}
+    unreached_ids = (node_id for link in troubles.cut_links for node_id in link)
+    return {*unreached_ids, *troubles.hanging, *troubles.without_disk, *_losing_large_packets(troubles)}
 
 
 def _losing_large_packets(troubles: ClusterTroubles) -> set[int]:
@@ -98,7 +98,7 @@ def worded_findings(troubles: ClusterTroubles, view: NodeView) -> list[Finding]:
 
 def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
     for one, other in troubles.cut_links:
-        yield _cut_reason(one, other)
+        yield _blocked_link_reason(one, other)
     yield from _port_reasons(troubles)
     for node_id in sorted({*troubles.hanging} - _losing_large_packets(troubles)):
         yield Finding(
@@ -137,8 +137,8 @@ def trouble_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
 def _port_reasons(troubles: ClusterTroubles) -> Iterator[Finding]:
     """Yield one reason for each replication port that some nodes do not reach (L7).
 
-    A pair of nodes whose peer link is cut too is left out, because it has a reason already. But a loss of large packets
-    is always named, because it may be the cause of that cut.
+    A pair of nodes whose peer link is blocked too is left out, because it has a reason already. But a loss of large
+    packets is always named, because it may be what blocks that link.
     """
     by_owner: dict[int, list[UnreachedPort]] = {}
     for port in troubles.unreached_ports or ():
@@ -415,7 +415,7 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[Finding]:
     unreached = sorted(set(view.voters) & set(view.unreached))
     has_lost_leader = leader_id in view.unreached and not view.has_controller_session
     if (leader_id is None or has_lost_leader) and 2 * len(unreached) >= len(view.voters):
-        # To this node, lost voters look like voters behind a cut link, which may be running the cluster.
+        # To this node, lost voters look like voters behind a blocked link, which may be running the cluster.
         yield Finding(
             Condition.NO_CONTROLLER,
             "the metadata quorum has no leader: start the other voters"
@@ -426,14 +426,14 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[Finding]:
         )
     elif leader_id is not None:
         if has_lost_leader:
-            yield _cut_reason(*sorted((view.node_id, leader_id)))
+            yield _blocked_link_reason(*sorted((view.node_id, leader_id)))
     elif not view.has_committed_directory and len(view.voters) == 1:
         yield Finding(
             Condition.METADATA_LOST,
             "the only voter has lost its metadata: `kraft quorum recover --dry-run` shows what the other nodes have",
         )
     elif unreached and not view.has_controller_session:
-        yield from (_cut_reason(*sorted((view.node_id, voter))) for voter in unreached)
+        yield from (_blocked_link_reason(*sorted((view.node_id, voter))) for voter in unreached)
     else:
         # Voters that have started with empty disks are connected, but can't vote.
         yield Finding(
@@ -446,5 +446,5 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[Finding]:
         )
 
 
-def _cut_reason(one: int, other: int) -> Finding:
+def _blocked_link_reason(one: int, other: int) -> Finding:
     return Finding(Condition.LINK_CUT, f"nodes {one} and {other} can't reach each other: fix the network between them")

@@ -1,10 +1,10 @@
-"""Notices that a node's directory is a copy, by comparing its *place* with the file `place.properties` (R6).
+"""Notices that a node's directory is a copy, by comparing its *location* with the file `place.properties` (R6).
 
-A copy has all ids and tokens of its original, so only the file system can show the difference. The place consists of
+A copy has all ids and tokens of its original, so only the file system can show the difference. The location consists of
 the real paths of the node's directory and its metadata directory, and of the inode of `meta.properties`, a file that is
 never replaced. Host names and device numbers are left out, because they change when a container or a machine restarts.
 
-A copy of a whole disk that is mounted at the same path has the same place, and passes for the original.
+A copy of a whole disk that is mounted at the same path has the same location, and passes for the original.
 """
 
 import contextlib
@@ -21,20 +21,20 @@ from broker.configuration.node_config import NodeConfig
 LOCATION_PROPERTIES: Final = "place.properties"
 _FS_IOC_GETVERSION: Final = 0x80087601
 _ELSEWHERE: Final = "elsewhere"
-"""The recorded place of a node that has joined a copy. No directory has this place."""
+"""The recorded location of a node that has joined a copy. No directory has this location."""
 
 
 class Placement(IntEnum):
-    """Whether a node's directory is still in the place from which it used the store. The numbers go to other nodes."""
+    """Whether a node's directory is still where it was when the node used the store. The numbers go to other nodes."""
 
     NEW = 0
-    """The node has never used the store, so its place proves nothing."""
+    """The node has never used the store, so its location proves nothing."""
     SAME = 1
     MOVED = 2
 
 
 class Location(Protocol):
-    """Knows whether one node's directory has moved, and records its place.
+    """Knows whether one node's directory has moved, and records its location.
 
     If a change can't be written and raises OSError, it still holds until the process ends.
     """
@@ -43,14 +43,14 @@ class Location(Protocol):
     def placement(self) -> Placement: ...
 
     def adopt(self) -> None:
-        """Record the present place as the one in which this node uses the store; raises OSError."""
+        """Record the present location as the one from which this node uses the store; raises OSError."""
 
     def join_copy(self) -> None:
         """Record that this new node belongs to a moved cluster, so that it counts as MOVED too; raises OSError."""
 
 
 class NodeLocation:
-    """The `Location` of a real directory. A directory without a record gets one, with its present place."""
+    """The `Location` of a real directory. A directory without a record gets one, with its present location."""
 
     def __init__(self, config: NodeConfig) -> None:
         """Read `place.properties`, and bring it up to date unless the directory looks like a copy.
@@ -59,7 +59,7 @@ class NodeLocation:
         """
         self._path = config.node_directory / LOCATION_PROPERTIES
         self._stored = read_properties(self._path) or {}
-        self._present = {"place": _place_of(config), "address": "{}:{}".format(*config.advertised_peer)}
+        self._present = {"place": _location_of(config), "address": "{}:{}".format(*config.advertised_peer)}
         self._record = {**self._present, "has.used.store": "false", **self._stored}
         if not self.may_be_drill and self.placement is not Placement.MOVED:
             with contextlib.suppress(OSError):  # a node with a full disk must start, and `adopt` tries again
@@ -73,7 +73,7 @@ class NodeLocation:
 
     @property
     def may_be_drill(self) -> bool:
-        """Whether this node may be a copy for a drill, because both its place and its address have changed.
+        """Whether this node may be a copy for a drill, because both its location and its address have changed.
 
         Both must change for a copy that runs beside the living original.
         """
@@ -93,7 +93,7 @@ class NodeLocation:
             self._stored = self._record
 
 
-def _place_of(config: NodeConfig) -> str:
+def _location_of(config: NodeConfig) -> str:
     paths = [os.path.realpath(directory) for directory in (config.node_directory, config.metadata_directory)]
     return sha256(ascii((paths, _inode_of(config.node_directory / META_PROPERTIES))).encode()).hexdigest()[:32]
 

@@ -131,11 +131,11 @@ class Recovery:
                 return self._earlier_recovery(question.lost) or await self._run(question)
 
     def _placement(self, *, adopts: bool) -> PlacementReply:
-        reply = PlacementReply(placement=self._node.place.placement)
+        reply = PlacementReply(placement=self._node.location.placement)
         if adopts:
             try:
-                self._node.place.adopt()
-            except OSError as error:  # the place holds until the node stops, so that uploads can free a full disk
+                self._node.location.adopt()
+            except OSError as error:  # the location holds until the node stops, so that uploads can free a full disk
                 logger().warning("place of the directory not recorded", reason=str(error))
         return reply
 

@@ -70,7 +70,7 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
     """Return what the metadata takes for one partition. A partition that exists is first compared with the copy."""
     key, copy = (files.topic_id, files.partition), topic.partitions[files.partition]
     state, own = context.image.partition(*key), context.stored(key)
-    stored = _as_stored(topic, files.partition, copy, has_log=state is not None)
+    stored = _as_uploaded(topic, files.partition, copy, has_log=state is not None)
     if state is None or copy.manifest is None or copy.manifest == own.manifest:
         return _Adopted(stored, copy.last_crc)
     try:
@@ -103,7 +103,7 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
     return _Adopted(stored, last_crc, replaces, fork_offset)
 
 
-def _as_stored(topic: TopicCopy, partition: int, copy: PartitionCopy, *, has_log: bool) -> UploadedPartition:
+def _as_uploaded(topic: TopicCopy, partition: int, copy: PartitionCopy, *, has_log: bool) -> UploadedPartition:
     named = None if copy.manifest is None else parse_key(partition_prefix(topic.topic_id, partition) + copy.manifest)
     return UploadedPartition(
         number=0 if named is None else named.number,
@@ -135,7 +135,7 @@ async def _read_last_crc(files: PartitionFiles, manifest: Manifest, *, is_compac
 async def _has_other_batch(
     context: RemoteContext, files: PartitionFiles, leader_id: int, end_offset: int, last_crc: int
 ) -> bool:
-    """Return whether the leader has a batch at `end_offset - 1` that differs from the last stored batch."""
+    """Return whether the leader has a batch at `end_offset - 1` that differs from the last uploaded batch."""
     if last_crc == UNKNOWN_CRC:
         return False
     batch = (await _ask_leader(context, files, leader_id, end_offset - 1)).batch
@@ -143,7 +143,7 @@ async def _has_other_batch(
 
 
 async def _find_fork(context: RemoteContext, files: PartitionFiles, leader_id: int, manifest: Manifest) -> int | None:
-    """Return the first stored offset at which the leader's log has another record or no record, or else None.
+    """Return the first uploaded offset at which the leader's log has another record or no record, or else None.
 
     Groups and queues that have read beyond that offset must go back, or they would skip the store's records (G4). Two
     histories never meet again, so a binary search finds the offset. The end of a shorter log counts too, because
@@ -181,7 +181,7 @@ async def _has_other_outcome(context: RemoteContext, files: PartitionFiles, lead
     end_offset = manifest.end_offset
     answer = await _ask_leader(context, files, leader_id, end_offset, with_transactions=True)
     start_offset = max(manifest.start_offset, answer.log_start_offset)
-    if start_offset >= end_offset or (aborted := await _stored_aborts(files, manifest, end_offset)) is None:
+    if start_offset >= end_offset or (aborted := await _uploaded_aborts(files, manifest, end_offset)) is None:
         return False
     disputed = aborted.keys() ^ answer.uncommitted_offsets
     # A side that lacks a transaction's first record may not know that transaction, so such a difference proves nothing.
@@ -197,7 +197,7 @@ async def _has_other_outcome(context: RemoteContext, files: PartitionFiles, lead
     return False
 
 
-async def _stored_aborts(files: PartitionFiles, manifest: Manifest, offset: int) -> dict[int, int] | None:
+async def _uploaded_aborts(files: PartitionFiles, manifest: Manifest, offset: int) -> dict[int, int] | None:
     """Return the producer id of each transaction that is open at `offset` and aborted in the store, by first offset.
 
     The result is None if the object at that offset is missing or damaged.
@@ -222,7 +222,7 @@ async def _before_transactions(
     """
     answer = await _ask_leader(context, files, leader_id, fork_offset, with_transactions=True)
     if first_offsets := set(answer.uncommitted_offsets):
-        first_offsets.difference_update(await _stored_aborts(files, manifest, fork_offset) or ())
+        first_offsets.difference_update(await _uploaded_aborts(files, manifest, fork_offset) or ())
     # A commit below the partition's start would be out of range, and a consumer might then jump to the end.
     start_offset = max(manifest.start_offset, context.stored((files.topic_id, files.partition)).start_offset)
     return min([fork_offset, *(max(first_offset, start_offset) for first_offset in first_offsets)])
@@ -289,7 +289,7 @@ async def _object_before(files: PartitionFiles, manifest: Manifest, end_offset: 
 
 
 async def _batch_before(files: PartitionFiles, manifest: Manifest, end_offset: int) -> RecordBatch | None:
-    """Download and return the stored batch with the offset `end_offset - 1`, or None if compaction had removed it."""
+    """Download and return the uploaded batch with the offset `end_offset - 1`, or None if compaction had removed it."""
     if (entry := await _object_before(files, manifest, end_offset)) is None:
         return None
     head = await files.read_head(entry)

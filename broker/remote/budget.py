@@ -16,24 +16,24 @@ class Budget:
         self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
 
     async def take(self, size_bytes: int) -> None:
-        turn = asyncio.get_running_loop().create_future()
-        self._waiting.append((size_bytes, turn))
+        granted = asyncio.get_running_loop().create_future()
+        self._waiting.append((size_bytes, granted))
         # Giving back nothing grants this request at once if it is the first in line and fits.
         self.give_back(0)
         try:
-            await turn
+            await granted
         except asyncio.CancelledError:
             # If the bytes were granted just before the task was cancelled, they must be given back.
-            self.give_back(0 if turn.cancelled() else size_bytes)
+            self.give_back(0 if granted.cancelled() else size_bytes)
             raise
 
     def give_back(self, size_bytes: int) -> None:
         self.taken_bytes -= size_bytes
         while self._waiting:
-            wanted_bytes, turn = self._waiting[0]
-            if not turn.cancelled():
+            wanted_bytes, granted = self._waiting[0]
+            if not granted.cancelled():
                 if self.taken_bytes and self.taken_bytes + wanted_bytes > self.limit_bytes:
                     return
                 self.taken_bytes += wanted_bytes
-                turn.set_result(None)
+                granted.set_result(None)
             self._waiting.popleft()

@@ -1,7 +1,7 @@
 """Writes the checkpoints of the cluster's store, on the active controller.
 
 The controller reads the groups' offsets, has the leaders upload their newest records, announces a token, and creates
-the checkpoint's file if its number is free. In this order, no group is ahead of the stored records (R5).
+the checkpoint's file if its number is free. In this order, no group is ahead of the uploaded records (R5).
 `completeness.py` finds out whether an open transaction keeps records out of the checkpoint.
 
 A process waits a whole interval before its first checkpoint. So if it belongs to a copy of a cluster that still runs,
@@ -253,7 +253,7 @@ class Checkpoints:
         context, previous, before = self._context, self._ownership.token, self._context.image
         assert previous is not None
         await self._losses.ask_leaders()
-        # Read the offsets before the tails are uploaded, so that no group is ahead of the stored records (R5).
+        # Read the offsets before the tails are uploaded, so that no group is ahead of the uploaded records (R5).
         offsets = await self._current_offsets()
         has_stale_groups = offsets is None
         topic_ids = dict(before.topic_ids)
@@ -334,10 +334,10 @@ class Checkpoints:
         wait_s = min(max(self._interval_s, completeness.WAIT_MIN_S), completeness.WAIT_MAX_S)
         ends = await completeness.collect_ends(context, wait_s)
         names = await completeness.transactional_ids(context, ends)
-        stored = await self._store_tails()
-        if stored - ends.keys():  # some partitions got a leader only after the ends were collected
+        uploaded = await self._store_tails()
+        if uploaded - ends.keys():  # some partitions got a leader only after the ends were collected
             ends = await completeness.collect_ends(context, 0.0) | ends
-        return Tails(stored, ends, names)
+        return Tails(uploaded, ends, names)
 
     async def _store_tails(self) -> set[Key]:
         async def ask(broker_id: int) -> list[Key]:
@@ -398,22 +398,20 @@ def _with_records(copy: TopicCopy, image: Image, tails: Tails) -> TopicCopy:
         return replace(copy, has_records=False, gaps=(), stale_partitions=())
     partitions = []
     for index, state in enumerate(topic.partitions):
-        stored = image.remote.partition(topic.topic_id, index)
+        uploaded = image.remote.partition(topic.topic_id, index)
         partitions.append(
             PartitionCopy(
-                manifest=stored.manifest if stored.has_records else None,
-                start_offset=stored.start_offset if stored.has_records else stored.next_offset,
-                end_offset=stored.next_offset,
-                last_leader_epoch=stored.last_leader_epoch if stored.has_records else -1,
-                size_bytes=stored.size_bytes if stored.has_records else 0,
+                manifest=uploaded.manifest if uploaded.has_records else None,
+                start_offset=uploaded.start_offset if uploaded.has_records else uploaded.next_offset,
+                end_offset=uploaded.next_offset,
+                last_leader_epoch=uploaded.last_leader_epoch if uploaded.has_records else -1,
+                size_bytes=uploaded.size_bytes if uploaded.has_records else 0,
                 last_crc=image.remote.last_crc(topic.topic_id, index),
                 leader_epoch=state.leader_epoch,
             )
         )
     is_copied = topic.configs.get(COPY_DISABLE) != "true"
-    gaps = (
-        tails.gap_of((topic.topic_id, index), stored, is_copied=is_copied) for index, stored in enumerate(partitions)
-    )
+    gaps = (tails.gap_of((topic.topic_id, index), one, is_copied=is_copied) for index, one in enumerate(partitions))
     return with_gaps(replace(copy, partitions=tuple(partitions)), filter(None, gaps))
 
 

@@ -1,7 +1,7 @@
 """Finds out which records a checkpoint in the cluster's store needs to be complete, and which it lacks (R5).
 
 After the groups' offsets are read, each leader notes its high watermarks and waits until the transactions below them
-have ended. Only then do the leaders upload their newest records. The controller then compares the stored records with
+have ended. Only then do the leaders upload their newest records. The controller then compares the store's records with
 the noted high watermarks.
 """
 
@@ -43,7 +43,7 @@ class PartitionEnd(Struct, frozen=True, array_like=True, gc=False):
     It is -1 if the transaction has its marker already, but the marker is not committed.
     """
     has_lost_records: bool
-    """Whether the leader knows of a lost file that it can't replace. The sweep would miss a file that is cut short."""
+    """Whether the leader knows of a lost file that it can't replace. The sweep would miss a file that is truncated."""
 
 
 class AwaitStableOffsets(BrokerCall[list[PartitionEnd]], frozen=True):
@@ -55,7 +55,7 @@ class AwaitStableOffsets(BrokerCall[list[PartitionEnd]], frozen=True):
 async def await_stable_offsets(
     context: RemoteContext, leaders: Leaders, call: AwaitStableOffsets
 ) -> list[PartitionEnd]:
-    """Return the high watermarks of the stored partitions that this broker leads, as they were at the call.
+    """Return the high watermarks of this broker's led partitions with remote storage, as they were at the call.
 
     First wait, for at most `call.wait_s`, until the transactions below these high watermarks have ended.
     """
@@ -93,7 +93,7 @@ async def await_stable_offsets(
 
 
 async def collect_ends(context: RemoteContext, wait_s: float) -> dict[Key, PartitionEnd]:
-    """Collect the high watermarks of the stored partitions from all brokers, by `AwaitStableOffsets`.
+    """Collect the high watermarks of the partitions with remote storage from all brokers, by `AwaitStableOffsets`.
 
     The partitions of a broker that does not answer are left out.
     """

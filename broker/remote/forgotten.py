@@ -1,6 +1,6 @@
-"""Finds stored records that the metadata has forgotten, because a recovery has brought back older metadata.
+"""Finds uploaded records that the metadata has forgotten, because a recovery has brought back older metadata.
 
-Such metadata may not know that a topic is stored at all. The topic's log then begins after the records that were freed,
+Such metadata may not know that a topic is tiered at all. The topic's log then begins after the records that were freed,
 and on the disks that looks just like retention. So after a recovery, a leader asks the store whether it has the records
 before the log's start.
 
@@ -52,18 +52,18 @@ class ForgottenRecords:
 
         It is None while this node still has to look into the store to find that out.
         """
-        self._look_failure: str | None = None
+        self._check_failure: str | None = None
         """Why the store could not be asked. It counts only while `_has_forgotten_store` is None."""
-        self._has_looked = False
+        self._has_checked = False
         self._is_due = asyncio.Event()
 
     def watch(self, log: PartitionLog) -> bool:
         """Begin to check a log that this broker starts to lead. Return whether its readers must wait for the result."""
         image = self._context.image
         if image.quorum_id != self._quorum_id:
-            self._quorum_id, self._cleared, self._has_looked = image.quorum_id, set(), False
-        if not self._has_looked and image.remote.checkpoint is None:
-            self._has_forgotten_store, self._look_failure, self._has_looked = None, None, True
+            self._quorum_id, self._cleared, self._has_checked = image.quorum_id, set(), False
+        if not self._has_checked and image.remote.checkpoint is None:
+            self._has_forgotten_store, self._check_failure, self._has_checked = None, None, True
             self._is_due.set()
         if log.key in self._cleared or self._is_start_explained(log):
             self._doubts.pop(log.key, None)
@@ -73,7 +73,7 @@ class ForgottenRecords:
         return True
 
     def _is_start_explained(self, log: PartitionLog) -> bool:
-        """Whether the metadata accounts for all offsets before the log: they are stored, or they were deleted."""
+        """Whether the metadata accounts for all offsets before the log: they are uploaded, or they were deleted."""
         stored = self._context.stored(log.key)
         if log.log_start_offset <= stored.start_offset:
             return True
@@ -100,12 +100,12 @@ class ForgottenRecords:
             if self._context.image.remote.checkpoint is not None:
                 self._has_forgotten_store = False
             if self._doubts or self._has_forgotten_store is not False:
-                await self._look()
+                await self._check_store()
 
-    async def _look(self) -> None:
+    async def _check_store(self) -> None:
         ownership, image = self._ownership, self._context.image
         try:
-            # The folder of `kraft up` is made with the first stored topic, so its absence is no failure here.
+            # The folder of `kraft up` is made when a topic first needs it, so its absence is no failure here.
             may_be_absent = image.remote.checkpoint is None
             if may_be_absent and isinstance(store := ownership.store, FolderStore) and not await store.exists():
                 self._has_forgotten_store = False
@@ -114,7 +114,7 @@ class ForgottenRecords:
                 return
             await ownership.find_newest_checkpoint()
         except StoreError as error:
-            self._look_failure = str(error)
+            self._check_failure = str(error)
             for doubt in self._doubts.values():
                 doubt.failure = str(error)
             return
@@ -173,8 +173,8 @@ class ForgottenRecords:
 
     @property
     def is_unchecked(self) -> bool:
-        """Whether a look into the store is still due, after which `trouble` may have something to say."""
-        if self._has_forgotten_store is None and self._look_failure is None:
+        """Whether a check of the store is still due, after which `trouble` may have something to say."""
+        if self._has_forgotten_store is None and self._check_failure is None:
             return True
         return any(doubt.confirmed_start is None and doubt.failure is None for doubt in self._doubts.values())
 
@@ -185,6 +185,6 @@ class ForgottenRecords:
             log, reason = waiting[0]
             others = f" and of {len(waiting) - 1} more partitions" if len(waiting) > 1 else ""
             return f"readers wait for the first records of {log.name}{others}: {reason}"
-        if self._has_forgotten_store is None and self._look_failure is not None:
-            return f"after a recovery remote storage may have topics that the metadata lacks, but {self._look_failure}"
+        if self._has_forgotten_store is None and self._check_failure is not None:
+            return f"after a recovery remote storage may have topics that the metadata lacks, but {self._check_failure}"
         return self._ownership.obstacle if self._has_forgotten_store else None

@@ -43,7 +43,7 @@ class IndexFiles:
         self._cached: OrderedDict[str, Any] = OrderedDict()
         self._cached_bytes = 0
         self._loading: dict[str, asyncio.Task[Any]] = {}
-        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._slots = asyncio.Semaphore(AT_ONCE)
 
     def files(self, key: Key) -> PartitionFiles:
         return PartitionFiles(self._ownership.store, *key)
@@ -122,7 +122,7 @@ class IndexFiles:
     async def _load(self, name: str, read: Callable[[], Awaitable[Content]]) -> Content | StoreError:
         """Download a file into the cache. A failure is returned, because an exception in a task would stop the node."""
         try:
-            async with self._turns:
+            async with self._slots:
                 content = await read()
         except StoreError as error:
             return error

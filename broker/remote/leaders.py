@@ -1,4 +1,4 @@
-"""Looks after the stored partitions that this broker leads: starts their uploads, and frees their disks.
+"""Looks after this broker's led partitions that have remote storage: starts their uploads, and frees their disks.
 
 Uploads need the store. Moving a partition's start offset needs only the quorum, so retention and trims go on while the
 store is down.
@@ -49,7 +49,7 @@ class Leaders:
         self._index = index
         self._repairs = Repairs(context, index, self.uploads)
         self._tasks = tasks
-        self._turns = asyncio.Semaphore(UPLOADS_AT_ONCE)
+        self._slots = asyncio.Semaphore(UPLOADS_AT_ONCE)
         self._uploads_count = 0
         self._progress_s = context.now_s
         """The time at which an upload last ended, or began while no other upload ran.
@@ -128,8 +128,8 @@ class Leaders:
             self._progress_s = self._context.now_s
         self._uploads_count += 1
         try:
-            async with self._turns:
-                # Ownership and leadership may have ended while this upload waited for its turn.
+            async with self._slots:
+                # Ownership and leadership may have ended while this upload waited for a slot.
                 if self._ownership.is_owner and led.is_current and led.is_check_due:
                     checks_done = led.checks_asked
                     change = await self._repairs.repair(led)
@@ -170,7 +170,7 @@ class Leaders:
             logger().error("partition not stored", log=led.log.name, reason=reason)
 
     async def store_tails(self, timeout_s: float) -> list[Key]:
-        """Upload all records that are stable now, in every stored partition that this broker leads.
+        """Upload all records that are stable now, in every partition with remote storage that this broker leads.
 
         Return the partitions for which that succeeds within the timeout, and the partitions whose copying is switched
         off. A checkpoint calls this, so that it has the newest records.
@@ -188,7 +188,7 @@ class Leaders:
                 waiting[led] = target = waiting[led] or self._want_tail(led)
                 if not led.is_current or (target is not None and led.failures_count > target[1]):
                     del waiting[led]
-                elif target is not None and self._has_stored(led, target[0]):
+                elif target is not None and self._has_uploaded(led, target[0]):
                     del waiting[led]
                     done.append(led.replica.key)
                 await pace.pause_if_due()
@@ -210,7 +210,7 @@ class Leaders:
             return led.wanted_offset, failures_count
         return None
 
-    def _has_stored(self, led: LedPartition, offset: int) -> bool:
+    def _has_uploaded(self, led: LedPartition, offset: int) -> bool:
         """Return whether the store has the partition's records below `offset`, and start an upload if it is due.
 
         A copy that is being replaced by a fresh copy does not count, however far it reaches.
@@ -307,7 +307,7 @@ class Leaders:
         """
 
         async def check(led: LedPartition) -> tuple[int, str | None]:
-            async with turns:
+            async with slots:
                 if not (led.is_current and self._ownership.is_owner):
                     return 0, None
                 try:
@@ -315,7 +315,7 @@ class Leaders:
                 except StoreError as error:
                     return 0, f"the disk of {led.log.name} is not freed: {error}"
 
-        turns, pace = asyncio.Semaphore(UPLOADS_AT_ONCE), Pace()
+        slots, pace = asyncio.Semaphore(UPLOADS_AT_ONCE), Pace()
         checked = await gather(map(check, due))
         failure = next((failure for _, failure in checked if failure is not None), None)
         self._freeing_failures_count = self._freeing_failures_count + 1 if failure else 0

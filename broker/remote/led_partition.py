@@ -1,4 +1,4 @@
-"""The upload state of a stored partition that this broker leads. The state lasts for one leader epoch."""
+"""The upload state of a partition with remote storage that this broker leads. The state lasts for one leader epoch."""
 
 import asyncio
 from dataclasses import dataclass, field
@@ -32,7 +32,7 @@ class LedPartition:
     wanted_offset: int = 0
     """The offset up to which a checkpoint waits for the records to be uploaded, or 0 if no checkpoint waits."""
     is_retention_due: bool = False
-    """Whether the stored objects are due for a check of retention. The log on the disk is checked separately."""
+    """Whether the uploaded objects are due for a check of retention. The log on the disk is checked separately."""
     oldest: tuple[str, Entry] | None = None
     """The name of the latest manifest, and the entry of its first object.
 
@@ -69,7 +69,7 @@ class LedPartition:
 
     @property
     def is_current(self) -> bool:
-        """Whether this broker still leads the partition in the same leader epoch, and the topic is still stored."""
+        """Whether this broker leads the partition in the same leader epoch, and the topic still has remote storage."""
         log = self.replica.log
         return self.replica.leader_epoch == self.leader_epoch and log.config.remote_storage_enable and not log.is_closed
 
@@ -89,7 +89,7 @@ class LedPartition:
             raise RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker no longer stores {self.log.name}")
 
     def continues_store(self) -> bool:
-        """Return whether the log continues the history of the stored records (R2).
+        """Return whether the log continues the history of the uploaded records (R2).
 
         Raises KAFKA_STORAGE_ERROR. The comparison reads a batch and is needed every second. So a positive answer is
         cached until the copy's end or the log's generation changes.

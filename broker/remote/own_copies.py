@@ -121,7 +121,7 @@ async def _repair(context: RemoteContext, store: Store, key: Key, other_name: st
 
 
 async def _own_part(files: PartitionFiles, name: str, own: UploadedPartition) -> Manifest | None:
-    """Return the other owner's manifest `name`, cut back to the objects that this cluster had stored.
+    """Return the other owner's manifest `name`, shortened to the objects that this cluster had uploaded.
 
     Return None if that manifest does not begin with this cluster's objects. In that case, either no object ends where
     this cluster's copy ended, or the object that ends there was written later.

@@ -2,7 +2,7 @@
 
 The cluster owns the store if the newest checkpoint has a token that the cluster's quorum announced.
 
-Invariant (R3): a node uploads, frees its disk and sweeps only if the cluster owned the store at the node's last look.
+Invariant (R3): a node uploads, frees its disk and sweeps only if the cluster owned the store at the node's last check.
 So a new cluster, an old copy of the data folders, a changed URL and a folder that is not shared change nothing in a
 store, and lose nothing. `voter_locations.py` keeps out a copy of the cluster that has the newest token (R6).
 """
@@ -28,7 +28,7 @@ from wire.errors import RefusedError
 POLL_INTERVAL_S: Final = 10.0
 RETRY_FIRST_S: Final = 0.1
 RETRY_MAX_S: Final = 3.0
-LOOK_TIMEOUT_S: Final = 20.0
+CHECK_TIMEOUT_S: Final = 20.0
 DOUBT_S: Final = 2.0
 """How long the node must fail to confirm its ownership before it reports a trouble.
 
@@ -39,7 +39,7 @@ A short mismatch is normal, because a checkpoint and its token reach a node at d
 class Ownership:
     def __init__(self, context: RemoteContext, *, on_owned: Callable[[], None]) -> None:
         self.newest: CheckpointHead | None = None
-        """The head of the store's newest checkpoint at the last successful look, or None if there was no checkpoint."""
+        """The head of the store's newest checkpoint at the last successful check, or None if there was none."""
         self.places = VoterLocations(context.node)
         self._context = context
         self._on_owned = on_owned
@@ -47,7 +47,7 @@ class Ownership:
         self._failure: str | None = "the node has not looked at it yet"
         self._doubted_since_s: float | None = None
         self._was_owner = False
-        self._looking = asyncio.Lock()
+        self._checking = asyncio.Lock()
         self._is_due = asyncio.Event()
         self._logged: str | None = None
 
@@ -77,7 +77,7 @@ class Ownership:
 
     @property
     def has_token(self) -> bool:
-        """Whether the last look succeeded, and the metadata has the token of the store's newest checkpoint.
+        """Whether the last check succeeded, and the metadata has the token of the store's newest checkpoint.
 
         That alone does not make this cluster the owner, because a copy of the cluster may have the token too.
         """
@@ -85,8 +85,8 @@ class Ownership:
         return self._failure is None and token is not None and token in (remote.checkpoint, remote.announced)
 
     async def find_newest_checkpoint(self) -> None:
-        """Look for the store's newest checkpoint, which decides `is_owner` until the next look. Raises StoreError."""
-        async with self._looking:
+        """Look for the store's newest checkpoint, which decides `is_owner` until the next check. Raises StoreError."""
+        async with self._checking:
             if self.places.placement is not Placement.SAME:
                 await self.places.check()
             try:
@@ -99,17 +99,17 @@ class Ownership:
     async def _read_newest(self) -> None:
         store = self.store
         try:
-            async with asyncio.timeout(LOOK_TIMEOUT_S):
+            async with asyncio.timeout(CHECK_TIMEOUT_S):
                 numbers = await checkpoint_numbers(store)
                 if not numbers:
                     self.newest = None
                 elif not (self.newest is not None and self.newest.number == numbers[-1] and self.has_token):
                     self.newest = await read_checkpoint_head(store, numbers[-1])
         except TimeoutError:
-            raise StoreError(f"{store.url} does not respond within {LOOK_TIMEOUT_S:g} s") from None
+            raise StoreError(f"{store.url} does not respond within {CHECK_TIMEOUT_S:g} s") from None
 
     async def confirm(self) -> bool:
-        """Look into the store again, and return whether this cluster owns it. Return False if the store fails."""
+        """Check the store again, and return whether this cluster owns it. Return False if the store fails."""
         with suppress(StoreError):
             await self.find_newest_checkpoint()
         return self.is_owner

@@ -33,7 +33,7 @@ class RemoteStorage:
 
     @property
     def is_used(self) -> bool:
-        """Whether any topic is stored, or the store still has files of a topic that was stored earlier."""
+        """Whether any topic has remote storage, or the store still has files of a topic that had it earlier."""
         return bool(self.stored_topics) or not self._context.image.remote.is_swept
 
     @property
@@ -65,7 +65,7 @@ class RemoteStorage:
         )
 
     def waiting_bytes(self, replica: Replica) -> int:
-        """Return how many bytes of a stored partition are not uploaded yet. This broker must lead the partition."""
+        """Return how many bytes of a partition with remote storage are not uploaded yet. This broker must lead it."""
         return self.service.leaders.measure(replica)
 
     def apply_retention(self) -> None:

@@ -38,7 +38,7 @@ No file is this large, so it counts as lost.
 
 
 class Repairs:
-    """Checks and repairs the stored files of led partitions. All methods raise StoreError, RefusedError and OSError."""
+    """Checks and repairs led partitions' uploaded files. All methods raise StoreError, RefusedError and OSError."""
 
     def __init__(self, context: RemoteContext, index: IndexFiles, uploads: Uploads) -> None:
         self._context = context
@@ -48,7 +48,7 @@ class Repairs:
     async def freeable_offset(self, led: LedPartition, wanted_offset: int) -> int:
         """Return the offset, at most `wanted_offset`, below which the records may leave the disk (R1).
 
-        It looks for each object in the store, and stops before the first object that is missing or cut short.
+        It looks for each object in the store, and stops before the first object that is missing or truncated.
         """
         stored, key = led.stored, led.log.key
         files, offset = self._index.files(key), max(led.log.log_start_offset, stored.start_offset)
@@ -72,7 +72,7 @@ class Repairs:
         """
         stored, files = led.stored, self._index.files(led.log.key)
         if not stored.has_records or has_gap(led, stored) or needs_fresh_copy(led, stored):
-            led.loss = None  # the stored manifest is about to be replaced, so its files do not matter
+            led.loss = None  # the uploaded manifest is about to be replaced, so its files do not matter
             return await self._uploads.next_manifest(led)
         sizes = await files.store.sizes(files.prefix)
         entries, index_error = await self._entries(led, files, stored)
@@ -120,7 +120,7 @@ class Repairs:
             manifest = await self._index.manifest(key, stored)
             return [entry async for entry in self._index.objects(key, manifest, start_offset)], index_error
         # Objects are lost as well. The disk can replace everything from the log's start on, so the chain of surviving
-        # objects need only reach the log. `joint` is the place where the two meet.
+        # objects need only reach the log. `joint` is the point where the two meet.
         candidates = await lost_index.find_candidates(files, stored.manifest, now_ms=self._now_ms)
         led.check_current()
         joint = CopyEnd(max(log.log_start_offset, start_offset), -1, UNKNOWN_CRC)

@@ -25,13 +25,13 @@ AT_ONCE: Final = 8
 
 
 class TieredSearches:
-    """Searches stored records by timestamp. All methods raise StoreUnavailableError if the store fails or is slow."""
+    """Searches uploaded records by timestamp. All methods raise StoreUnavailableError if the store fails or is slow."""
 
     def __init__(self, context: RemoteContext, index: IndexFiles, reads: TieredReads) -> None:
         self._context = context
         self._index = index
         self._reads = reads
-        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._slots = asyncio.Semaphore(AT_ONCE)
 
     async def find_timestamp(self, log: PartitionLog, timestamp_ms: int) -> TimestampOffset | None:
         """Return the first record at or after `timestamp_ms` among the records below the log's start, or None."""
@@ -61,7 +61,7 @@ class TieredSearches:
     async def _find_in(
         self, log: PartitionLog, entry: Entry, block: Block, timestamp_ms: int, start_offset: int
     ) -> TimestampOffset | None:
-        async with self._turns:
+        async with self._slots:
             data = await self._index.files(log.key).read_blocks(entry, [block])
         for batch in iterate_batches(data):
             if batch.max_timestamp >= timestamp_ms and batch.next_offset > start_offset:
@@ -71,7 +71,7 @@ class TieredSearches:
         return None
 
     async def newest_ms(self, log: PartitionLog) -> int:
-        """Return the greatest timestamp in the partition's stored objects from its start on, or -1 without objects."""
+        """Return the greatest timestamp in the partition's uploaded objects from its start on, or -1 if none."""
         stored = self._context.stored(log.key)
         if stored.manifest is None:
             return -1

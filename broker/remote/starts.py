@@ -1,4 +1,4 @@
-"""Moves the start of a stored partition, and the start of its log on the disk.
+"""Moves the start of a partition with remote storage, and the start of its log on the disk.
 
 The leader proposes both offsets to the quorum, and deletes records only when the image shows the new offsets. Followers
 take over the leader's start with their next fetch. Functions raise OSError and KAFKA_STORAGE_ERROR.
@@ -19,7 +19,7 @@ def next_start(
 ) -> NewStart | None:
     """Return the new start offsets that retention asks for, or None if neither the partition's nor the log's moves.
 
-    This looks only at the log on the disk. When stored objects expire, the next manifest moves the start instead.
+    This looks only at the log on the disk. When uploaded objects expire, the next manifest moves the start instead.
     `may_free` allows the log's start to pass records that the store has. `is_full` says that a disk is full.
     """
     log, stored = led.log, led.stored

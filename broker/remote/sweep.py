@@ -15,7 +15,7 @@ A year of one partition has 100,000 objects, so a sweep does not list the whole 
 1. For each *retired* checkpoint, which is any before the last two, it deletes the files that only this checkpoint
    names, and then the checkpoint. It lists the partitions of deleted topics, and those for which that is cheaper than
    to compare their manifests.
-2. It lists the partitions whose turn has come, which happens at least once a day. That finds the files that no
+2. It lists the partitions whose listing is due, which happens at least once a day. That finds the files that no
    checkpoint has ever named, and the partitions that have lost a file.
 """
 
@@ -57,7 +57,7 @@ class Swept(NamedTuple):
     foreign_count: int
     """The number of files that another quorum wrote and that were kept although no checkpoint names them."""
     is_last: bool
-    """Whether no further sweep is needed, because no topic is stored and no file is left to delete."""
+    """Whether no further sweep is needed, because no topic has remote storage and no file is left to delete."""
     lacking: list[Key]
     """The partitions for which one of the last two checkpoints names a file that the store does not have."""
 
@@ -114,7 +114,7 @@ class Sweep:
         for numbers in runs(earlier[:-1], RETIRED_AT_ONCE):
             await self._retire(numbers, keys)
         has_topics = any(topic.has_records for checkpoint in kept for topic in checkpoint.topics)
-        await self._list_in_turn(keys, lists_all=not has_topics)
+        await self._list_due(keys, lists_all=not has_topics)
         lacking = [key for key, listing in self._listings.items() if listing.lacks_files]
         foreign_count = sum(listing.foreign_count for listing in self._listings.values())
         return Swept(self._deleted_count, foreign_count, self._is_complete and not has_topics, lacking)
@@ -135,11 +135,11 @@ class Sweep:
 
         The store is asked for a topic's partitions if the image can't tell, or if no earlier sweep has seen the topic.
         """
-        keys = {*self._kept, *(key for key in self._listings if self._is_stored(key[0]))}
+        keys = {*self._kept, *(key for key in self._listings if self._has_remote_storage(key[0]))}
         seen_ids = {topic_id for topic_id, _ in self._listings}
 
         async def add_partitions(topic_id: UUID) -> None:
-            if topic_id in seen_ids and self._is_stored(topic_id):
+            if topic_id in seen_ids and self._has_remote_storage(topic_id):
                 keys.update((topic_id, index) for index in range(len(self._image.topics[topic_id].partitions)))
             else:
                 names = await self._store.folders(topic_prefix(topic_id))
@@ -150,7 +150,7 @@ class Sweep:
             await gather(map(add_partitions, some))
         return keys
 
-    def _is_stored(self, topic_id: UUID) -> bool:
+    def _has_remote_storage(self, topic_id: UUID) -> bool:
         return (topic := self._image.topics.get(topic_id)) is not None and has_remote_storage(topic.configs)
 
     def _requests_to_list(self, key: Key) -> int:
@@ -175,27 +175,27 @@ class Sweep:
     async def _retire_partition(self, key: Key) -> None:
         if key in self._listed and not self._listings[key].foreign_count:
             return  # it has only needed files left
-        if key in self._kept and self._is_stored(key[0]) and self._requests_to_list(key) > self._retired_count:
+        if key in self._kept and self._has_remote_storage(key[0]) and self._requests_to_list(key) > self._retired_count:
             with suppress(*LOST_FILE):  # the listing finds out what is lost
                 await self._delete_by_name(key)
                 return
         await self._sweep_partition(key)
 
-    async def _list_in_turn(self, keys: set[Key], *, lists_all: bool) -> None:
-        """List the partitions whose turn has come, until a newer checkpoint waits for its sweep.
+    async def _list_due(self, keys: set[Key], *, lists_all: bool) -> None:
+        """List the partitions whose listing is due, until a newer checkpoint waits for its sweep.
 
         So even the first sweep of a controller, which finds that all are due, does not delay the next deletions.
         """
         lists_all = lists_all or sum(map(self._requests_to_list, keys)) <= SMALL_STORE_REQUESTS
 
-        def turn_s(key: Key) -> float:
+        def due_s(key: Key) -> float:
             listing = self._listings.get(key, Listing(files_count=1))
-            is_left_over = not self._is_stored(key[0]) and listing.files_count > listing.foreign_count
+            is_left_over = not self._has_remote_storage(key[0]) and listing.files_count > listing.foreign_count
             return -1.0 if is_left_over or listing.lacks_files else listing.next_s
 
         now_s = self._context.now_s
-        turns = await Pace().collect((turn_s(key), key) for key in keys - self._listed)
-        due = sorted(turn for turn in turns if lists_all or turn[0] <= now_s)
+        due_times = await Pace().collect((due_s(key), key) for key in keys - self._listed)
+        due = sorted(one for one in due_times if lists_all or one[0] <= now_s)
         for some in runs(due, PARTITIONS_AT_ONCE):
             await gather(self._sweep_partition(key) for _, key in some)
             latest = self._context.image.remote.checkpoint
@@ -227,7 +227,7 @@ class Sweep:
                 names.add(path.removeprefix(partition.prefix))
                 await pace.pause_if_due()
             listing = await self._delete_unnamed(partition, names)
-        # Each partition has its own period, so that the turns spread out although the first sweep lists all.
+        # Each partition has its own period, so that the listings spread out although the first sweep lists all.
         share = 0.5 + (key[0].int + 389 * key[1]) % 1_000 / 2_000
         self._listings[key] = listing._replace(next_s=self._context.now_s + share * TURN_S)
         self._listed.add(key)

@@ -81,7 +81,7 @@ class ScheduleCopy:
     async def _earlier_files(self) -> dict[str, ScheduleFile]:
         """Return the previous checkpoint's files that the store still has whole, by their versions.
 
-        Each checkpoint also reads one of them in turn. Otherwise all later checkpoints could share a damaged file.
+        Each checkpoint also reads one of them in rotation. Otherwise all later checkpoints could share a damaged file.
         """
         try:
             files = schedule_files_of(await read_checkpoint(self._store, self._previous_number))

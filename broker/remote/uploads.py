@@ -107,13 +107,13 @@ def needs_fresh_copy(led: LedPartition, stored: UploadedPartition) -> bool:
     return is_passed or (log.config.compacts and stored.size_bytes > 2 * log.size_bytes)
 
 
-def _has_expired(led: LedPartition, entry: Entry, stored_bytes: int, now_ms: int) -> bool:
-    """Return whether retention may delete `entry`, the partition's first object. `stored_bytes` is the copy's size."""
+def _has_expired(led: LedPartition, entry: Entry, copy_bytes: int, now_ms: int) -> bool:
+    """Return whether retention may delete `entry`, the partition's first object. `copy_bytes` is the copy's size."""
     config = led.log.config
     age_ms, size_bytes = config.total_retention if config.is_tiered else KEEP_ALL
     if age_ms >= 0 and now_ms - _newest_ms(entry, config, now_ms) > age_ms:
         return True
-    return 0 <= size_bytes <= stored_bytes - entry.size_bytes + led.bytes_from(led.stored.next_offset)
+    return 0 <= size_bytes <= copy_bytes - entry.size_bytes + led.bytes_from(led.stored.next_offset)
 
 
 def _newest_ms(entry: Entry, config: LogConfig, now_ms: int) -> int:
@@ -179,7 +179,7 @@ class Uploads:
     async def next_manifest(self, led: LedPartition, mended: Manifest | None = None) -> NewManifest | None:
         """Upload the partition's new objects and its next manifest, and return the change for the quorum to commit.
 
-        Return None if nothing has changed. `mended` is a draft from a repair, to continue in place of the stored
+        Return None if nothing has changed. `mended` is a draft from a repair, to continue in place of the uploaded
         manifest. Raises StoreError, RefusedError and OSError.
         """
         log, stored, files = led.log, led.stored, self._index.files(led.log.key)

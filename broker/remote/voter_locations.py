@@ -1,8 +1,8 @@
 """Keeps a copy of the cluster's directories from changing the store of the original cluster (R6).
 
 A copy that starts while the original is stopped has the newest token, so `ownership.py` alone would let it delete the
-original's records. Therefore a node also needs a running voter whose directory is still in its recorded place. If there
-is such a voter, the node belongs to the original, and records its own present place. If all voters that have used the
+original's records. Therefore a node also needs a running voter whose directory is still at its recorded location. If
+there is one, the node belongs to the original, and records its own present location. If all voters that have used the
 store have moved, only an operator knows whether this is a copy or the original on new disks.
 
 Nodes ask each other over the peer link, and not with a call between brokers. The metadata of a copy has the secret and
@@ -26,7 +26,7 @@ CONFIRM_TIMEOUT_S: Final = 10.0
 
 
 def cluster_placement(answers: Collection[Placement], *, voters_count: int) -> Placement:
-    """Return whether the cluster is in its place or has moved, judging by the answers of its running voters.
+    """Return whether the cluster is at its location or has moved, judging by the answers of its running voters.
 
     The result NEW means that too few voters have answered to decide.
 
@@ -42,7 +42,7 @@ def cluster_placement(answers: Collection[Placement], *, voters_count: int) -> P
 
 
 class VoterLocations:
-    """What one node knows about the places of the voters."""
+    """What one node knows about the locations of the voters."""
 
     def __init__(self, node: NodeContext) -> None:
         self.placement = Placement.NEW
@@ -50,25 +50,25 @@ class VoterLocations:
         self._node = node
 
     async def check(self) -> None:
-        """Update `placement` by asking the voters. A voter that is in its own place needs to ask no other node."""
+        """Update `placement` by asking the voters. A voter whose directory has not moved needs to ask no other node."""
         node = self._node
         if not node.quorum.last_applied:
             return  # the first image can arrive while the quorum starts, and before it has a status
         voter_ids = node.quorum.status().voter_ids
-        if node.broker_id in voter_ids and node.place.placement is Placement.SAME:
+        if node.broker_id in voter_ids and node.location.placement is Placement.SAME:
             answers = [Placement.SAME]
         else:
             answers = await self._ask(voter_ids, AskPlacement(), ASK_TIMEOUT_S)
         placement = cluster_placement(answers, voters_count=len(voter_ids))
         if placement is Placement.SAME:
-            _record(node.place.adopt)
-        elif placement is Placement.MOVED and node.place.placement is Placement.NEW:
-            _record(node.place.join_copy)
+            _record(node.location.adopt)
+        elif placement is Placement.MOVED and node.location.placement is Placement.NEW:
+            _record(node.location.join_copy)
         if placement is not Placement.NEW:
             self.placement = placement
 
     async def confirm(self) -> bool:
-        """Have the running voters record their present places as right, and return whether the cluster had moved.
+        """Have the running voters record their present locations as right, and return whether the cluster had moved.
 
         A single voter is enough, because the other nodes follow it at their next check. Raises RefusedError if no voter
         answers.
@@ -87,7 +87,7 @@ class VoterLocations:
                 reply = await ask(self._node.quorum, voter_id, question, PlacementReply, timeout_s=timeout_s)
             except (PeerUnavailable, OutcomeUnknown):
                 return None
-            except RefusedError as refused:  # an older release does not know the question, and has recorded no place
+            except RefusedError as refused:  # an older release does not know the question, and has recorded no location
                 is_older = refused.code in (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REQUEST)
                 return Placement.NEW if is_older else None
             return reply.placement
@@ -111,7 +111,7 @@ class VoterLocations:
 
 
 def _record(change: Callable[[], None]) -> None:
-    """Run `change`, which writes the node's place to its disk.
+    """Run `change`, which writes the node's location to its disk.
 
     If that fails, log a warning and go on. A full disk must not keep the node from using the store, because it is the
     uploads that free that disk.

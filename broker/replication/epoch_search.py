@@ -1,7 +1,7 @@
 """Finds where a leader epoch ends in a partition, also if those records are only in the store (G4, Q2).
 
-A log forgets the epochs before its start, and takes its start for the end of all of them. After a cut that is too late
-if the first new records have left the disk: a reader that went back only to the log's start would skip them.
+A log forgets the epochs before its start, and takes its start for the end of all of them. After a log loss that is too
+late if the first new records have left the disk: a reader that went back only to the log's start would skip them.
 """
 
 from broker.replication.replica import Replica
@@ -11,13 +11,13 @@ from wire.record_batch import RecordBatch, iterate_batches
 async def find_epoch_end(replica: Replica, leader_epoch: int) -> int:
     """Return the offset from which on the partition has only records of later epochs, or -1 as `end_offset_for_epoch`.
 
-    This may download some blocks from the store, so call it only if there was a cut after that epoch. Raise as
+    This may download some blocks from the store, so call it only if there was a log loss after that epoch. Raise as
     `Replica.fetch` does.
     """
     low, high = replica.earliest_offset, replica.end_offset_for_epoch(leader_epoch).end_offset
     if not low < high <= replica.log.log_start_offset:
         return high
-    # Right after a cut the store has no later epoch yet, so a failing store does not keep readers waiting.
+    # Right after a log loss the store has no later epoch yet, so a failing store does not keep readers waiting.
     if replica.store.stored(replica.log).last_leader_epoch <= leader_epoch:
         return high
     while low < high:

@@ -67,7 +67,7 @@ FETCH_VERSION: Final = 17
 HIGH_WATERMARK_VERSION: Final = 18
 """The version that carries a follower's high watermark. The oldest nodes lack it, so only follower reads turn it on."""
 STARTS_AT_ONCE: Final = 16
-"""How many new log starts share a checkpoint and a turn of the loop. Each may need a file of its own to be fsynced."""
+"""How many new log starts share a checkpoint and a loop iteration. Each may need a file of its own to be fsynced."""
 SLICE_S: Final = 0.005
 """How long the fetcher works on an answer before it lets the other tasks of the loop run, also below `STEP_BYTES`."""
 RECONNECT_S_MAX: Final = 1.0
@@ -512,7 +512,7 @@ class LeaderFetcher:
                 self._session.want(key, followed.asked)
 
     def _awaits_producers(self, followed: FollowedPartition) -> bool:
-        """Whether an empty replica of a stored topic must first get the producers' state from the leader (S13)."""
+        """Whether an empty replica of a tiered topic must first get the producers' state from the leader (S13)."""
         replica, log = followed.replica, followed.replica.log
         is_empty = log.config.is_tiered and log.log_start_offset == log.log_end_offset
         if not is_empty or self._settings.has_producers(replica, self.leader_id):

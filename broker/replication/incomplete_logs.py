@@ -19,5 +19,5 @@ def lacks_records_after_truncation(log: PartitionLog, offset: int, *, leader_sta
     if offset >= log.high_watermark or not 0 <= leader_start_offset < log.log_start_offset:
         return False
     # Each replica applies retention by itself, so a later start alone is normal and no reason to copy a large log.
-    # But if the cut takes most of the log, the records that made retention delete the older ones are gone.
+    # But if the truncation takes most of the log, the records that made retention delete the older ones are gone.
     return offset - log.log_start_offset <= log.log_end_offset - offset

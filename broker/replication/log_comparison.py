@@ -1,7 +1,7 @@
 """Compares a replica's log with its leader's log by content, if their leader epochs can't show a difference (S6).
 
 That is so if the log may come from a restored backup, because after a restore the cluster may have given the same epoch
-to another leader (S22). It is also so after a cut, if the log is compacted or retention has emptied it (S25). The
+to another leader (S22). It is also so after a log loss, if the log is compacted or retention has emptied it (S25). The
 replica follows only after the comparison.
 
 Two logs that share an identical batch have the same history up to that batch, so a binary search finds the last shared
@@ -91,7 +91,7 @@ class LogComparisons:
                 end_offset, leader = await self._common_end(key, wanted)
                 if self._wanted.get(key) is not wanted:
                     return
-                _cut(replica, end_offset, leader)
+                _truncate_to_common(replica, end_offset, leader)
         # The replica stays in `_wanted`, so `run` tries again.
         except (QuorumError, OSError):
             return
@@ -126,7 +126,7 @@ class LogComparisons:
             offset = (low + high) // 2
 
 
-def _cut(replica: Replica, common_end_offset: int, leader: LeaderBatch) -> None:
+def _truncate_to_common(replica: Replica, common_end_offset: int, leader: LeaderBatch) -> None:
     """Remove all records from the replica's log that may differ from those of the leader."""
     log = replica.log
     # If the logs share no batch, the leader's records before this log's start may be of another history too.

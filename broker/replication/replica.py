@@ -11,7 +11,7 @@ Invariants:
   is not reported as a failure (S15).
 - S23: before the coroutines give a refusal that depends on the log's end, they confirm that this broker still leads.
   Callers of `append_now` and `fetch_now` must do that themselves.
-- L6: a leader that is cut off serves its committed records, but refuses to say that there are no more. Callers of
+- L6: an isolated leader serves its committed records, but refuses to say that there are no more. Callers of
   `fetch_now` must ask `refuses_reader_at` themselves.
 - R4: below the start of a tiered log, a read waits for the store or fails with a retriable error.
 - S31: a follower serves only records that it knows to be committed, and leaves every other case to the leader.
@@ -351,14 +351,14 @@ class Replica(ReplicaRole):
         return fetched
 
     def refuses_reader_at(self, offset: int, *, committed_only: bool) -> bool:
-        """Whether a reader at this offset has all records of this leader, which is cut off (L6)."""
+        """Whether a reader at this offset has all records of this leader, which is isolated (L6)."""
         return self.is_isolated and offset >= self.log.readable_end_offset(committed_only=committed_only)
 
     def isolated_error(self) -> IsolatedLeaderError:
         return IsolatedLeaderError(self._context.broker_id, self.name)
 
     def end_waits(self) -> None:
-        """End the waits of writers and readers, because this leader is cut off and its log will not grow (L6)."""
+        """End the waits of writers and readers, because this leader is isolated and its log will not grow (L6)."""
         self.fail_writers()
         self._context.purgatory.fail(self.high_watermark_key, self._context.lost_leadership_error(self.name))
 

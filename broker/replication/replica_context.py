@@ -110,11 +110,11 @@ class ReplicaContext:
     load_pages: Callable[[Storage, NotCachedError], asyncio.Future[None] | None] = lambda _storage, _missing: None
     """Has a thread load bytes for which a read would have to wait (see `PageLoader.load`)."""
     store: TieredRecords | None = None
-    """Gives the replicas of stored topics access to their records in the store."""
+    """Gives the replicas of tiered topics access to their records in the store."""
     counts: BrokerCounts = field(default_factory=BrokerCounts)
     unserved: UnservedClients = field(default_factory=UnservedClients)
     trim_iteration: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Gives each trim a turn of the loop of its own, because a trim writes the checkpoint of its whole directory."""
+    """Gives each trim a loop iteration of its own, because a trim writes the checkpoint of its whole directory."""
 
     def as_client_error(self, refused: RefusedError, name: str) -> RefusedError:
         """Return the error that the client gets for `refused`, which is usually `refused` itself.

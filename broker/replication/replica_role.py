@@ -69,13 +69,13 @@ class ReplicaRole:
         "bytes_in",
         "bytes_out",
         "counts",
-        "cut_epoch",
         "doubtful_epoch",
         "high_watermark_key",
         "is_copying",
         "is_electable",
         "log",
         "log_end_key",
+        "loss_epoch",
         "must_be_copied",
         "on_durable",
         "rack_bytes_out",
@@ -104,8 +104,8 @@ class ReplicaRole:
         """Whether the store may have records before this leader's log that the metadata has forgotten (R4)."""
         self.is_electable = False
         """Whether the image has this replica in sync or eligible. The reconciler keeps it up to date."""
-        self.cut_epoch = NO_EPOCH
-        """The first leader epoch after the partition's last cut (G4). The reconciler keeps it up to date."""
+        self.loss_epoch = NO_EPOCH
+        """The first leader epoch after the partition's last log loss (G4). The reconciler keeps it up to date."""
         self.doubtful_epoch = NO_EPOCH
         """The leader may lack committed records from before this epoch (S29). The reconciler keeps it up to date."""
         self.must_be_copied = False
@@ -160,7 +160,7 @@ class ReplicaRole:
         leader = self._leader
         if leader is None:
             return False
-        return leader.leader_epoch == leader_epoch or max(self._led_since_epoch, self.cut_epoch) <= leader_epoch
+        return leader.leader_epoch == leader_epoch or max(self._led_since_epoch, self.loss_epoch) <= leader_epoch
 
     @property
     def high_watermark(self) -> int:
@@ -172,7 +172,7 @@ class ReplicaRole:
 
     @property
     def earliest_offset(self) -> int:
-        """The partition's first offset as clients see it. For a stored topic it may be below the local log's start."""
+        """The partition's first offset as clients see it. For a tiered topic it may be below the local log's start."""
         log = self.log
         if self.awaits_store and (start_offset := self.store.stored(log).start_offset) < log.log_start_offset:
             return start_offset
@@ -390,7 +390,7 @@ class ReplicaRole:
         """Remove a follower's records from `offset` on, because the leader lacks them.
 
         Waiting writers get an unknown outcome. The records are set aside if `offset` is below the high watermark or if
-        they `may_be_committed` (S21). Otherwise they are kept for some days as a cut tail. They might have been
+        they `may_be_committed` (S21). Otherwise they are kept for some days as a truncated tail. They may have been
         committed after all, because a follower learns the high watermark a round late and stores it only once a minute.
 
         If the rest of the log would lack records that the leader has, call `copy_again` instead (S25).
@@ -404,9 +404,9 @@ class ReplicaRole:
         if not (may_be_committed or is_doubted) and offset >= log.high_watermark:
             log.truncate_to(offset, place=tail_folder(now_ms))
             return
-        end_offset, place = log.log_end_offset, permanent_folder("cut", now_ms)
-        log.truncate_to(offset, place=place)
-        logger().error("records set aside", log=self.name, offset=offset, end_offset=end_offset, place=place)
+        end_offset, folder = log.log_end_offset, permanent_folder("cut", now_ms)
+        log.truncate_to(offset, place=folder)
+        logger().error("records set aside", log=self.name, offset=offset, end_offset=end_offset, place=folder)
         self._context.on_set_aside()
 
     def copy_again(self) -> None:
@@ -422,10 +422,10 @@ class ReplicaRole:
             raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.name} must be copied from its leader again")
         self.fail_writers()
         end_offset = log.log_end_offset
-        place = permanent_folder("cut", self._context.clock.wall_ms()) if log.log_start_offset < end_offset else None
+        folder = permanent_folder("cut", self._context.clock.wall_ms()) if log.log_start_offset < end_offset else None
         # If the leader's log starts later, the first fetch moves this log's start there.
-        if log.truncate_fully_and_start_at(0, place=place) is not None:
-            logger().error("log set aside, to be copied again", log=self.name, end_offset=end_offset, place=place)
+        if log.truncate_fully_and_start_at(0, place=folder) is not None:
+            logger().error("log set aside, to be copied again", log=self.name, end_offset=end_offset, place=folder)
             self._context.on_set_aside()
         self.must_be_copied = False
 
@@ -436,17 +436,17 @@ class ReplicaRole:
         kept.
         """
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
-        place = tail_folder(self._context.clock.wall_ms()) if keeps_as_tail else None
-        return self.log.truncate_fully_and_start_at(offset, place=place)
+        folder = tail_folder(self._context.clock.wall_ms()) if keeps_as_tail else None
+        return self.log.truncate_fully_and_start_at(offset, place=folder)
 
     def skip_to_leaders_start(self, offset: int, *, has_agreed: bool) -> None:
         """Empty a follower's log, because the leader's disk has none of its offsets, and start at `offset`.
 
-        The records have usually expired, or are in the store. But if a cut came after them, the store may have other
+        The records have usually expired, or are in the store. But if a log loss followed, the store may have other
         records at their offsets, and the leader no longer has the epochs that would show that. The log is then set
         aside (S21), unless it `has_agreed` with this leader's log at an earlier fetch.
         """
-        is_before_loss = NO_EPOCH < last_record_epoch(self.log) < max(self.cut_epoch, self.doubtful_epoch)
+        is_before_loss = NO_EPOCH < last_record_epoch(self.log) < max(self.loss_epoch, self.doubtful_epoch)
         if self.log.config.is_tiered and is_before_loss and not has_agreed:
             self.start_at_uploaded_end(offset, start_offset=self.store.stored(self.log).start_offset)
         else:
@@ -460,13 +460,13 @@ class ReplicaRole:
         """
         self.abandon()
         log, end_offset = self.log, self.log.log_end_offset
-        place = permanent_folder("cut", self._context.clock.wall_ms()) if end_offset > start_offset else None
-        if log.truncate_fully_and_start_at(offset, place=place) is not None:
-            logger().error("records set aside", log=self.name, stored_to=offset, end_offset=end_offset, place=place)
+        folder = permanent_folder("cut", self._context.clock.wall_ms()) if end_offset > start_offset else None
+        if log.truncate_fully_and_start_at(offset, place=folder) is not None:
+            logger().error("records set aside", log=self.name, stored_to=offset, end_offset=end_offset, place=folder)
             self._context.on_set_aside()
 
     async def wait_for_trim_iteration(self) -> None:
-        """Return in a turn of the loop in which no other trim of this broker begins."""
+        """Return in an iteration of the loop in which no other trim of this broker begins."""
         async with self._context.trim_iteration:
             await asyncio.sleep(0)
 

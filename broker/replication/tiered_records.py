@@ -74,7 +74,7 @@ class TieredRecords(Protocol):
         """Return the first record at or after `timestamp_ms` if it is below the local log's start, and else None."""
 
     async def newest_ms(self, log: PartitionLog) -> int:
-        """Return the greatest timestamp in the partition's stored objects, or -1 if there is no object."""
+        """Return the greatest timestamp in the partition's uploaded objects, or -1 if there is no object."""
 
     async def trim(self, log: PartitionLog, leader_epoch: int, offset: int, *, timeout_s: float) -> None:
         """Have the quorum move the partition's start to `offset`. Raise as `Node.admin` does."""

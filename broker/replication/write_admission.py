@@ -29,7 +29,7 @@ def check_write(
 ) -> None:
     """Raise RefusedError if the leader must not accept a write.
 
-    The code is NOT_LEADER_OR_FOLLOWER if the leader is handing the partition over or is cut off. It is
+    The code is NOT_LEADER_OR_FOLLOWER if the leader is handing the partition over or is isolated. It is
     NOT_ENOUGH_REPLICAS if the write `needs_all` (acks=all) and too few replicas are in sync.
     """
     if is_handing_over:
