@@ -7,7 +7,7 @@ from tests.clients.records import numbered, values
 
 PARTITIONS = 4
 SESSION_MS = 6_000
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 
 
 class Member:
@@ -19,14 +19,14 @@ class Member:
         self.assignment = []
         client.call("join", group=group, topics=[topic], strategy=strategy, session_timeout_ms=session_ms)
 
-    def look(self):
+    def poll(self):
         state = self.client.call("state")
         self.assignment = [partition for _, partition in state["assignment"]]
         self.taken += values(state["records"])
         return self.assignment
 
     def has(self, numbers):
-        self.look()
+        self.poll()
         return set(numbers) <= set(self.taken)
 
 

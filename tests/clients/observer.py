@@ -19,7 +19,7 @@ from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 from broker.coordination.host import key_hash
 from tests.waiting import wait_until
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 OFFSETS, TRANSACTIONS = "__consumer_offsets", "__transaction_state"
 
 
@@ -36,7 +36,7 @@ class Observer:
         self._admin = AdminClient(self.settings)
         # The first group and the first transactional id make the cluster create the coordinators' topics.
         self.group_offset("observer", self.new_topic([1]))
-        Producer(self.settings | {"transactional.id": "observer"}).init_transactions(PATIENCE_S)
+        Producer(self.settings | {"transactional.id": "observer"}).init_transactions(TIMEOUT_S)
 
     def new_topic(self, leaders: Iterable[int], name: str = "") -> str:
         """A topic on nodes 1 to 3, with one partition for each of these leaders."""
@@ -81,7 +81,7 @@ class Observer:
         return sum(self.ends(topic)) > sum(self.ends(topic, stable=True))
 
     def wait_stable(self, topic: str) -> None:
-        wait_until(lambda: not self.has_open_transaction(topic), f"all in {topic} has ended", timeout_s=PATIENCE_S)
+        wait_until(lambda: not self.has_open_transaction(topic), f"all in {topic} has ended", timeout_s=TIMEOUT_S)
 
     def read(self, topic: str, isolation: str = "read_committed") -> list[Any]:
         """All messages that a reader gets now, one partition after the other."""
@@ -91,7 +91,7 @@ class Observer:
         with contextlib.closing(Consumer(self.settings | settings)) as consumer:
             consumer.assign([TopicPartition(topic, number, 0) for number in unread])
             while unread:
-                message = consumer.poll(PATIENCE_S)
+                message = consumer.poll(TIMEOUT_S)
                 assert message is not None, f"partitions {unread} of {topic} do not answer"
                 if message.error() is None:
                     found.append(message)
@@ -120,5 +120,5 @@ def _retried(ask: Any) -> Any:
             logging.getLogger(__name__).warning("observer retries: %s", error)
         return bool(answers)
 
-    wait_until(is_answered, "the cluster answers the observer", timeout_s=PATIENCE_S)
+    wait_until(is_answered, "the cluster answers the observer", timeout_s=TIMEOUT_S)
     return answers[0]

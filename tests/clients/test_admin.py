@@ -6,7 +6,7 @@ import pytest
 
 from tests.clients.calls import produce
 from tests.clients.conversation import ClientError
-from tests.clients.members import PATIENCE_S, Member, new_group
+from tests.clients.members import TIMEOUT_S, Member, new_group
 from tests.clients.records import numbered
 from tests.waiting import wait_until
 
@@ -57,7 +57,7 @@ def test_groups_are_listed_described_and_deleted(name, client, clients, topics):
     topic, group = topics.new(), new_group()
     produce(client, topic, numbered(range(10)))
     member = Member(clients.another(name), group, topic)
-    wait_until(lambda: member.has(range(10)), "the member reads", timeout_s=PATIENCE_S)
+    wait_until(lambda: member.has(range(10)), "the member reads", timeout_s=TIMEOUT_S)
     member.client.call("commit")
     assert group in client.call("list_groups")
     assert {"state": "Stable", "members": 1} == client.call("describe_group", group=group)

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.clients.installation import MissingError, environment_of, java_tools
-from tests.clients.members import PATIENCE_S, Member, new_group
+from tests.clients.members import TIMEOUT_S, Member, new_group
 from tests.faults.network import setting
 from tests.waiting import wait_until
 
@@ -125,7 +125,7 @@ def test_kafkas_tool_removes_a_voter_and_adds_it_again(cluster):
 def test_a_group_of_kip_848_is_listed_and_described(run, clients, topics):
     topic, group = topics.new(partitions=2), new_group()
     member = Member(clients.another("confluent-kafka"), group, topic, strategy="consumer")
-    wait_until(member.look, "it has its partitions", timeout_s=PATIENCE_S)
+    wait_until(member.poll, "it has its partitions", timeout_s=TIMEOUT_S)
     assert group in run("kafka-groups", "--list", "--group-type", "consumer")
     assert group in run("kafka-consumer-groups", "--list", "--type", "consumer")
     assert "uniform" in run("kafka-consumer-groups", "--describe", "--group", group, "--state")

@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka import Producer
 
 from broker.coordination.host import key_hash
-from tests.clients.members import PARTITIONS, PATIENCE_S, SESSION_MS, Member, fill, new_group
+from tests.clients.members import PARTITIONS, SESSION_MS, TIMEOUT_S, Member, fill, new_group
 from tests.clients.observer import OFFSETS
 from tests.waiting import wait_until
 
@@ -64,21 +64,21 @@ class Group:
         """Wait until the members share the partitions evenly; they then read new records and commit."""
 
         def is_shared():
-            shares = [member.look() for member in self.members]
+            shares = [member.poll() for member in self.members]
             is_even = max(map(len, shares)) - min(map(len, shares)) <= 1
             return is_even and [*range(PARTITIONS)] == sorted(itertools.chain(*shares))
 
         def has_read():
             for member in self.members:
-                member.look()
+                member.poll()
                 self.taken += member.taken
                 member.taken = []
             return set(numbers) <= set(self.taken)
 
-        wait_until(is_shared, "each partition has one member", timeout_s=PATIENCE_S)
+        wait_until(is_shared, "each partition has one member", timeout_s=TIMEOUT_S)
         numbers = range(first := next(self._numbers), first + 40)
         fill(self._clients.usual(self._name), self.topic, numbers)
-        wait_until(has_read, "the members have the new records", timeout_s=PATIENCE_S)
+        wait_until(has_read, "the members have the new records", timeout_s=TIMEOUT_S)
         for member in self.members:
             member.client.call("commit")
 
@@ -147,7 +147,7 @@ def test_an_application_copies_each_record_once(name, group, clients, observer, 
             workers[:] = [one if one.is_usable else start() for one in workers]
             return len(observer.read(target)) >= count
 
-        wait_until(has_copied, f"{count} records are copied", timeout_s=2 * PATIENCE_S)
+        wait_until(has_copied, f"{count} records are copied", timeout_s=2 * TIMEOUT_S)
 
     def feed():
         while not stop.wait(0.02):
@@ -172,7 +172,7 @@ def test_an_application_copies_each_record_once(name, group, clients, observer, 
         finally:
             stop.set()
         feeding.result()
-    assert 0 == producer.flush(PATIENCE_S)
+    assert 0 == producer.flush(TIMEOUT_S)
     wait_for_copies(len(sent))
     observer.wait_stable(target)
     assert sent == sorted(int(message.value()) for message in observer.read(target))

@@ -7,7 +7,7 @@ import pytest
 
 from tests.clients.calls import produce, read
 from tests.clients.conftest import SETTINGS, Clients
-from tests.clients.members import PATIENCE_S, Member
+from tests.clients.members import TIMEOUT_S, Member
 from tests.clients.observer import OFFSETS, TRANSACTIONS, Observer
 from tests.clients.records import numbered, values
 from tests.clients.transactions import Series, Setup
@@ -26,7 +26,7 @@ REQUESTS = "kafka_network_requestmetrics_requests_total"
 @pytest.fixture(scope="module")
 def linked(tmp_path_factory):
     """Three nodes that reach each other through proxies."""
-    settings = (*SETTINGS, SHORT_REJOIN_WAIT)  # the tests cut the same nodes off again and again
+    settings = (*SETTINGS, SHORT_REJOIN_WAIT)  # the tests isolate the same nodes again and again
     with contextlib.closing(Cluster(tmp_path_factory.mktemp("cuts") / "cluster", 3, settings)) as cluster:
         for node in cluster.nodes.values():
             node.kill()
@@ -44,7 +44,7 @@ def cluster(linked):
     linked.wait_ready()
     linked.observer = Observer(linked.kafka_servers)
     for topic in OFFSETS, TRANSACTIONS:
-        linked.wait_well(topic, 4, Deadline(PATIENCE_S))
+        linked.wait_well(topic, 4, Deadline(TIMEOUT_S))
     return linked
 
 
@@ -58,7 +58,7 @@ def only(node):
     return f"{node.host}:{node.kafka_port}"
 
 
-def cut_off(cluster, node_id):
+def isolate(cluster, node_id):
     there = [(node_id, other) for other in cluster.nodes if other != node_id]
     cluster.links.reject([*there, *((target, source) for source, target in there)])
     return Deadline(PROGRESS_WITHIN_S)
@@ -72,8 +72,8 @@ def test_a_member_leaves_a_node_that_is_its_leader_and_its_coordinator(name, cli
     member = Member(clients.another(name, only(cluster[victim])), observer.new_key(OFFSETS, victim), topic)
     writer = clients.another("confluent-kafka", only(other))
     produce(writer, topic, numbered(range(10)))
-    wait_until(lambda: member.has(range(10)), "the member is at the end", timeout_s=PATIENCE_S)
-    deadline = cut_off(cluster, victim)
+    wait_until(lambda: member.has(range(10)), "the member is at the end", timeout_s=TIMEOUT_S)
+    deadline = isolate(cluster, victim)
     produce(writer, topic, numbered(range(10, 20)))
     deadline.wait_until(lambda: member.has(range(20)), "the member has the records of the new leader")
     member.client.call("commit")
@@ -82,7 +82,7 @@ def test_a_member_leaves_a_node_that_is_its_leader_and_its_coordinator(name, cli
 
 @pytest.mark.parametrize("name", ["confluent-kafka", "java"])
 @pytest.mark.parametrize("role", ["leader", "coordinator"])
-def test_transactions_go_on_without_the_node(name, role, clients, cluster, record_property):
+def test_transactions_continue_without_an_isolated_node(name, role, clients, cluster, record_property):
     victim = cluster.observer.leaders(TRANSACTIONS)[0]
     if role == "leader":
         victim = min({1, 2, 3} - {victim})
@@ -92,7 +92,7 @@ def test_transactions_go_on_without_the_node(name, role, clients, cluster, recor
     cluster.wait_well(producer.topic, 2)
     series = Series(producer)
     series.run(until=lambda: series.committed)
-    deadline = cut_off(cluster, victim)
+    deadline = isolate(cluster, victim)
     series.run(until=lambda: len(series.committed) > 10)
     assert deadline.passed_s < PROGRESS_WITHIN_S
     record_property("seconds", round(deadline.passed_s, 1))
@@ -106,7 +106,7 @@ def requests_count(node):
     return sum(float(line.split()[-1]) for line in lines if line.startswith(REQUESTS))
 
 
-def test_without_a_majority_a_new_reader_gets_every_record_and_then_does_not_spin(name, clients, cluster):
+def test_a_new_reader_gets_every_record_without_a_majority_and_then_does_not_spin(name, clients, cluster):
     survivor, topic = cluster[1], cluster.observer.new_topic([1])
     del cluster.observer  # its requests would be counted too
     cluster.wait_well(topic, 1)
@@ -119,7 +119,7 @@ def test_without_a_majority_a_new_reader_gets_every_record_and_then_does_not_spi
         with survivor.client() as client:
             return client.request("GET", f"/v3/clusters/-/topics/{topic}/partitions/0/records?offset={BACKLOG}").status
 
-    wait_until(lambda: refuses_at_the_end() == 503, "the survivor takes itself for cut off", timeout_s=PATIENCE_S)
+    wait_until(lambda: refuses_at_the_end() == 503, "the survivor takes itself for cut off", timeout_s=TIMEOUT_S)
     if name == "kafkajs":
         pytest.skip("cannot: it reads only in a group, and no group works without a majority")
     reader = clients.another(name, only(survivor))

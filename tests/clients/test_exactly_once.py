@@ -14,7 +14,7 @@ from tests.ports import free_ports
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
-PATIENCE_S = 180
+TIMEOUT_S = 180
 KILLS_MAX = 6
 WORDS = [f"word{number}" for number in range(30)]
 
@@ -43,10 +43,10 @@ def kill_under_load(application, cluster, observer, output):
 
     def wait_for_work():
         written = sum(observer.ends(output)) + 100
-        wait_until(lambda: sum(observer.ends(output, stable=True)) > written, "it commits", timeout_s=PATIENCE_S)
-        wait_until(lambda: observer.has_open_transaction(output), "it is in a transaction", timeout_s=PATIENCE_S)
+        wait_until(lambda: sum(observer.ends(output, stable=True)) > written, "it commits", timeout_s=TIMEOUT_S)
+        wait_until(lambda: observer.has_open_transaction(output), "it is in a transaction", timeout_s=TIMEOUT_S)
 
-    def places(isolation):
+    def positions(isolation):
         return {(message.partition(), message.offset()) for message in observer.read(output, isolation)}
 
     wait_for_work()
@@ -57,10 +57,10 @@ def kill_under_load(application, cluster, observer, output):
     for _ in range(KILLS_MAX):
         application.kill()
         stable = observer.ends(output, stable=True)
-        left_open = {(number, offset) for number, offset in places("read_uncommitted") if offset >= stable[number]}
+        left_open = {(number, offset) for number, offset in positions("read_uncommitted") if offset >= stable[number]}
         application.start()
         wait_for_work()
-        if left_open - places("read_committed"):
+        if left_open - positions("read_committed"):
             return
     pytest.fail(f"none of {KILLS_MAX} kills interrupted a transaction")
 
@@ -82,9 +82,9 @@ def test_streams_counts_every_word_once(java, cluster, observer, tmp_path, whole
     with Application([*java, "WordCount"], tmp_path, settings) as application:
         with feeding(lambda line: producer.produce("lines", line)) as lines:
             kill_under_load(application, cluster, observer, "counts")
-        assert 0 == producer.flush(PATIENCE_S)
+        assert 0 == producer.flush(TIMEOUT_S)
         expected = Counter(" ".join(lines).split())
-        wait_until(lambda: len(observer.read("counts")) >= expected.total(), "all is counted", timeout_s=PATIENCE_S)
+        wait_until(lambda: len(observer.read("counts")) >= expected.total(), "all is counted", timeout_s=TIMEOUT_S)
         observer.wait_stable("counts")
     steps = defaultdict(list)
     for message in observer.read("counts"):
@@ -109,10 +109,10 @@ def test_a_source_of_connect_copies_every_line_once(java, cluster, observer, tmp
         "transaction.boundary.interval.ms": "2000",
     }
     with source.open("w", buffering=1) as file, Application([*java, CONNECT], tmp_path, settings) as application:
-        wait_until(lambda: put_connector(port, "source", connector), "it takes the connector", timeout_s=PATIENCE_S)
+        wait_until(lambda: put_connector(port, "source", connector), "it takes the connector", timeout_s=TIMEOUT_S)
         with feeding(lambda line: file.write(f"{line}\n")) as lines:
             kill_under_load(application, cluster, observer, topic)
             wanted = len(lines)  # it commits only when more lines come
-            wait_until(lambda: len(observer.read(topic)) >= wanted, "it has caught up", timeout_s=PATIENCE_S)
+            wait_until(lambda: len(observer.read(topic)) >= wanted, "it has caught up", timeout_s=TIMEOUT_S)
     copied = [message.value().decode() for message in observer.read(topic)]
     assert lines[: max(wanted, len(copied))] == copied

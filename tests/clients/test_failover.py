@@ -4,7 +4,7 @@ import pytest
 
 from broker.coordination.host import key_hash
 from tests.clients.calls import produce, read
-from tests.clients.members import PATIENCE_S, Member, fill, new_group
+from tests.clients.members import TIMEOUT_S, Member, fill, new_group
 from tests.clients.records import numbered, values
 from tests.waiting import wait_until
 
@@ -37,7 +37,7 @@ def test_a_group_outlives_its_coordinator(name, client, clients, cluster, topics
     topic, group = topics.new(partitions=4), new_group()
     fill(client, topic, range(200))
     first = Member(clients.another(name), group, topic)
-    wait_until(lambda: first.has(range(200)), "it has all of it", timeout_s=PATIENCE_S)
+    wait_until(lambda: first.has(range(200)), "it has all of it", timeout_s=TIMEOUT_S)
     first.client.call("commit")
     partitions = topics.ask(f"/{OFFSETS}")["partitions_count"]
     cluster.wait_well(OFFSETS, partitions)
@@ -48,5 +48,5 @@ def test_a_group_outlives_its_coordinator(name, client, clients, cluster, topics
     first.client.call("leave")
     fill(client, topic, range(400, 500))
     second = Member(clients.another(name), group, topic)
-    wait_until(lambda: second.has(range(400, 500)), "the next one has the rest", timeout_s=PATIENCE_S)
+    wait_until(lambda: second.has(range(400, 500)), "the next one has the rest", timeout_s=TIMEOUT_S)
     assert list(range(400, 500)) == sorted(second.taken), "commits before and after it are kept"

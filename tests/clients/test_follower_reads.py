@@ -6,7 +6,7 @@ import pytest
 from confluent_kafka import Producer
 
 from tests.clients.conftest import Clients
-from tests.clients.observer import PATIENCE_S, TRANSACTIONS, Observer
+from tests.clients.observer import TIMEOUT_S, TRANSACTIONS, Observer
 from tests.clients.records import values
 from tests.faults.harness import Cluster
 from tests.faults.racks import SERVED, SERVED_AS_FOLLOWER, assign_racks, rack_of, served_bytes
@@ -46,7 +46,7 @@ class Reading:
         cluster.wait_well(self.topic, 1)
         self._written = 0
         self._producer = Producer(observer.settings | {"transactional.id": observer.new_key(TRANSACTIONS, leader_id)})
-        self._producer.init_transactions(PATIENCE_S)
+        self._producer.init_transactions(TIMEOUT_S)
         self._client, self._taken = client, []
         self.write()
         client.call("follow", topic=self.topic, rack=rack_of(self.follower))
@@ -56,13 +56,13 @@ class Reading:
         producer = self._producer
         producer.begin_transaction()
         producer.produce(self.topic, b"%08d" % -1)
-        assert 0 == producer.flush(PATIENCE_S)
-        producer.abort_transaction(PATIENCE_S)
+        assert 0 == producer.flush(TIMEOUT_S)
+        producer.abort_transaction(TIMEOUT_S)
         producer.begin_transaction()
         for number in range(self._written, self._written + BATCH):
             producer.produce(self.topic, b"%08d" % number)
         meanwhile()
-        producer.commit_transaction(PATIENCE_S)
+        producer.commit_transaction(TIMEOUT_S)
         self._written += BATCH
 
     def catch_up(self, timeout_s=RETURN_S):
@@ -101,7 +101,7 @@ def reading(zones, name, tmp_path, record_property):
         client = clients.usual(name)
         record_property("version", client.version)
         found = Reading(zones, client)
-        found.catch_up(PATIENCE_S)
+        found.catch_up(TIMEOUT_S)
         if name in STAYS_AT_THE_LEADER:
             assert served_bytes(found.follower, SERVED_AS_FOLLOWER, [found.topic])
         else:
@@ -127,7 +127,7 @@ def test_a_consumer_outlives_the_follower_that_serves_it(reading, zones, name, r
 
 
 @pytest.mark.parametrize("name", ["sarama"])
-def test_a_client_outside_of_the_table_outlives_the_follower_too(reading, zones, name):
+def test_a_client_outside_of_the_compatibility_table_outlives_its_follower(reading, zones, name):
     outlive_the_follower(reading, zones, name)
 
 

@@ -30,7 +30,7 @@ def test_every_codec_arrives_and_takes_less_space(client, topics, codec):
 
 @pytest.mark.feature("acks {acks}")
 @pytest.mark.parametrize("acks", ACKS)
-def test_every_kind_of_acknowledgement(client, topics, acks):
+def test_records_arrive_with_every_acks_setting(client, topics, acks):
     topic = topics.new(partitions=2)
     sent = [numbered(range(100), partition=partition) for partition in (0, 1)]
     placed = produce(client, topic, sent[0] + sent[1], acks=acks)
@@ -45,7 +45,7 @@ def test_every_kind_of_acknowledgement(client, topics, acks):
 
 
 @pytest.mark.feature("idempotent")
-def test_an_idempotent_producer_is_taken_as_one(client, topics):
+def test_an_idempotent_producer_is_recognised_as_idempotent(client, topics):
     topic = topics.new(partitions=2)
     for part in range(3):
         records = numbered(range(100 * part, 100 * part + 100), partition=part % 2)

@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka import Producer
 
 from tests.clients.installation import MissingError, environment_of, java_tools
-from tests.clients.members import PATIENCE_S, new_group
+from tests.clients.members import TIMEOUT_S, new_group
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
@@ -36,7 +36,7 @@ class Queue:
         for number in range(self.count, self.count + count):
             self._producer.produce(self.topic, b"%d" % number, partition=number % PARTITIONS)
         self.count += count
-        assert 0 == self._producer.flush(PATIENCE_S)
+        assert 0 == self._producer.flush(TIMEOUT_S)
 
 
 @pytest.mark.feature("share group")
@@ -60,13 +60,13 @@ def test_every_job_is_done_and_none_comes_after_its_accept(
     workers = [request.getfixturevalue("client"), *(clients.another(name) for _ in range(4))]
     for worker in workers:
         worker.call("work", group=queue.group, topic=queue.topic, file=str(file))
-    wait_until(all_work, "each worker has done a job", timeout_s=PATIENCE_S)
+    wait_until(all_work, "each worker has done a job", timeout_s=TIMEOUT_S)
     for victim in workers[0], cluster.leader_of(queue.topic, 0):
         queue.add(600)
-        wait_until(lambda: len(events("done")) > queue.count - 500, "the workers are busy", timeout_s=PATIENCE_S)
+        wait_until(lambda: len(events("done")) > queue.count - 500, "the workers are busy", timeout_s=TIMEOUT_S)
         victim.kill()
-        wait_until(lambda: len({one[0] for one in events("done")}) == queue.count, "all is done", timeout_s=PATIENCE_S)
-    wait_until(lambda: queue.ask(f"share-groups/{queue.group}")["lag"] == 0, "all is accepted", timeout_s=PATIENCE_S)
+        wait_until(lambda: len({one[0] for one in events("done")}) == queue.count, "all is done", timeout_s=TIMEOUT_S)
+    wait_until(lambda: queue.ask(f"share-groups/{queue.group}")["lag"] == 0, "all is accepted", timeout_s=TIMEOUT_S)
     accepted_ms = {job: at_ms for job, _, at_ms in reversed(events("accepted"))}
     assert len(accepted_ms) > 0.9 * queue.count
     buffered_ms = 1_000  # a client may have fetched a job before another one accepted it
@@ -93,7 +93,7 @@ def test_slow_jobs_run_once_although_java_fetches_from_all_its_leaders(clients, 
     workers = [clients.another("java") for _ in range(3)]
     for worker in workers:
         worker.call("work", group=queue.group, topic=queue.topic, file=str(file), max_records=1, run_ms=3_000)
-    wait_until(is_settled, "the workers have equal shares", timeout_s=PATIENCE_S)
+    wait_until(is_settled, "the workers have equal shares", timeout_s=TIMEOUT_S)
     for count in PARTITIONS, 18:  # the first jobs are not counted: fetches of the former assignments may still wait
         queue.add(count)
         wait_until(lambda: queue.ask(f"share-groups/{queue.group}")["lag"] == 0, "all is finished", timeout_s=240)

@@ -11,12 +11,12 @@ PAGE = Path(__file__).parents[2] / "docs" / "reference" / "kafka-compatibility.m
 FOLDER = Path(__file__).parent
 
 
-def test_the_page_has_every_client_and_every_feature():
+def test_the_compatibility_page_has_every_client_and_every_feature():
     cells = read_page(PAGE.read_text(encoding="utf-8"))
     assert {(client, row) for client in CLIENTS for row in FEATURES.values()} == set(cells)
 
 
-def test_the_page_is_of_a_whole_run():
+def test_the_compatibility_page_comes_from_a_whole_run():
     cells = read_page(PAGE.read_text(encoding="utf-8"))
     assert set() == {cell for cell, verdict in cells.items() if not verdict.startswith(("yes", "no", "- ("))}
 
@@ -48,7 +48,7 @@ def test_a_written_page_is_read_as_it_was_meant(tmp_path):
     assert "1. kcat: has no administration" in render(Results({}, outcomes))
 
 
-def test_what_was_not_run_keeps_what_an_earlier_run_has_seen(tmp_path):
+def test_a_feature_that_was_not_run_keeps_its_earlier_result(tmp_path):
     page = tmp_path / "page.md"
     page.write_text(f"{BEGIN}\n{END}\n")
     earlier = {("kcat", "topics"): Outcome("cannot", "has: nothing"), ("java", "topics"): Outcome("no", "")}
@@ -62,6 +62,6 @@ def test_what_was_not_run_keeps_what_an_earlier_run_has_seen(tmp_path):
     assert Outcome("yes", "") == now.outcomes["java", "topics"]
 
 
-def test_a_page_without_its_markers_is_not_taken_for_one():
+def test_a_page_without_its_markers_is_not_taken_for_the_compatibility_page():
     with pytest.raises(ValueError, match="markers"):
         read_page("| a | b |")

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 NODE_BYTES = 16 * MIB
 RESERVED_BYTES = 40 * MIB
-"""Of the disk that all three share: each may write 16 MiB between two looks at the free space."""
+"""Of the disk that all three share: each may write 16 MiB between two checks of the free space."""
 RECORD_BYTES = 64 * 1024
 READ_AT_ONCE = 256
 SMALL = ("log.local.retention.bytes=1MiB", "log.segment.bytes=1MiB")

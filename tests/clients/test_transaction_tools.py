@@ -16,7 +16,7 @@ from wire.record_batch import build_batch
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 SETTINGS = [*LONG_TIMEOUTS, "transaction.state.log.num.partitions=1", "default.replication.factor=3"]
-PLACE = ("--topic", "t", "--partition", "0")
+PARTITION_OPTIONS = ("--topic", "t", "--partition", "0")
 
 
 @pytest.fixture
@@ -61,11 +61,11 @@ async def test_kafka_transactions_finds_and_ends_an_orphan_and_an_ongoing_one(to
         "describe", "--transactional-id", "billing", columns=("ProducerId", "TransactionTimeoutMs", "TopicPartitions")
     )
     assert [["0", "4242"], ["1", producer_id]] == await table(
-        "describe-producers", *PLACE, columns=("CurrentTransactionStartOffset", "ProducerId")
+        "describe-producers", *PARTITION_OPTIONS, columns=("CurrentTransactionStartOffset", "ProducerId")
     )
     for where in (("--broker-id", "2"), ("--topic", "t", "--max-transaction-timeout", "0")):
         assert [["4242", "0"]] == await table("find-hanging", *where, columns=("ProducerId", "StartOffset"))
-    await table("abort", *PLACE, "--start-offset", "0")
+    await table("abort", *PARTITION_OPTIONS, "--start-offset", "0")
     assert 1 == replica.last_stable_offset
     await table("forceTerminateTransaction", "--transactionalId", "billing")
     await until(lambda: replica.last_stable_offset == 4)

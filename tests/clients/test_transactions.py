@@ -12,7 +12,7 @@ import pytest
 from tests.clients.calls import produce, read
 from tests.clients.conversation import CALL_S, ClientError
 from tests.clients.members import Member, new_group
-from tests.clients.observer import OFFSETS, PATIENCE_S, TRANSACTIONS
+from tests.clients.observer import OFFSETS, TIMEOUT_S, TRANSACTIONS
 from tests.clients.records import numbered, values
 from tests.clients.transactions import Series, Setup, in_both
 from tests.waiting import wait_until
@@ -67,7 +67,7 @@ def offsets(setup):
 
     def copy(numbers):
         produce(setup.client, source, numbered(numbers), idempotent=True)
-        wait_until(lambda: member.has(numbers), "the member has read the input", timeout_s=PATIENCE_S)
+        wait_until(lambda: member.has(numbers), "the member has read the input", timeout_s=TIMEOUT_S)
         producer.begin(numbers)
         producer.call("send_offsets")
 
@@ -132,12 +132,12 @@ def test_a_reader_skips_aborted_records_and_waits_at_open_ones(name, client, cli
     producer.begin(range(20, 30))
     produce(client, producer.topic, in_both(range(30, 40)))
     member = Member(clients.another(name), new_group(), producer.topic)
-    wait_until(lambda: member.look() and len(member.taken) >= 20, "it has the committed ones", timeout_s=PATIENCE_S)
+    wait_until(lambda: member.poll() and len(member.taken) >= 20, "it has the committed ones", timeout_s=TIMEOUT_S)
     assert [*range(40)] == values(read(client, producer.topic, 40))
-    member.look()
+    member.poll()
     assert sorted(2 * [*range(10, 20)]) == sorted(member.taken)
     producer.finish()
-    wait_until(lambda: member.look() and len(member.taken) >= 60, "it has the rest", timeout_s=PATIENCE_S)
+    wait_until(lambda: member.poll() and len(member.taken) >= 60, "it has the rest", timeout_s=TIMEOUT_S)
     assert sorted(2 * [*range(10, 40)]) == sorted(member.taken)
     from_aborted_one = read(client, producer.topic, 30, offset=5, isolation="read_committed")
     assert [*range(10, 40)] == values(from_aborted_one)
@@ -147,7 +147,7 @@ def wait_for_coordinator(node, unused_id):
     """Only a coordinator that has read its log can say that an id is unknown."""
     with node.client(timeout_s=30) as client:
         path = f"/v3/clusters/-/transactions/{unused_id}"
-        wait_until(lambda: client.request("GET", path).status == 404, "a coordinator is ready", timeout_s=PATIENCE_S)
+        wait_until(lambda: client.request("GET", path).status == 404, "a coordinator is ready", timeout_s=TIMEOUT_S)
 
 
 @pytest.mark.feature("killed {role}")

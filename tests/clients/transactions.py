@@ -3,7 +3,7 @@
 import uuid
 
 from tests.clients.conversation import CALL_S
-from tests.clients.observer import PATIENCE_S, TRANSACTIONS
+from tests.clients.observer import TIMEOUT_S, TRANSACTIONS
 from tests.clients.records import numbered
 from tests.waiting import wait_until
 
@@ -65,7 +65,7 @@ class Producer:
         wait_until(
             lambda: all(now >= old + len(numbers) for old, now in zip(before, observer.ends(self.topic), strict=True)),
             "the records are written",
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
         )
 
     def write(self, numbers):

@@ -1,4 +1,4 @@
-"""Links that fail without being cut for good: a wrong MTU (L7), and a link that comes and goes (L1)."""
+"""Links that fail without being blocked for good: a wrong MTU (L7), and a link that comes and goes (L1)."""
 
 import random
 import time
@@ -47,7 +47,7 @@ def wait_until_named(node: Node) -> None:
 
 
 def flap(field: Battlefield, victim: Node, topic: str, chance: random.Random, history: list[Operation]) -> None:
-    """Cut the victim off again and again. In the end it must not be in sync while it is back.
+    """Isolate the victim again and again. In the end it must not be in sync while it is back.
 
     An absence counts only if it makes a write wait, so each partition gets a write during each absence.
     """
@@ -55,7 +55,7 @@ def flap(field: Battlefield, victim: Node, topic: str, chance: random.Random, hi
     for _ in range(FLAPS):
         led = [row for row in _partitions(other, topic) if row["leader_id"] != victim.node_id]
         try:
-            partial_partitions.cut_off(field, victim, chance, rejects=False)
+            partial_partitions.isolate(field, victim, chance, rejects=False)
             ends_s = time.monotonic() + FLAP_S
             for partition in (row["partition_id"] for row in led):
                 with other.client() as client:

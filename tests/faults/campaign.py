@@ -8,7 +8,7 @@
 --network KIND      between the nodes: namespaces (faults on packets) or proxies (on bytes, without any privilege);
                     without it namespaces where they can be had
 --think-ms N        the pause between two requests of a plain producer, 10 by default: more on a busy machine
---tiered            the topics are stored, their records leave the disks within seconds, and the store fails too
+--tiered            the topics are tiered, their records leave the disks within seconds, and the store fails too
 --redo-bytes N      the nodes' `log.redo.bytes`: 65536 wraps all the time, 0 is without a redo log, -1 is the default of
                     a node; without it, the seed draws a size for each cluster
 --everything        other rounds: all features work on the same topics of three nodes, and the operator does two or
@@ -167,7 +167,7 @@ class Campaign:
             health.abandon()
             self.found += judgement.violations
             self.tally.add(workload.history, cycles, judgement.violations, is_judged=judgement.is_judged)
-            self.counts["acknowledged without an offset"] += workload.placeless
+            self.counts["acknowledged without an offset"] += workload.without_offset
             save(workload.history, self.directory / f"{topic}.jsonl")
             transaction_history.save(transactions.history, self.directory / f"{transactions.topic}.jsonl")
             self.counts += transactions.context.counts + workers.counts + members.counts

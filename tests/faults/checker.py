@@ -40,7 +40,7 @@ class _Partition:
     reference: Final | None = None
     odd_sends: list[Send] = field(default_factory=list)
     """Acknowledged, but not found at the acknowledged offsets."""
-    unplaced: list[Send] = field(default_factory=list)
+    without_offset: list[Send] = field(default_factory=list)
     """Acknowledged as duplicates, without offsets."""
     odd_polls: list[Poll] = field(default_factory=list)
     odd_finals: list[Final] = field(default_factory=list)
@@ -55,7 +55,7 @@ class _Partition:
         values = [value for _, value in log]
         for send in self.sends:
             if send.outcome is Outcome.ACKNOWLEDGED and not send.offsets:
-                self.unplaced.append(send)
+                self.without_offset.append(send)
             elif send.outcome is Outcome.ACKNOWLEDGED:
                 first = send.offsets[0] - start
                 lies_there = first >= 0 and values[first : first + len(send.values)] == list(send.values)
@@ -133,7 +133,7 @@ def check_topics(history: Iterable[Operation], found: Mapping[str, str]) -> list
 
 def _check_partition(partition: _Partition, home: Mapping[str, str]) -> Iterator[Violation]:
     partition.sort_out()
-    for rule in (_one_value_per_offset, _one_offset_per_value, _acknowledged_survive, _unplaced_survive, _read_survive):
+    for rule in (_one_value_per_offset, _one_offset_per_value, _acknowledged_survive, _values_survive, _read_survive):
         yield from rule(partition)
     yield from _only_what_was_sent(partition, home)
     for rule in (_reads_follow_sends, _reads_are_whole, _readers_go_on, _sends_are_whole, _real_time_order):
@@ -190,10 +190,10 @@ def _acknowledged_survive(partition: _Partition) -> Iterator[Violation]:
                         yield Violation(name, partition.name, what)
 
 
-def _unplaced_survive(partition: _Partition) -> Iterator[Violation]:
-    for final in partition.judged_finals if partition.unplaced else ():
+def _values_survive(partition: _Partition) -> Iterator[Violation]:
+    for final in partition.judged_finals if partition.without_offset else ():
         kept = {value for _, value in final.records}
-        for send in partition.unplaced:
+        for send in partition.without_offset:
             if final.log_start_offset == 0 and not kept.issuperset(send.values):
                 name = "lost-write" if final.source == "leader" else "acked-not-on-replica"
                 yield Violation(name, partition.name, f"{send.values[0]}... was acknowledged, {final.source} lacks it")

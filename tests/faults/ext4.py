@@ -1,7 +1,7 @@
-"""A real ext4 on a loop device of the test's own, whose power can be cut.
+"""A real ext4 on a loop device of the test's own, whose power can fail.
 
-A cut shuts the file system down without flushing anything, as `xfs_io -c shutdown` does. So the real kernel decides
-what was durable, and the cut depends on none of the assumptions of `power_failure.py`.
+A power failure shuts the file system down without flushing anything, as `xfs_io -c shutdown` does. So the real kernel
+decides what was durable, and the test depends on none of the assumptions of `power_failure.py`.
 """
 
 import contextlib
@@ -26,28 +26,28 @@ class NoExt4Error(Exception):
 
 
 class Ext4:
-    """The file system in the file `image`, which is mounted at `place`."""
+    """The file system in the file `image`, which is mounted at `mount_point`."""
 
-    def __init__(self, image: Path, place: Path) -> None:
-        self.place = place
+    def __init__(self, image: Path, mount_point: Path) -> None:
+        self.mount_point = mount_point
         self._image = image
 
     def mount(self) -> None:
         # The kernel frees the loop device when the file system is unmounted.
-        _run("mount", "-o", "loop", self._image, self.place)
+        _run("mount", "-o", "loop", self._image, self.mount_point)
 
     def sync(self) -> None:
-        _run("sync", "--file-system", self.place)
+        _run("sync", "--file-system", self.mount_point)
 
     def fail_power(self) -> None:
         """Lose all that is not durable, and mount what is left. No process may use the file system any more."""
-        assert self.place.is_mount(), "the shutdown must hit no other file system"
-        handle = os.open(self.place, os.O_RDONLY | os.O_DIRECTORY)
+        assert self.mount_point.is_mount(), "the shutdown must hit no other file system"
+        handle = os.open(self.mount_point, os.O_RDONLY | os.O_DIRECTORY)
         try:
             fcntl.ioctl(handle, SHUTDOWN, struct.pack("I", WITHOUT_FLUSHING))
         finally:
             os.close(handle)
-        _run("umount", self.place)
+        _run("umount", self.mount_point)
         # A mount namespace that another test has made meanwhile keeps the dead file system alive, and `mount` would
         # bring that one back. A copy of the image gets a loop device of its own.
         copy = self._image.with_suffix(".copy")
@@ -64,12 +64,12 @@ def mounted_ext4(folder: Path) -> Iterator[Ext4]:
     """
     if os.geteuid() != 0 or not Path("/dev/loop-control").exists() or not shutil.which("mkfs.ext4"):
         raise NoExt4Error("a real power cut needs root, loop devices and mkfs.ext4")
-    image, place = folder / "ext4.image", folder / "ext4"
-    place.mkdir()
+    image, mount_point = folder / "ext4.image", folder / "ext4"
+    mount_point.mkdir()
     image.touch()
     os.truncate(image, SIZE_BYTES)
     _run("mkfs.ext4", "-q", "-E", "lazy_itable_init=0", image)
-    disk = Ext4(image, place)
+    disk = Ext4(image, mount_point)
     try:
         disk.mount()
     except AssertionError as error:
@@ -77,8 +77,8 @@ def mounted_ext4(folder: Path) -> Iterator[Ext4]:
     try:
         yield disk
     finally:
-        if place.is_mount():
-            _run("umount", "--lazy", place)
+        if mount_point.is_mount():
+            _run("umount", "--lazy", mount_point)
     image.unlink()
 
 

@@ -1,4 +1,4 @@
-/* Wraps system calls of a process: disk errors, slow syncs, a wrong clock, and a journal for simulated power cuts.
+/* Wraps system calls of a process: disk errors, slow syncs, a wrong clock, and a journal to simulate power failures.
  *
  * Loaded with LD_PRELOAD into test processes only (tests/faults/preload.py builds it and writes its control file). Without
  * the first of these environment variables it does nothing:
@@ -7,7 +7,7 @@
  *   KRAFT_FAULTS_CONTROL  a mapped file of int64 (struct control), which the harness writes while the process runs
  *   KRAFT_FAULTS_JOURNAL  a folder: records every change below the root BEFORE it is made, with the bytes that it
  *                         overwrites, and the start and success of every sync. After kill -9 the harness can undo
- *                         what a power cut could lose (tests/faults/power_failure.py)
+ *                         what a power failure could lose (tests/faults/power_failure.py)
  *
  * A write through a descriptor with O_DSYNC, as the redo log makes it, is a "durable write": a write and a sync of its own
  * bytes in one call. The faults of writes and the faults of syncs both hit it.
@@ -322,7 +322,7 @@ static uint64_t note_write_begin(int descriptor, uint32_t kind, off_t at, int64_
     return began;
 }
 
-/* The bytes are written before the delay and the error of the sync, so a power cut meanwhile finds them in flight. */
+/* The bytes are written before the delay and the error of the sync, so a power failure finds them in flight. */
 static ssize_t write_durably(int descriptor, const void *data, size_t bytes, off_t at, int area) {
     NEXT("pwrite64", ssize_t, int, const void *, size_t, off_t);
     ssize_t some = admitted_blocks(area, bytes);

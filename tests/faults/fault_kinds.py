@@ -1,8 +1,8 @@
 """The kinds of faults: each is a context that injects a fault when it is entered, and has ended it when it is left.
 
 `KINDS` maps the names for `scripts/faults --only` to them. Each gets a `Strike`: the cluster, the victim and random
-numbers. After a fault no node stays down, no disk keeps failing and no link stays cut. A killed node is started without
-waiting for it, since L1 limits that time; a kind waits only for what its fault needs. Durable data is damaged
+numbers. After a fault no node stays down, no disk keeps failing and no link stays blocked. A killed node is started
+without waiting for it, since L1 limits that time; a kind waits only for what its fault needs. Durable data is damaged
 (`corruption`) on one victim only, alone, and only if all replicas were in sync.
 """
 
@@ -157,15 +157,15 @@ def descriptors(strike: Strike) -> Iterator[None]:
 
 @contextlib.contextmanager
 def partition(strike: Strike) -> Iterator[None]:
-    """Cut the victim off from all nodes or one, in one or both directions; data arrives late or never."""
+    """Block the victim's links to all nodes or one, in one or both directions; data arrives late or never."""
     victim = strike.victim.node_id
     others = [node.node_id for node in strike.others]
     if strike.chance.random() < 0.3:
         others = [strike.chance.choice(others)]
     to, back = {(victim, other) for other in others}, {(other, victim) for other in others}
-    cut = strike.chance.choice((to | back, to | back, to, back))
-    strike.counts["asymmetric" if len(cut) == len(others) else "symmetric"] += 1
-    strike.field.network.cut(cut)
+    blocked = strike.chance.choice((to | back, to | back, to, back))
+    strike.counts["asymmetric" if len(blocked) == len(others) else "symmetric"] += 1
+    strike.field.network.block(blocked)
     try:
         yield
     finally:
@@ -202,7 +202,7 @@ def blocked_port(strike: Strike) -> Iterator[None]:
 
 @contextlib.contextmanager
 def side_link(strike: Strike) -> Iterator[None]:
-    """Cut the link between two nodes that are not the controller."""
+    """Block the link between two nodes that are not the controller."""
     partial_partitions.block_side_link(strike.field, strike.victim, strike.chance, rejects=strike.chance.random() < 0.5)
     try:
         yield
@@ -211,14 +211,14 @@ def side_link(strike: Strike) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def lasting_cut(strike: Strike) -> Iterator[None]:
-    """A node is cut off, or a port or a link fails, for over 15 s; clients of every kind must go on meanwhile (L6)."""
+def lasting_partition(strike: Strike) -> Iterator[None]:
+    """A node is isolated, or a port or a link fails, for over 15 s; every kind of client must go on meanwhile (L6)."""
     field, chance, name = strike.field, strike.chance, f"progress-{strike.chance.randrange(2**32)}"
     topics = Topics(name, f"{name}-transactions", len(field.nodes))
     for topic in topics.plain, topics.transactional:
         field.cluster.kraft("topic", "create", topic, "-r", "3", "-p", str(topics.partitions_count))
     begin = chance.choice(
-        (partial_partitions.cut_off, partial_partitions.block_side_link, partial_partitions.block_port)
+        (partial_partitions.isolate, partial_partitions.block_side_link, partial_partitions.block_port)
     )
     rejects = chance.random() < 0.5 or not field.network.drops_packets
     clients = ProgressClients(field.nodes, strike.victim, topics, chance)
@@ -354,27 +354,27 @@ def _end_long_wait(strike: Strike) -> None:
         strike.field.start(strike.victim)
 
 
-def _cut_power(strike: Strike, nodes: list[Node]) -> None:
+def _fail_power(strike: Strike, nodes: list[Node]) -> None:
     for node in nodes:
         node.signal(signal.SIGKILL)
     for node in nodes:
         node.kill()
-        taken = power_failure.cut(strike.field.calls[node.node_id].journal, node.directory, strike.chance)
+        taken = power_failure.undo_unsynced(strike.field.calls[node.node_id].journal, node.directory, strike.chance)
         strike.counts.update(taken.counts)
 
 
 @contextlib.contextmanager
 def power(strike: Strike) -> Iterator[None]:
-    """Cut the victim's power: unsynced data is lost."""
-    _cut_power(strike, [strike.victim])
+    """The victim's power fails: unsynced data is lost."""
+    _fail_power(strike, [strike.victim])
     yield
     strike.field.begin_dead()
 
 
 @contextlib.contextmanager
 def power_of_all(strike: Strike) -> Iterator[None]:
-    """Cut the power of all nodes at once."""
-    _cut_power(strike, strike.field.nodes)
+    """The power of all nodes fails at once."""
+    _fail_power(strike, strike.field.nodes)
     yield
     strike.field.begin_dead()
 
@@ -509,7 +509,7 @@ def lost_node(strike: Strike) -> Iterator[None]:
         victim.kill()
         for folder in ("data", "metadata"):
             shutil.rmtree(victim.directory / folder)
-            (victim.directory / folder).mkdir()  # a new disk; power cuts see no sync of the node's own folder
+            (victim.directory / folder).mkdir()  # a new disk; power failures see no sync of the node's own folder
         _set_lost_after(asked, 1000)
         yield
         _wait_for_voters(strike, sorted({*cluster.nodes, newcomer} - {victim.node_id}))
@@ -558,7 +558,7 @@ KINDS: dict[str, Kind] = {
     "reject": reject,
     "port": blocked_port,
     "side-link": side_link,
-    "lasting-cut": lasting_cut,
+    "lasting-cut": lasting_partition,
     "wrong-mtu": wrong_mtu,
     "flapping": flapping_link,
     "leak": leak,

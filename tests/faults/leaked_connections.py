@@ -20,7 +20,7 @@ PAUSE_S: Final = 0.02
 
 
 class _Leak(ClientThreads):
-    """Takes each place that becomes free at a node."""
+    """Takes each connection slot that becomes free at a node."""
 
     def __init__(self, nodes: list[Node]) -> None:
         super().__init__(random.Random(0))

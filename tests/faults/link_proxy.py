@@ -1,6 +1,6 @@
 """A proxy between the nodes, with a listener for each address that a node advertises; it makes the faults of links.
 
-It finds the node that opened a connection by the owner of the socket (/proc), so faults have a direction. A cut
+It finds the node that opened a connection by the owner of the socket (/proc), so faults have a direction. A blocked
 direction holds its bytes: they arrive late, or never if the connection ends. Lost packets appear as delays, as in TCP.
 It needs no privilege, and runs as a process of its own (`python -m tests.faults.link_proxy`) that reads orders as lines
 of JSON from its standard input and ends with it.
@@ -29,7 +29,7 @@ SOCKETS_OF = "/proc/{}/fd"
 
 @dataclass(slots=True)
 class Weather:
-    """The faults of all links between nodes, and the directions that are cut."""
+    """The faults of all links between nodes, and in `cut` the directions that are blocked."""
 
     cut: set[tuple[int, int]] = field(default_factory=set)
     rejected: set[tuple[int, int]] = field(default_factory=set)

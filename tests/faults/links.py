@@ -59,7 +59,7 @@ class Links:
     def know(self, nodes: Iterable[Node]) -> None:
         self._order({"nodes": {str(node.node_id): node.pid for node in nodes}})
 
-    def cut(self, directions: Iterable[Direction]) -> None:
+    def block(self, directions: Iterable[Direction]) -> None:
         self._set(cut=sorted(directions))
 
     def reject(self, directions: Iterable[Direction]) -> None:

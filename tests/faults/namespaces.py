@@ -63,7 +63,7 @@ def run_tool(*command: str, standard_input: str | None = None) -> str:
     return answer.stdout
 
 
-class Place:
+class NodeNamespace:
     """One node's network namespace, with its interfaces."""
 
     def __init__(self, node_id: int) -> None:
@@ -105,7 +105,7 @@ class Place:
             self.run_tool("tc", *spoken)
         self._imposed = weather
 
-    def end_connections(self, other: "Place", ports: Iterable[int], *, port_of: str) -> None:
+    def end_connections(self, other: "NodeNamespace", ports: Iterable[int], *, port_of: str) -> None:
         self.run_tool(
             "ss", "-K", "-t", "-n", "-H", *packet_rules.connections(ports, port_of=port_of, other=other.address)
         )
@@ -159,14 +159,14 @@ class Namespaces:
         assert not any(node.is_running() for node in cluster.nodes.values()), "addresses are read at a start"
         refuse_a_shared_network()
         self._weather = Weather()
-        self._places: dict[int, Place] = {}
+        self._namespaces: dict[int, NodeNamespace] = {}
         self._ports: dict[int, dict[str, int]] = {}
         run_tool(tool("ip"), "link", "add", BRIDGE, "type", "bridge")
         try:
             run_tool(tool("ip"), "link", "set", BRIDGE, "up")
             for node_id, node in cluster.nodes.items():
-                place = self._places[node_id] = Place(node_id)
-                node.host, node.within = place.address, place.within
+                namespace = self._namespaces[node_id] = NodeNamespace(node_id)
+                node.host, node.within = namespace.address, namespace.within
                 self._ports[node_id] = {key: int(setting(node, key).rsplit(":", 1)[1]) for key in LISTENERS}
             for node in cluster.nodes.values():
                 put_settings(node, self._addresses_of(node, cluster))
@@ -177,8 +177,8 @@ class Namespaces:
     def know(self, nodes: Iterable[Node]) -> None:
         """Without effect: a node is known by its address."""
 
-    def cut(self, directions: Iterable[Direction]) -> None:
-        self._impose(replace(self._weather, cut=frozenset(directions)))
+    def block(self, directions: Iterable[Direction]) -> None:
+        self._impose(replace(self._weather, blocked=frozenset(directions)))
 
     def reject(self, directions: Iterable[Direction]) -> None:
         self._impose(replace(self._weather, rejected=frozenset(directions)))
@@ -201,7 +201,7 @@ class Namespaces:
     def reset(self, directions: Iterable[Direction]) -> None:
         """End the connections at both ends, in case a reset does not arrive."""
         for source, target in sorted(directions):
-            opener, accepter, ports = self._places[source], self._places[target], self._ports[target].values()
+            opener, accepter, ports = self._namespaces[source], self._namespaces[target], self._ports[target].values()
             opener.end_connections(accepter, ports, port_of="dport")
             accepter.end_connections(opener, ports, port_of="sport")
 
@@ -212,11 +212,11 @@ class Namespaces:
     def newcomer(self, cluster: Cluster) -> Iterator[int]:
         """`kraft node --join`, as on another machine, since `kraft up --add` uses the loopback."""
         node_id = 1 + max(cluster.nodes)
-        place = self._places[node_id] = Place(node_id)
+        namespace = self._namespaces[node_id] = NodeNamespace(node_id)
         node = Node(node_id, cluster.directory / f"node-{node_id}", NEWCOMERS_PORT, 0)
-        node.host, node.within = place.address, place.within
+        node.host, node.within = namespace.address, namespace.within
         node.directory.mkdir()
-        place.impose(self._weather, self._addresses)
+        namespace.impose(self._weather, self._addresses)
         try:
             store = f"remote.storage.url={cluster.directory / STORE_FOLDER}"
             own = [f"node.id={node_id}", "insecure.listeners=true", store, "log.remote.storage.enable=false"]
@@ -232,20 +232,20 @@ class Namespaces:
             shutil.rmtree(node.directory)
         finally:
             node.kill()
-            self._places.pop(node_id).close()
+            self._namespaces.pop(node_id).close()
 
-    def place(self, node_id: int) -> Place:
-        return self._places[node_id]
+    def namespace(self, node_id: int) -> NodeNamespace:
+        return self._namespaces[node_id]
 
     def close(self) -> None:
-        for place in self._places.values():
-            place.close()
+        for namespace in self._namespaces.values():
+            namespace.close()
         with contextlib.suppress(NoNamespacesError):
             run_tool(tool("ip"), "link", "del", BRIDGE)
 
     @property
     def _addresses(self) -> dict[int, str]:
-        return {node_id: place.address for node_id, place in self._places.items()}
+        return {node_id: namespace.address for node_id, namespace in self._namespaces.items()}
 
     def _addresses_of(self, node: Node, cluster: Cluster) -> dict[str, str]:
         """The listener settings of a node's file, with the node's address in its namespace."""
@@ -253,7 +253,7 @@ class Namespaces:
         peers = {other.node_id: setting(other, "peer.listeners").rsplit(":", 1)[1] for other in cluster.nodes.values()}
         voters = sorted(int(voter.partition("@")[0]) for voter in setting(node, "controller.quorum.voters").split(","))
         return {
-            "controller.quorum.voters": ",".join(f"{v}@{self._places[v].address}:{peers[v]}" for v in voters),
+            "controller.quorum.voters": ",".join(f"{v}@{self._namespaces[v].address}:{peers[v]}" for v in voters),
             "peer.listeners": f"{node.host}:{ports['peer.listeners']}",
             "listeners": f"PLAINTEXT://{node.host}:{ports['listeners']}",
             "http.listeners": f"http://{node.host}:{ports['http.listeners']}",
@@ -261,8 +261,8 @@ class Namespaces:
         }
 
     def _impose(self, weather: Weather) -> None:
-        for place in self._places.values():
-            place.impose(weather, self._addresses)
+        for namespace in self._namespaces.values():
+            namespace.impose(weather, self._addresses)
         self._weather = weather
 
 
@@ -298,10 +298,12 @@ def why_not() -> str | None:
 def _try_each_fault() -> None:
     run_tool(tool("ip"), "link", "add", BRIDGE, "type", "bridge")
     try:
-        with contextlib.closing(Place(1)) as place:
-            addresses = {1: place.address, 2: f"{SUBNET}.2"}
-            place.impose(Weather(frozenset({(2, 1)}), loss=0.5, delay_s=0.1, rejected=frozenset({(2, 1)})), addresses)
-            place.impose(Weather(), addresses)
+        with contextlib.closing(NodeNamespace(1)) as namespace:
+            addresses = {1: namespace.address, 2: f"{SUBNET}.2"}
+            namespace.impose(
+                Weather(frozenset({(2, 1)}), loss=0.5, delay_s=0.1, rejected=frozenset({(2, 1)})), addresses
+            )
+            namespace.impose(Weather(), addresses)
             _try_to_end_a_connection()
     finally:
         run_tool(tool("ip"), "link", "del", BRIDGE)

@@ -21,12 +21,12 @@ class Network(Protocol):
     """Created before the nodes run, because they read their addresses when they start."""
 
     drops_packets: bool
-    """Whether the kernels at both ends notice a cut, as they do on a real network. Behind a proxy they don't."""
+    """Whether the kernels at both ends notice a blocked link, as on a real network. Behind a proxy they don't."""
 
     def know(self, nodes: Iterable[Node]) -> None:
         """Set the process of each node; called after every start, before the node opens a connection."""
 
-    def cut(self, directions: Iterable[Direction]) -> None:
+    def block(self, directions: Iterable[Direction]) -> None:
         """Stop all data in these directions."""
 
     def reject(self, directions: Iterable[Direction]) -> None:

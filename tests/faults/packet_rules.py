@@ -18,9 +18,9 @@ LOSS_STEPS = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Weather:
-    """The faults of all links between nodes, and the directions that are cut."""
+    """The faults of all links between nodes, and the directions that are blocked."""
 
-    cut: frozenset[tuple[int, int]] = frozenset()
+    blocked: frozenset[tuple[int, int]] = frozenset()
     loss: float = 0.0
     delay_s: float = 0.0
     bytes_per_s: float = 0.0
@@ -36,7 +36,7 @@ class Weather:
 def receive_rules(weather: Weather, node_id: int, addresses: Mapping[int, str]) -> str:
     """The nftables script with the packets that this node drops or rejects; it replaces the last one atomically."""
     rules = []
-    if silent := sorted(addresses[source] for source, target in weather.cut if target == node_id):
+    if silent := sorted(addresses[source] for source, target in weather.blocked if target == node_id):
         rules.append(f'iifname "{PEERS}" ip saddr {{ {", ".join(silent)} }} drop')
     if refused := sorted(addresses[source] for source, target in weather.rejected if target == node_id):
         opening = f'iifname "{PEERS}" ip saddr {{ {", ".join(refused)} }} tcp flags & (syn | ack) == syn'

@@ -1,4 +1,4 @@
-"""Faults of the network that leave a majority of the nodes connected: a blocked port, a cut link, a cut-off node.
+"""Faults of the network that leave a majority of the nodes connected: a blocked port or link, or an isolated node.
 
 Each function begins a fault that lasts until the network is healed, and returns its description. Clients still reach
 every node. With `rejects` a firewall rejects connections, and otherwise it drops packets.
@@ -21,20 +21,22 @@ def block_port(field: Battlefield, victim: Node, chance: random.Random, *, rejec
 
 
 def block_side_link(field: Battlefield, victim: Node, chance: random.Random, *, rejects: bool) -> str:
-    """Cut the link between two nodes that are not the controller; the victim is one of them unless it is."""
+    """Block the link between two nodes that are not the controller; the victim is one of them unless it is."""
     controller = field.cluster.quorum_leader(among=[node.node_id for node in field.nodes if node is not victim])
     others = [node for node in field.nodes if node is not controller]
     node, other = sorted(chance.sample(others, len(others)), key=lambda node: node is not victim)[:2]
-    _cut(field, node, [other], rejects=rejects)
+    _block_links(field, node, [other], rejects=rejects)
     return "link beside the controller cut"
 
 
-def cut_off(field: Battlefield, victim: Node, _: random.Random, *, rejects: bool) -> str:
-    """Cut the victim off from all other nodes."""
-    _cut(field, victim, [node for node in field.nodes if node is not victim], rejects=rejects)
+def isolate(field: Battlefield, victim: Node, _: random.Random, *, rejects: bool) -> str:
+    """Isolate the victim from all other nodes."""
+    _block_links(field, victim, [node for node in field.nodes if node is not victim], rejects=rejects)
     return "node cut off"
 
 
-def _cut(field: Battlefield, node: Node, others: list[Node], *, rejects: bool) -> None:
+def _block_links(field: Battlefield, node: Node, others: list[Node], *, rejects: bool) -> None:
     there = [(node.node_id, other.node_id) for other in others]
-    (field.network.reject if rejects else field.network.cut)([*there, *((target, source) for source, target in there)])
+    (field.network.reject if rejects else field.network.block)(
+        [*there, *((target, source) for source, target in there)]
+    )

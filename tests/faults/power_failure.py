@@ -1,4 +1,4 @@
-"""Simulates a power cut: undoes changes on a dead node's disk that were not synced.
+"""Simulates a power failure: undoes changes on a dead node's disk that were not synced.
 
 `failing_calls.c` records every change before it is made, and every successful sync. The seed draws what a disk may do:
 of each file's unsynced changes a prefix is kept, the next one may be torn, and lost bytes at the end may read as zeros;
@@ -6,7 +6,7 @@ of each directory's unsynced renames, creations and deletions a prefix is kept. 
 
 The redo log gets two more kinds of loss. Of a durable write (O_DSYNC) that was in flight, any blocks or sectors are
 kept. And the unsynced bytes of a partition file that the redo log has a copy of may lose any of their pages, which
-leaves holes of zeros. The cut finds these bytes by searching the redo log for them, so it knows nothing of its format.
+leaves holes of zeros. This module searches the redo log for these bytes, so it knows nothing of the log's format.
 """
 
 import bisect
@@ -53,7 +53,7 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """How much the cut has undone."""
+    """How much the power failure has undone."""
 
     writes: int
     names: int
@@ -74,7 +74,7 @@ class Taken:
         })  # fmt: skip
 
 
-def cut(journal: Path, node_directory: Path, chance: random.Random) -> Taken:
+def undo_unsynced(journal: Path, node_directory: Path, chance: random.Random) -> Taken:
     """Undo unsynced changes on a dead node's disk, and empty the journal."""
     changes = list(read(journal / "journal"))
     unsynced = _not_durable(changes)
@@ -190,7 +190,7 @@ def _leave_zeros(path: Path, size_bytes: int, chance: random.Random) -> None:
 def _tear(path: Path, write: Change, changes: list[Change], chance: random.Random) -> bool:
     """Give some blocks or sectors of a durable write their old bytes back, and return whether there were any.
 
-    A write that has failed may be old. Its places that were written again since then keep their newer bytes.
+    A write that has failed may be old. Its ranges that were written again since then keep their newer bytes.
     """
     later = [
         one for one in changes if one.kind in CONTENT and one.inode == write.inode and one.sequence > write.sequence
@@ -210,12 +210,12 @@ def _tear(path: Path, write: Change, changes: list[Change], chance: random.Rando
 
 def _covered(unsynced: list[Change], changes: list[Change], files: dict[int, Path]) -> list[Change]:
     """Return the unsynced writes to segments whose bytes a later, successful write has put into the redo log."""
-    cut_at = {change.inode: change.sequence for change in unsynced if change.kind == TRUNCATE}
+    truncated_at = {change.inode: change.sequence for change in unsynced if change.kind == TRUNCATE}
     appends = [
         change
         for change in unsynced
         if change.kind == WRITE and change.inode in files and files[change.inode].suffix == ".log"
-        if change.sequence > cut_at.get(change.inode, 0)
+        if change.sequence > truncated_at.get(change.inode, 0)
     ]
     covered = []
     for inode, ring in files.items():

@@ -64,7 +64,7 @@ class FailingCalls:
             self._map = mmap.mmap(file.fileno(), mmap.PAGESIZE)
 
     def environment(self, *, with_journal: bool = False) -> Mapping[str, str]:
-        """The environment for starting the node. With the journal, unsynced changes are recorded for a power cut."""
+        """The node's environment. With the journal, unsynced changes are recorded for a power failure."""
         variables = {
             "LD_PRELOAD": str(library()),
             "KRAFT_FAULTS_ROOT": str(self._root),

@@ -20,7 +20,7 @@ WORKERS = 3
 LOCK_MS = 3_000
 VERDICTS = {"accept": 90, "release": 5, "reject": 2, "renew": 2, "forget": 1}
 """By their weights. A job is accepted after its renewal, and a forgotten one waits for the end of its lock."""
-Place = tuple[int, int]
+Position = tuple[int, int]
 """A partition and an offset."""
 
 
@@ -35,13 +35,11 @@ class Job:
 
 
 def check_jobs(
-    jobs: dict[Place, Job], written: Iterable[Place], dead: set[Place], expired_count: int
+    jobs: dict[Position, Job], written: Iterable[Position], dead: set[Position], expired_count: int
 ) -> list[tuple[str, str]]:
     """The names and descriptions of the violations, when the lag is 0."""
-    found = [
-        ("job-after-its-end", f"{place}: {job}") for place, job in jobs.items() if job.finished_s < job.last_asked_s
-    ]
-    lost = sorted(place for place in written if not jobs.get(place, Job()).was_accepted and place not in dead)
+    found = [("job-after-its-end", f"{key}: {job}") for key, job in jobs.items() if job.finished_s < job.last_asked_s]
+    lost = sorted(key for key in written if not jobs.get(key, Job()).was_accepted and key not in dead)
     if len(lost) > expired_count:
         found.append(("lost-job", f"{len(lost)} jobs, of which {expired_count} may have expired: {lost[:20]}"))
     return found
@@ -59,7 +57,7 @@ class QueueWorkers(ClientThreads):
         self._topic = topic
         self._topics = [topic]
         self._path = f"/v3/clusters/-/share-groups/{topic}"
-        self._jobs = defaultdict[Place, Job](Job)
+        self._jobs = defaultdict[Position, Job](Job)
 
     def start(self) -> None:
         """The group and its dead letters are made before any fault."""
@@ -136,7 +134,7 @@ class QueueWorkers(ClientThreads):
         found = check_jobs(self._jobs, written, dead, shown["expired_count"])
         return [Violation(name, self._topic, what) for name, what in found]
 
-    def _read_dead_letters(self) -> set[Place]:
+    def _read_dead_letters(self) -> set[Position]:
         found, offset = set(), 0
         while True:
             page = self._nodes[0].ask(f"{TOPICS}/{self.dead_letters}/partitions/0/records?offset={offset}")

@@ -1,6 +1,6 @@
-"""Scenes that remove records which the redo logs still hold: by a cut, a compaction, a trim or a deleted topic.
+"""Scenes that remove records which the redo logs still hold: by a truncation, a compaction, a trim or a deleted topic.
 
-Each scene works on a well cluster of three nodes, and ends as soon as the records are gone, so that a power cut can
+Each scene works on a well cluster of three nodes, and ends as soon as the records are gone, so that a power failure can
 follow at once. It returns a check for afterwards: no removed record is back, and every acknowledged one is there.
 """
 
@@ -21,8 +21,8 @@ PADDING = "." * 300
 SMALL_SEGMENTS = {"segment.bytes": "1024"}
 
 
-def cut_tail(cluster: Cluster, topic: str) -> Check:
-    """A leader takes records that no follower gets, and cuts them off when it follows the next leader."""
+def truncation(cluster: Cluster, topic: str) -> Check:
+    """A leader takes records that no follower gets, and truncates them when it follows the next leader."""
     _create(cluster, topic)
     kept = _write(cluster[1], topic, _texts("before", 5))
     leader = cluster.leader_of(topic, 0)
@@ -35,7 +35,7 @@ def cut_tail(cluster: Cluster, topic: str) -> Check:
             # The first records answer the fetches that the followers have left behind, so they may survive.
             for text in (*_texts("doubtful", 5), *_texts("removed", 10)):
                 client.send_batch(topic, 0, (text,), acks="1")
-        assert b"removed" in _stored(leader, topic), "the leader has no tail to cut"
+        assert b"removed" in _logged(leader, topic), "the leader has no tail to cut"
         leader.signal(signal.SIGSTOP)
     try:
         wait_until(lambda: _leader_id(followers[0], topic) not in {None, leader.node_id}, "a follower leads")
@@ -43,7 +43,7 @@ def cut_tail(cluster: Cluster, topic: str) -> Check:
         kept += _write(followers[0], topic, ["after"])
     finally:
         leader.signal(signal.SIGCONT)
-    wait_until(lambda: b"after" in _stored(leader, topic), "the old leader has cut its tail and copied the new record")
+    wait_until(lambda: b"after" in _logged(leader, topic), "the old leader has cut its tail and copied the new record")
     return lambda: _expect(cluster, topic, kept)
 
 
@@ -79,12 +79,12 @@ def compaction(cluster: Cluster, topic: str) -> Check:
     _write(cluster[1], topic, _texts("removed", 4), keyed)
     kept = _write(cluster[1], topic, _texts("after", 10), keyed)
     nodes = list(cluster.nodes.values())
-    wait_until(lambda: not any(b"removed" in _stored(node, topic) for node in nodes), "all replicas are compacted")
+    wait_until(lambda: not any(b"removed" in _logged(node, topic) for node in nodes), "all replicas are compacted")
 
     def check() -> None:
         cluster.wait_well(topic, 1)
-        # A power cut may take back a compaction that was not durable yet. The cleaner then does it again.
-        wait_until(lambda: not any(b"removed" in _stored(node, topic) for node in nodes), "all are compacted again")
+        # A power failure may take back a compaction that was not durable yet. The cleaner then does it again.
+        wait_until(lambda: not any(b"removed" in _logged(node, topic) for node in nodes), "all are compacted again")
         served: list[tuple[int, str]] = []
 
         def has_read_all() -> bool:
@@ -99,7 +99,7 @@ def compaction(cluster: Cluster, topic: str) -> Check:
     return check
 
 
-SCENES = (cut_tail, deleted_topic, trim, compaction)
+SCENES = (truncation, deleted_topic, trim, compaction)
 
 
 def _texts(word: str, count: int) -> list[str]:
@@ -136,7 +136,7 @@ def _leader_id(asked: Node, topic: str) -> int | None:
     return None
 
 
-def _stored(node: Node, topic: str) -> bytes:
+def _logged(node: Node, topic: str) -> bytes:
     """Return the bytes of all segments of the node's replica."""
     while True:
         with contextlib.suppress(FileNotFoundError):  # the cleaner has just replaced a file
@@ -159,4 +159,4 @@ def _expect(cluster: Cluster, topic: str, kept: list[tuple[int, str]]) -> None:
     assert kept == served
     for replica in settled_replicas(nodes, topic, 0, replicas=len(nodes), deadline=Deadline(HEALED_S)):
         assert ("", set()) == (replica.damage, set(kept) - set(replica.records)), replica.source
-    assert [] == [node.node_id for node in nodes if b"removed" in _stored(node, topic)]
+    assert [] == [node.node_id for node in nodes if b"removed" in _logged(node, topic)]

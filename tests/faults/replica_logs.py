@@ -1,7 +1,7 @@
 """Reads a replica's segment files from a node's disk, without asking the node.
 
 A damaged batch is noted, and the ones after it are read. An incomplete batch ends the file, which may still be growing.
-Of a stored topic, the batches before the first segment come from the store.
+Of a tiered topic, the batches before the first segment come from the store.
 """
 
 import contextlib
@@ -13,7 +13,7 @@ from typing import NamedTuple
 from tests.faults.harness import Deadline, Node
 from tests.faults.history import Final
 from tests.faults.record_batches import decode
-from tests.faults.store import stored_objects
+from tests.faults.store import uploaded_objects
 
 LENGTH = struct.Struct(">qi")
 BATCH = struct.Struct(">qii")
@@ -27,13 +27,13 @@ class Segment(NamedTuple):
 
 def segments_of(folder: Path) -> list[Segment]:
     segments = [Segment(path.name, int(path.stem), path.read_bytes()) for path in sorted(folder.glob("*.log"))]
-    stored: dict[int, bytes] = {}
-    for content in stored_objects(folder):
+    remote: dict[int, bytes] = {}
+    for content in uploaded_objects(folder):
         for batch in whole_batches(content):
             offset, _ = LENGTH.unpack_from(batch)
-            assert batch == stored.setdefault(offset, batch), f"R2: two batches of {folder.name} are stored at {offset}"
-    freed = [offset for offset in sorted(stored) if not segments or offset < segments[0].base_offset]
-    return [Segment("the store", freed[0], b"".join(map(stored.__getitem__, freed))), *segments] if freed else segments
+            assert batch == remote.setdefault(offset, batch), f"R2: two batches of {folder.name} are stored at {offset}"
+    freed = [offset for offset in sorted(remote) if not segments or offset < segments[0].base_offset]
+    return [Segment("the store", freed[0], b"".join(map(remote.__getitem__, freed))), *segments] if freed else segments
 
 
 def replica_folders(node_directory: Path, topic: str, partition: int) -> list[Path]:

@@ -31,7 +31,7 @@ class ReplicatedWorkload(Workload):
         super().__init__(nodes, topic, partitions, chance)
         self.in_flight = 0
         self.retried = 0
-        self.placeless = 0
+        self.without_offset = 0
         self.kafka_settings: dict[str, Any] = {"bootstrap.servers": kafka_servers(nodes)}
         """How librdkafka clients connect; when it is replaced, they finish their work and connect again."""
 
@@ -128,7 +128,7 @@ class ReplicatedWorkload(Workload):
                     message.offset()
                 )  # none where a batch sent again was too old for the broker to say where it lies
                 offsets = () if offset is None or offset < 0 else (offset,)
-                self.placeless += not offsets
+                self.without_offset += not offsets
                 self._note([Send(key, (value,), began_s, ended_s, Outcome.ACKNOWLEDGED, offsets)])
             else:
                 self._add([Send(key, (value,), began_s, ended_s, Outcome.UNKNOWN)])

@@ -13,7 +13,7 @@ from wire.identifiers import uuid_from_text
 STORE = "remote"
 
 
-def stored_objects(replica_folder: Path) -> Iterator[bytes]:
+def uploaded_objects(replica_folder: Path) -> Iterator[bytes]:
     """The batches of each object of the replica's partition; raises OSError if one went during the read."""
     name, _, topic_id = replica_folder.name.rpartition(".")
     if (topics := replica_folder.parents[2] / STORE / "topics").is_dir():
@@ -22,7 +22,7 @@ def stored_objects(replica_folder: Path) -> Iterator[bytes]:
 
 
 def make_switchable(cluster_directory: Path) -> None:
-    """Put a link in the store's place, before the first topic is stored."""
+    """Replace the store's folder by a link, before the first topic is tiered."""
     (cluster_directory / "store").mkdir()
     (cluster_directory / "no-store").touch()
     _link(cluster_directory, "store")

@@ -17,7 +17,7 @@ from tests.faults.checker import check
 from tests.faults.fault_kinds import KINDS, Strike, needs_compiler
 from tests.faults.harness import HEALED_S, Deadline
 from tests.faults.history import Operation, Outcome
-from tests.faults.partial_partitions import cut_off
+from tests.faults.partial_partitions import isolate
 from tests.faults.replica_logs import settled_replicas
 from tests.waiting import wait_until
 
@@ -68,11 +68,11 @@ def writing(field: Battlefield, history: list[Operation]) -> Iterator[None]:
 
 
 @pytest.mark.long
-def test_a_cut_also_parts_the_voters(field: Battlefield, chance: random.Random):
+def test_a_network_partition_also_separates_the_voters(field: Battlefield, chance: random.Random):
     """If their connections bypassed the network, every fault of the network would spare the quorum."""
     leader = field.cluster.quorum_leader()
     other_ids = [node.node_id for node in field.nodes if node is not leader]
-    cut_off(field, leader, chance, rejects=False)
+    isolate(field, leader, chance, rejects=False)
     wait_until(lambda: field.cluster.quorum_leader(among=other_ids) is not leader, "the others elect a leader")
 
 

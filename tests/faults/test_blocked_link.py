@@ -1,4 +1,4 @@
-"""One link of three is cut, with real nodes and packets: no client waits for it, and every node names its ends."""
+"""One link of three is blocked, with real nodes and packets: no client waits for it, and every node names its ends."""
 
 import contextlib
 import time
@@ -18,10 +18,10 @@ pytestmark = pytest.mark.skipif(not has_own_network(), reason="not applicable: t
 
 PARTITIONS = 6
 WRITTEN_S = 15.0
-"""A slow follower has `replica.lag.time.max.ms`, half a minute, and a link that stays cut has no end at all."""
+"""A slow follower has `replica.lag.time.max.ms`, half a minute, and a link that stays blocked has no end at all."""
 
 
-class Cut:
+class ThreeNodes:
     """Three nodes, the controller among them, and a topic that all of them hold."""
 
     def __init__(self, directory: Path, network: contextlib.ExitStack, *, session_ms: int = 3_000) -> None:
@@ -40,10 +40,10 @@ class Cut:
         self.controller = self.cluster.quorum_leader()
         self.others = [node for node in self.cluster.nodes.values() if node is not self.controller]
 
-    def cut(self, one: Node, other: Node) -> str:
-        """Both directions; returns what health is to say of it."""
+    def block_link(self, one: Node, other: Node) -> str:
+        """Block both directions; returns what health is to say of it."""
         first, second = sorted((one.node_id, other.node_id))
-        self.network.cut([(first, second), (second, first)])
+        self.network.block([(first, second), (second, first)])
         return f"nodes {first} and {second} can't reach each other: fix the network between them"
 
     def led_by(self, node: Node) -> int:
@@ -51,9 +51,9 @@ class Cut:
 
 
 @pytest.fixture
-def cut(tmp_path: Path) -> Iterator[Cut]:
+def trio(tmp_path: Path) -> Iterator[ThreeNodes]:
     with contextlib.ExitStack() as network:
-        yield Cut(tmp_path / "cluster", network)
+        yield ThreeNodes(tmp_path / "cluster", network)
 
 
 def producer_at(node: Node) -> confluent_kafka.Producer:
@@ -70,27 +70,27 @@ def write(producer: confluent_kafka.Producer, partition: int) -> float:
     return time.monotonic() - began_s
 
 
-def test_clients_of_a_leader_that_does_not_reach_the_controller_find_the_next_one(cut: Cut) -> None:
-    leader = cut.others[0]
-    partition, producer = cut.led_by(leader), producer_at(leader)
+def test_clients_of_a_leader_that_does_not_reach_the_controller_find_the_next_one(trio: ThreeNodes) -> None:
+    leader = trio.others[0]
+    partition, producer = trio.led_by(leader), producer_at(leader)
     write(producer, partition)
-    reason = cut.cut(leader, cut.controller)
+    reason = trio.block_link(leader, trio.controller)
     assert write(producer, partition) < WRITTEN_S
     assert write(producer_at(leader), partition) < WRITTEN_S, "a client that knows no other node"
-    for node in cut.cluster.nodes.values():
+    for node in trio.cluster.nodes.values():
         wait_until(lambda node=node: reason in reasons(node), f"node {node.node_id} names the link")
         assert not any("start" in one for one in reasons(node)), "all of them run"
-    cut.network.heal()
-    cut.cluster.wait_well("orders", PARTITIONS)
+    trio.network.heal()
+    trio.cluster.wait_well("orders", PARTITIONS)
 
 
-def test_a_node_behind_a_cut_link_to_the_controller_does_what_the_manual_says(cut: Cut) -> None:
-    node, controller = cut.others[0], cut.controller
-    partition = cut.led_by(node)
-    cut.cluster.kraft("topic", "create", "single", "-p", "1", "-r", "1")
-    cut.cluster.kraft("partition", "move", "single", "--to", str(node.node_id))
+def test_a_node_behind_a_blocked_link_to_the_controller_does_what_the_manual_says(trio: ThreeNodes) -> None:
+    node, controller = trio.others[0], trio.controller
+    partition = trio.led_by(node)
+    trio.cluster.kraft("topic", "create", "single", "-p", "1", "-r", "1")
+    trio.cluster.kraft("partition", "move", "single", "--to", str(node.node_id))
     write(producer_at(node), partition)
-    cut.cut(node, controller)
+    trio.block_link(node, controller)
     ends = "{} and {}".format(*sorted((node.node_id, controller.node_id)))
     said = quoted("Network partition between two nodes", "nodes").replace("2 and 3", ends)
     wait_until(lambda: any(said in reason for reason in reasons(controller)), "health names the link")
@@ -99,46 +99,46 @@ def test_a_node_behind_a_cut_link_to_the_controller_does_what_the_manual_says(cu
         assert [(0, "v")] == [*client.poll("orders", partition, 0).records], "it still serves reads"
         assert (0,) == client.send_batch("single", 0, ("alone",))[0].offsets, "and what it alone has in sync"
     assert write(producer_at(node), partition) < WRITTEN_S, "it names the next leader"
-    cut.network.heal()
-    cut.cluster.wait_well("orders", PARTITIONS)
-    assert ["v", "v"] == cut.cluster.kraft("consume", "orders", "--from-beginning").split()
-    assert ["alone"] == cut.cluster.kraft("consume", "single", "--from-beginning").split()
+    trio.network.heal()
+    trio.cluster.wait_well("orders", PARTITIONS)
+    assert ["v", "v"] == trio.cluster.kraft("consume", "orders", "--from-beginning").split()
+    assert ["alone"] == trio.cluster.kraft("consume", "single", "--from-beginning").split()
 
 
-def test_writes_go_on_without_the_follower_behind_a_cut_link(cut: Cut) -> None:
-    leader, follower = cut.others
-    partition, producer = cut.led_by(leader), producer_at(leader)
+def test_writes_continue_without_the_follower_behind_a_blocked_link(trio: ThreeNodes) -> None:
+    leader, follower = trio.others
+    partition, producer = trio.led_by(leader), producer_at(leader)
     write(producer, partition)
-    reason = cut.cut(leader, follower)
+    reason = trio.block_link(leader, follower)
     assert write(producer, partition) < WRITTEN_S
-    for node in cut.cluster.nodes.values():
+    for node in trio.cluster.nodes.values():
         wait_until(lambda node=node: reason in reasons(node), f"node {node.node_id} names the link")
-    cut.network.heal()
-    cut.cluster.wait_well("orders", PARTITIONS)
+    trio.network.heal()
+    trio.cluster.wait_well("orders", PARTITIONS)
 
 
-def test_a_link_that_is_back_is_used_at_once(cut: Cut) -> None:
-    """What was under way on it when it was cut would wait for seconds to be sent again."""
-    leader, follower = cut.others
-    reason = cut.cut(leader, follower)
-    wait_until(lambda: reason in reasons(cut.controller), "the link is down")
-    cut.network.heal()
+def test_a_link_that_is_back_is_used_at_once(trio: ThreeNodes) -> None:
+    """What was under way on it when it was blocked would wait for seconds to be sent again."""
+    leader, follower = trio.others
+    reason = trio.block_link(leader, follower)
+    wait_until(lambda: reason in reasons(trio.controller), "the link is down")
+    trio.network.heal()
     began_s = time.monotonic()
-    cut.cluster.wait_well("orders", PARTITIONS)
+    trio.cluster.wait_well("orders", PARTITIONS)
     assert time.monotonic() - began_s < WRITTEN_S
 
 
 def test_s23_a_consumer_keeps_its_position_at_a_living_leader_that_was_taken_for_dead(tmp_path: Path) -> None:
     """The session is so long that only the false sign of death can replace the leader, which does not learn of it."""
     with contextlib.ExitStack() as stack:
-        cut = Cut(tmp_path / "cluster", stack, session_ms=120_000)
-        leader, follower = cut.others
-        partition = cut.led_by(leader)
+        trio = ThreeNodes(tmp_path / "cluster", stack, session_ms=120_000)
+        leader, follower = trio.others
+        partition = trio.led_by(leader)
         write(producer_at(leader), partition)
-        towards = [(node.node_id, leader.node_id) for node in (cut.controller, follower)]
-        cut.network.reject([*towards, *((target, source) for source, target in towards)])
-        wait_until(lambda: cut.controller.ask(f"/v3/clusters/-/brokers/{leader.node_id}")["is_fenced"], "it is fenced")
-        with cut.controller.client(timeout_s=30) as client:
+        towards = [(node.node_id, leader.node_id) for node in (trio.controller, follower)]
+        trio.network.reject([*towards, *((target, source) for source, target in towards)])
+        wait_until(lambda: trio.controller.ask(f"/v3/clusters/-/brokers/{leader.node_id}")["is_fenced"], "it is fenced")
+        with trio.controller.client(timeout_s=30) as client:
             assert (1, 2, 3) == client.send_batch("orders", partition, ("a", "b", "c"))[0].offsets
         assert not leader.ask(f"/v3/clusters/-/brokers/{leader.node_id}")["is_fenced"], "as far as it knows"
 
@@ -158,7 +158,7 @@ def test_s23_a_consumer_keeps_its_position_at_a_living_leader_that_was_taken_for
             return received
 
         wait_until(lambda: poll() or any("Not leader" in line for line in lines), "the old leader has answered")
-        cut.network.heal()
+        trio.network.heal()
         wait_until(poll, "the consumer gets a record")
         assert 3 == received[0].offset()
 

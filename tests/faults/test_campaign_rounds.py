@@ -60,7 +60,7 @@ class Field:
 class Clients:
     """A workload without threads: `history` is what it has seen from the start."""
 
-    placeless, in_flight, acknowledged = 0, 1, 0
+    without_offset, in_flight, acknowledged = 0, 1, 0
     seen: tuple[Operation, ...] = ()
     field: Field
 
@@ -135,7 +135,7 @@ def found(made: Campaign) -> list[str]:
 
 
 def test_a_seed_draws_the_same_faults_however_much_each_of_them_draws(field, tmp_path, monkeypatch):
-    """How many files were dirty at a power cut changes what is lost, not what comes next."""
+    """How many files were dirty at a power failure changes what is lost, not what comes next."""
 
     def drawn(draws: Callable[[], int]) -> list[object]:
         victims: list[object] = []
@@ -178,7 +178,7 @@ def test_waits_that_are_each_short_enough_and_too_long_together_are_found(field,
     assert made.tally.rows["kill"].heal_s > 0.3
 
 
-def test_after_a_fault_that_never_healed_nothing_is_outside_of_faults(field, tmp_path, monkeypatch):
+def test_requests_after_a_fault_that_never_healed_are_not_outside_of_faults(field, tmp_path, monkeypatch):
     monkeypatch.setattr(campaigning, "HEALED_S", 0.0)
     (cycle,) = round_of(field, tmp_path, ["kill"], monkeypatch).cycles
     assert float("inf") == cycle.ended_s
@@ -192,7 +192,7 @@ def test_a_cycle_without_a_fault_hits_no_leader(field, tmp_path, monkeypatch):
 # --- what ends a campaign --------------------------------------------------------------------------------------------
 
 
-def test_refused_in_peace_is_found(field, tmp_path, monkeypatch):
+def test_writes_refused_outside_of_faults_are_a_finding(field, tmp_path, monkeypatch):
     sends = [Send("t-0", (str(at),), at, at, Outcome.REFUSED if at % 3 else Outcome.ACKNOWLEDGED) for at in range(9)]
     monkeypatch.setattr(Clients, "seen", tuple(sends))
     made = Campaign(field, ["nothing"], 1, tmp_path)

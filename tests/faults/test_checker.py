@@ -140,7 +140,7 @@ def test_a_replica_of_which_something_could_not_be_read_is_named():
     assert {"damaged-replica"} == names(history)
 
 
-def test_where_the_cluster_was_not_whole_only_what_no_replica_has_is_lost():
+def test_a_record_of_an_unhealed_cluster_is_lost_only_if_no_replica_has_it():
     history = clean()
     whole = history.pop("final")
     history["behind"] = Final("t-0", ((0, A), (1, "g")), source="replica 1", is_settled=False)
@@ -150,7 +150,7 @@ def test_where_the_cluster_was_not_whole_only_what_no_replica_has_is_lost():
     assert {"lost-write", "lost-read"} == names(history)
 
 
-def test_where_the_cluster_was_not_whole_epochs_do_not_fall_either():
+def test_epochs_must_not_fall_in_an_unhealed_cluster():
     history = clean()
     history["final"] = replace(history["final"], source="replica 1", epochs=((0, 2), (3, 1)), is_settled=False)
     assert {"epoch-regression"} == names(history)
@@ -164,7 +164,7 @@ def test_a_history_is_kept_as_lines_and_judged_again(tmp_path):
 
 
 def long_history(operations: int, partitions: int = 6) -> list[Operation]:
-    """Clean: three of five are sends of one to three records, the others polls of up to 20; read from four places."""
+    """Clean: three of five are sends of one to three records, the others polls of up to 20; read from four offsets."""
     chance = random.Random(1)
     history: list[Operation] = []
     logs: list[list[tuple[int, str]]] = [[] for _ in range(partitions)]

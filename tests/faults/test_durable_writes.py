@@ -1,4 +1,4 @@
-"""The preloaded library and the power cut see the writes of a redo log, whether a thread or the kernel makes them."""
+"""The preloaded library and the power failure see a redo log's writes, whether a thread or the kernel makes them."""
 
 import errno
 import os
@@ -79,13 +79,13 @@ def run(calls: FailingCalls, node: Path, body: str) -> str:
     return answer.stdout.strip()
 
 
-def after_cuts(calls: FailingCalls, node: Path, name: str) -> set[bytes]:
-    """Return the contents that the file `name` has after power cuts with several seeds, each from the same state."""
+def after_power_failures(calls: FailingCalls, node: Path, name: str) -> set[bytes]:
+    """Return the contents of the file `name` after power failures with several seeds, each from the same state."""
     file, found = node / "data" / name, set()
     before = {path: path.read_bytes() for path in (*node.glob("data/*/*"), node / "data" / REDO_LOG)}
     journal = shutil.copy(calls.journal / "journal", node.parent)
     for seed in range(40):
-        power_failure.cut(calls.journal, node, random.Random(seed))
+        power_failure.undo_unsynced(calls.journal, node, random.Random(seed))
         found.add(file.read_bytes())
         for path, content in before.items():
             path.write_bytes(content)
@@ -116,7 +116,7 @@ def test_the_faults_of_writes_and_of_syncs_both_hit_a_durable_write(node: Path, 
 def test_a_write_that_has_ended_stays_and_one_in_flight_keeps_any_of_its_blocks(node: Path, write: str):
     calls = FailingCalls(node)
     run(calls, node, f"{write}(b'e' * {PAGE_BYTES}, 0); by_kernel(b'f' * {3 * PAGE_BYTES}, {PAGE_BYTES}, False)")
-    found = after_cuts(calls, node, REDO_LOG)
+    found = after_power_failures(calls, node, REDO_LOG)
     assert {b"e" * PAGE_BYTES} == {content[:PAGE_BYTES] for content in found}
     assert {b"...", b"f.f", b".ff", b"fff"} <= {content[PAGE_BYTES::PAGE_BYTES] for content in found}
     assert any(len(set(content[-PAGE_BYTES::SECTOR_BYTES])) == 2 for content in found), "a block may be torn too"
@@ -129,7 +129,7 @@ def test_a_failed_write_may_be_lost_after_a_restart_but_takes_no_later_write_wit
     run(calls, node, f"by_kernel(b'f' * {2 * PAGE_BYTES}, 0)")
     calls.heal()
     run(calls, node, f"by_kernel(b'l' * {PAGE_BYTES}, 0)")
-    assert {b"l.k.", b"lfk."} == {content[::PAGE_BYTES] for content in after_cuts(calls, node, REDO_LOG)}
+    assert {b"l.k.", b"lfk."} == {content[::PAGE_BYTES] for content in after_power_failures(calls, node, REDO_LOG)}
 
 
 APPENDS = f"""
@@ -147,7 +147,7 @@ def test_holes_appear_only_in_unsynced_pages_that_the_redo_log_has(node: Path):
     calls = FailingCalls(node)
     (node / "data/pay-0.id/0.log").touch()
     run(calls, node, APPENDS)
-    found = {content[::PAGE_BYTES] for content in after_cuts(calls, node, "pay-0.id/0.log")}
+    found = {content[::PAGE_BYTES] for content in after_power_failures(calls, node, "pay-0.id/0.log")}
     whole = {pages for pages in found if pages.endswith(b"v")}
     assert {b"s"} == {pages[:1] for pages in found}
     assert {b"uv"} == {pages[3:] for pages in whole}, "the copy of u was in flight"

@@ -59,7 +59,7 @@ def judged(clients: Clients, nodes: list[Node], *, is_well: bool = True) -> Judg
 
 
 @pytest.fixture(autouse=True)
-def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(judging, "HEALED_S", 0.2)
 
 
@@ -95,7 +95,7 @@ def test_a_missing_replica_leaves_the_round_unjudged_and_is_reported(tmp_path: P
 
 
 @pytest.mark.parametrize("step", ["stop_writing", "read_everything", "wait_for_readers", "stop"])
-def test_whatever_fails_on_the_way_the_checker_is_asked_before_it_is_raised(tmp_path: Path, step: str):
+def test_the_checker_runs_before_any_failure_of_the_judgement_is_raised(tmp_path: Path, step: str):
     clients = Clients([A, B], finals=[Final("t-0", LOG[:1])], errors={step: AssertionError(f"{step} failed")})
     made = judged(clients, whole(tmp_path))
     assert "lost-write" in names(made)
@@ -110,7 +110,7 @@ def test_a_partition_that_could_not_be_read_leaves_the_round_unjudged(tmp_path: 
     assert not made.is_judged
 
 
-def test_what_was_lost_on_every_disk_shows_also_where_the_cluster_never_healed(tmp_path: Path):
+def test_a_record_lost_on_every_disk_is_found_in_an_unhealed_cluster(tmp_path: Path):
     nodes = [write(tmp_path, node_id, batch("a")) for node_id in (1, 2, 3)]
     made = judged(Clients([A, B]), nodes, is_well=False)
     assert ["b... was acknowledged at (1,): no replica has it there"] == [one.what for one in made.violations]
@@ -119,7 +119,7 @@ def test_what_was_lost_on_every_disk_shows_also_where_the_cluster_never_healed(t
         made.raise_first()
 
 
-def test_what_a_reader_saw_has_to_be_on_some_disk_where_the_cluster_never_healed(tmp_path: Path):
+def test_a_record_that_was_read_must_be_on_some_disk_of_an_unhealed_cluster(tmp_path: Path):
     nodes = [write(tmp_path, node_id, batch("a")) for node_id in (1, 2, 3)]
     doubtful = Send("t-0", ("b",), 2, 3, Outcome.UNKNOWN)
     made = judged(Clients([A, doubtful, Poll("t-0", 3, 4, 0, LOG, 2)]), nodes, is_well=False)

@@ -118,7 +118,7 @@ def test_minutes_of_kills_lose_nothing(form: Form, chance: random.Random, nodes:
 
 
 @pytest.mark.long
-def test_nothing_is_lost_without_faults_either(form: Form, chance: random.Random):
+def test_a_run_without_faults_loses_nothing(form: Form, chance: random.Random):
     cluster = form(3)
     workload = begin(cluster, chance)
     workload.start(producers=2, creators=1)

@@ -1,4 +1,4 @@
-"""A redo log that is missing or damaged after a power cut is never taken for an empty one (S3, S18, S26)."""
+"""A redo log that is missing or damaged after a power failure is never taken for an empty one (S3, S18, S26)."""
 
 import itertools
 import random
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.long, pytest.mark.skipif(not calls_can_fail(), reason=
 
 TOPIC = "payments"
 SETTING = redo_logs.setting(1 << 20)
-CUTS_MAX = 5
+POWER_FAILURES_MAX = 5
 
 
 class KeepsNothing(random.Random):
@@ -29,8 +29,8 @@ class KeepsNothing(random.Random):
         return options[0]
 
 
-def cut_power_of_all(field: Battlefield) -> set[tuple[int, str]]:
-    """Write records, and cut the power while only the redo logs have the last ones. Return all that were written."""
+def fail_power_of_all(field: Battlefield) -> set[tuple[int, str]]:
+    """Write records, and fail the power while only the redo logs have the last ones. Return all that were written."""
     nodes, acknowledged, numbers = field.nodes, set(), itertools.count()
     with nodes[0].client() as client:
         assert client.create_topic(TOPIC, replication_factor=len(nodes)).topic_id is not None
@@ -41,25 +41,25 @@ def cut_power_of_all(field: Battlefield) -> set[tuple[int, str]]:
         acknowledged.update(zip(sent.offsets, sent.values, strict=False))
         return bool(sent.offsets) and all(redo_logs.has_copy(node, sent.values[0]) for node in nodes)
 
-    # A cut may come just after a segment's deferred sync, and then loses nothing.
-    for _ in range(CUTS_MAX):
+    # A power failure may come just after a segment's deferred sync, and then loses nothing.
+    for _ in range(POWER_FAILURES_MAX):
         field.cluster.wait_well(TOPIC, 1)
         wait_until(is_in_all_redo_logs, "the redo logs are in use")
         for node in nodes:
             node.signal(signal.SIGKILL)
         for node in nodes:
             node.kill()
-            power_failure.cut(field.calls[node.node_id].journal, node.directory, KeepsNothing())
+            power_failure.undo_unsynced(field.calls[node.node_id].journal, node.directory, KeepsNothing())
         if all(acknowledged - set(read_replica(node.directory, 0, TOPIC, 0).records) for node in nodes):
             return acknowledged
         field.start_dead()
-    raise AssertionError(f"none of {CUTS_MAX} power cuts has taken an acknowledged record from every segment")
+    raise AssertionError(f"none of {POWER_FAILURES_MAX} power cuts has taken an acknowledged record from every segment")
 
 
 @pytest.mark.parametrize("loss", redo_logs.LOSSES)
 def test_the_only_intact_redo_log_of_three_saves_all_records(tmp_path: Path, chance: random.Random, loss: str):
     with battlefield(tmp_path / "cluster", 3, chance, SETTING, with_journal=True) as field:
-        acknowledged = cut_power_of_all(field)
+        acknowledged = fail_power_of_all(field)
         intact, *victims = chance.sample(field.nodes, 3)
         for node in victims:
             redo_logs.LOSSES[loss](redo_logs.file_of(node))
@@ -84,7 +84,7 @@ def test_an_only_replica_reports_the_loss_until_the_operator_accepts_it(
     tmp_path: Path, chance: random.Random, loss: str
 ):
     with battlefield(tmp_path / "cluster", 1, chance, SETTING, with_journal=True) as field:
-        cut_power_of_all(field)
+        fail_power_of_all(field)
         (node,) = field.nodes
         redo_logs.LOSSES[loss](redo_logs.file_of(node))
         for _ in range(2):

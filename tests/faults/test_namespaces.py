@@ -90,7 +90,7 @@ def test_a_campaign_runs_in_namespaces_and_a_broker_joins_there(own: None, tmp_p
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_a_cluster_with_one_cut_link_is_written_on(own: None, tmp_path: Path):
+def test_a_cluster_with_one_blocked_link_takes_writes(own: None, tmp_path: Path):
     """What test_blocked_link.py says, which needs packets: a proxy would answer for the peer that is gone."""
     options = ["-v", "-p", "no:cacheprovider", "--basetemp", str(tmp_path / "there")]
     ran = run(

@@ -1,4 +1,4 @@
-"""Each network between nodes does what a network does: a cut is silence in one direction, its end brings what was held.
+"""Each network between nodes acts like a real one: a blocked direction is silent, and later delivers what it held.
 
 The same sentences for proxies and for packets in namespaces. The latter where this runs in a network namespace of its
 own: `test_namespaces.py` runs this file in one.
@@ -53,7 +53,7 @@ class Spaced:
         made: list[socket.socket] = []
 
         def make() -> None:
-            with Path(self.network.place(node_id).file).open("rb") as namespace:
+            with Path(self.network.namespace(node_id).file).open("rb") as namespace:
                 assert 0 == ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET)
             made.append(socket.socket(socket.AF_INET, kind))
 
@@ -156,25 +156,25 @@ def test_a_blocked_port_holds_its_own_connections_and_no_others(wire: Wire):
     assert b"b" == wire.receive()
 
 
-def test_what_is_said_arrives(wire: Wire):
+def test_bytes_arrive_over_a_link_without_faults(wire: Wire):
     wire.say(b"hello")
     assert b"hello" == wire.receive()
 
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("direction", [(HERE, THERE), (THERE, HERE)])
-def test_a_cut_direction_is_silent_and_its_end_brings_what_was_held(wire: Wire, direction: tuple[int, int]):
+def test_a_blocked_direction_is_silent_and_delivers_the_held_bytes_when_healed(wire: Wire, direction: tuple[int, int]):
     wire.say(b"before")
     assert b"before" == wire.receive()
-    wire.network.cut([direction])
+    wire.network.block([direction])
     wire.say(b"during")
     assert b"silence" == wire.receive(SILENCE_S)
     wire.network.heal()
     assert b"during" == wire.receive()
 
 
-def test_a_cut_between_others_is_not_felt(wire: Wire):
-    wire.network.cut([(HERE, ELSEWHERE), (ELSEWHERE, THERE), (THERE, ELSEWHERE)])
+def test_blocked_links_between_other_nodes_do_not_affect_a_connection(wire: Wire):
+    wire.network.block([(HERE, ELSEWHERE), (ELSEWHERE, THERE), (THERE, ELSEWHERE)])
     wire.say(b"hello")
     assert b"hello" == wire.receive()
 
@@ -213,7 +213,7 @@ def test_a_rejecting_node_refuses_connections_to_its_peer_port_until_it_is_heale
         assert 0 == error_number()
 
 
-def test_a_reset_of_the_other_direction_leaves_it(wire: Wire):
+def test_a_connection_survives_a_reset_of_the_other_direction(wire: Wire):
     """A connection belongs to who opened it."""
     wire.network.reset([(THERE, HERE)])
     wire.say(b"still")
@@ -253,10 +253,10 @@ def test_packets_that_are_lost_come_when_they_are_sent_again(wire: Wire):
 
 def test_faults_come_together_and_go_together(wire: Wire):
     wire.network.slow(0.05)
-    wire.network.cut([(THERE, HERE)])
+    wire.network.block([(THERE, HERE)])
     wire.say(b"during")
     assert b"silence" == wire.receive(SILENCE_S)
-    wire.network.cut([])
+    wire.network.block([])
     assert b"during" == wire.receive()
 
 
@@ -264,7 +264,7 @@ def test_faults_come_together_and_go_together(wire: Wire):
 
 
 @packets
-def test_about_so_many_packets_are_lost_as_were_asked_for(wire: Wire):
+def test_packet_loss_is_close_to_the_requested_share(wire: Wire):
     wire.network.lose(0.3)
     with wire.site.socket(HERE, socket.SOCK_DGRAM) as speaker, wire.site.socket(THERE, socket.SOCK_DGRAM) as ear:
         ear.bind((wire.nodes[THERE].host, 0))
@@ -280,9 +280,9 @@ def test_about_so_many_packets_are_lost_as_were_asked_for(wire: Wire):
 
 
 @packets
-def test_clients_feel_nothing_of_it(wire: Wire):
+def test_clients_are_not_affected_by_faults_between_nodes(wire: Wire):
     """Nor do those that a node's own namespace holds: what it says to itself is not on the wire."""
-    wire.network.cut([(HERE, THERE), (THERE, HERE)])
+    wire.network.block([(HERE, THERE), (THERE, HERE)])
     wire.network.lose(1.0)
     wire.network.slow(1.0, 1000)
     text = bytes(16384)
@@ -299,7 +299,7 @@ def test_clients_feel_nothing_of_it(wire: Wire):
 
 @packets
 def test_a_namespace_is_gone_with_its_network(wire: Wire):
-    holder = wire.network.place(HERE).file
+    holder = wire.network.namespace(HERE).file
     wire.close()
     assert not Path(holder).exists()
     assert [] == connected()

@@ -9,7 +9,7 @@ def rules(weather: Weather, node_id: int) -> list[str]:
     return [line for line in receive_rules(weather, node_id, ADDRESSES).splitlines() if line.endswith("drop")]
 
 
-def test_in_clear_weather_nothing_is_dropped_and_the_bucket_is_gone():
+def test_rules_without_faults_drop_nothing_and_remove_the_bucket():
     assert [] == rules(Weather(), 1)
     assert ["qdisc", "del", "dev", "peers", "root"] == speed(Weather())
 
@@ -19,8 +19,8 @@ def test_a_table_replaces_the_one_before_in_one_step():
     assert ["table ip faults", "delete table ip faults", "table ip faults {"] == lines[:3]
 
 
-def test_only_the_target_of_a_cut_drops_packets():
-    weather = Weather(cut=frozenset({(1, 2), (3, 2), (2, 3)}))
+def test_only_the_target_of_a_blocked_direction_drops_packets():
+    weather = Weather(blocked=frozenset({(1, 2), (3, 2), (2, 3)}))
     assert [] == rules(weather, 1)
     assert ['iifname "peers" ip saddr { 10.0.0.1, 10.0.0.3 } drop'] == rules(weather, 2)
     assert ['iifname "peers" ip saddr { 10.0.0.2 } drop'] == rules(weather, 3)

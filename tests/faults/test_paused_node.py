@@ -38,7 +38,7 @@ def test_topics_are_created_while_the_quorums_leader_stands_still(form: Form):
     old_term = old_leader.quorum()["term"]
     others = others_of(cluster, old_leader)
     old_leader.signal(signal.SIGSTOP)
-    in_its_hands = create(others[0], "in-its-hands", patience_s=2)
+    in_its_hands = create(others[0], "in-its-hands", timeout_s=2)
     ids = [node.node_id for node in others]
     wait_until(lambda: cluster.quorum_leader(among=ids) is not old_leader, "a successor leads")
     new_leader = cluster.quorum_leader(among=ids)
@@ -62,11 +62,11 @@ def test_a_topic_under_way_to_a_leader_that_stands_still_goes_to_its_successor(f
     cluster = form(3)
     old_leader = cluster.quorum_leader()
     old_leader.signal(signal.SIGSTOP)
-    assert create(others_of(cluster, old_leader)[0], "patience", patience_s=12).outcome is Outcome.ACKNOWLEDGED
+    assert create(others_of(cluster, old_leader)[0], "patience", timeout_s=12).outcome is Outcome.ACKNOWLEDGED
 
 
-def create(node: Node, name: str, *, patience_s: float = 20) -> Creation:
-    with node.client(timeout_s=patience_s) as client:
+def create(node: Node, name: str, *, timeout_s: float = 20) -> Creation:
+    with node.client(timeout_s=timeout_s) as client:
         return client.create_topic(name)
 
 

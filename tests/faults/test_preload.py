@@ -104,11 +104,11 @@ open("data/new/file", "w").write("x")
 """
 
 
-def test_what_was_synced_survives_a_power_cut_and_the_rest_may_go(node: Path):
+def test_synced_data_survives_a_power_failure_and_the_rest_may_go(node: Path):
     """With a disk that keeps no unsynced data."""
     calls = FailingCalls(node)
     run(calls, node, CHANGES, with_journal=True)
-    taken = power_failure.cut(calls.journal, node, AllLost())
+    taken = power_failure.undo_unsynced(calls.journal, node, AllLost())
     assert (4, 3, 0) == (taken.writes, taken.names, taken.torn)
     assert ["log"] == sorted(path.name for path in (node / "data").iterdir())
     assert b"synced--" == (node / "data" / "log").read_bytes()
@@ -136,10 +136,10 @@ for number in range(20):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_cut_leaves_a_beginning_of_what_was_not_synced(node: Path, seed: int):
+def test_a_power_failure_leaves_a_prefix_of_the_unsynced_data(node: Path, seed: int):
     calls = FailingCalls(node)
     run(calls, node, APPENDS, with_journal=True)
-    power_failure.cut(calls.journal, node, random.Random(seed))
+    power_failure.undo_unsynced(calls.journal, node, random.Random(seed))
     left = (node / "data" / "log").read_bytes()
     whole = b"".join(b"%04d" % number for number in range(20))
     assert whole[:40] == left[:40]
@@ -161,13 +161,13 @@ os.unlink("data/gone")
     (node / "data" / "gone").write_text("still here")
     run(calls, node, body, with_journal=True)
     assert "new" == (node / "data" / "checkpoint").read_text()
-    power_failure.cut(calls.journal, node, AllLost())
+    power_failure.undo_unsynced(calls.journal, node, AllLost())
     assert "old" == (node / "data" / "checkpoint").read_text()
     assert "still here" == (node / "data" / "gone").read_text()
 
 
 def test_the_modules_that_use_a_disk_make_no_call_that_the_library_does_not_see():
-    """Otherwise a simulated power cut would keep data that a real one loses (pwritev, mmap and so on)."""
+    """Otherwise a simulated power failure would keep data that a real one loses (pwritev, mmap and so on)."""
     seen = {
         "close",
         "fdatasync",
@@ -209,7 +209,7 @@ def test_s19_the_syncs_that_the_kernel_runs_are_seen_and_can_fail_too(node: Path
     (node / "data/log").touch()
     if (error_number := run(calls, node, body, with_journal=True)) == "refused":
         pytest.skip("this system runs no syncs itself")
-    power_failure.cut(calls.journal, node, AllLost())
+    power_failure.undo_unsynced(calls.journal, node, AllLost())
     assert ("0", b"synced") == (error_number, (node / "data/log").read_bytes())
     calls.fail_syncs(DATA, errno.EIO)
     assert str(errno.EIO) == run(calls, node, body)

@@ -1,4 +1,4 @@
-"""Power cuts under a real ext4 lose no acknowledged record, and bring no removed one back (S3, S26, S27)."""
+"""Power failures under a real ext4 lose no acknowledged record, and bring no removed one back (S3, S26, S27)."""
 
 import contextlib
 import itertools
@@ -32,7 +32,7 @@ SETTINGS = (
     "log.flush.offset.checkpoint.interval.ms=500",
     "log.retention.check.interval.ms=200",
 )
-CONTROL_CUTS = 3
+CONTROL_RUNS = 3
 WITHOUT_REPLAY = """
 from kraft_bundle import put_packages_first
 put_packages_first()
@@ -53,8 +53,8 @@ def disk(tmp_path: Path) -> Iterator[Ext4]:
 
 @contextlib.contextmanager
 def cluster_on(disk: Ext4, nodes: int, *settings: str) -> Iterator[Cluster]:
-    """All nodes share the disk, because the other replicas would hide what a cut of one node loses."""
-    with contextlib.closing(Cluster(disk.place / "cluster", nodes, settings)) as cluster:
+    """All nodes share the disk, because the other replicas would hide what a power failure of one node loses."""
+    with contextlib.closing(Cluster(disk.mount_point / "cluster", nodes, settings)) as cluster:
         disk.sync()  # the settings, which an operator has written long before
         try:
             yield cluster
@@ -81,7 +81,7 @@ def damage_reports(cluster: Cluster) -> list[str]:
 
 
 @pytest.mark.parametrize("size_bytes", [redo_logs.ROOMY_BYTES, redo_logs.SMALLEST_BYTES])
-def test_cuts_after_removals_and_amid_transactions_lose_nothing(disk: Ext4, chance: random.Random, size_bytes: int):
+def test_power_failures_after_removals_lose_nothing(disk: Ext4, chance: random.Random, size_bytes: int):
     with (
         cluster_on(disk, 3, *SETTINGS, redo_logs.setting(size_bytes)) as cluster,
         under_load(cluster, chance) as (workload, transactions),
@@ -105,7 +105,7 @@ def test_cuts_after_removals_and_amid_transactions_lose_nothing(disk: Ext4, chan
 
 
 def count_lost(disk: Ext4, cluster: Cluster, topic: str) -> int:
-    """Write records until the redo log has them, cut the power, and count the acknowledged ones that are gone."""
+    """Write records until the redo log has them, fail the power, and count the acknowledged ones that are gone."""
     node, acknowledged, numbers = cluster[1], set(), itertools.count()
     with node.client() as client:
         assert client.create_topic(topic).topic_id is not None
@@ -133,11 +133,11 @@ def count_lost(disk: Ext4, cluster: Cluster, topic: str) -> int:
 
 
 def test_one_node_with_the_defaults_loses_records_only_without_the_replay(disk: Ext4, tmp_path: Path):
-    """The control shows that these cuts do take back what only the redo log has."""
+    """The control shows that these power failures do take back what only the redo log has."""
     with cluster_on(disk, 1) as cluster:
-        assert [0] * CONTROL_CUTS == [count_lost(disk, cluster, f"replayed-{cut}") for cut in range(CONTROL_CUTS)]
+        assert [0] * CONTROL_RUNS == [count_lost(disk, cluster, f"replayed-{n}") for n in range(CONTROL_RUNS)]
         (tmp_path / "planted").mkdir()
         (tmp_path / "planted/sitecustomize.py").write_text(WITHOUT_REPLAY)
         cluster[1].environment = {"PYTHONPATH": str(tmp_path / "planted")}
-        # A cut may come just after the segment's deferred sync, so the control gets several tries.
-        assert any(count_lost(disk, cluster, f"control-{cut}") for cut in range(CONTROL_CUTS))
+        # A power failure may come just after the segment's deferred sync, so the control gets several tries.
+        assert any(count_lost(disk, cluster, f"control-{n}") for n in range(CONTROL_RUNS))

@@ -47,7 +47,7 @@ def test_the_death_of_a_leader_loses_nothing_and_duplicates_nothing(form: Form, 
 
 @pytest.mark.long
 @pytest.mark.regression
-def test_all_killed_at_once_recover_without_an_operator(form: Form, chance: random.Random):
+def test_nodes_that_are_all_killed_at_once_recover_without_an_operator(form: Form, chance: random.Random):
     """S10: with default flush settings a replica stays eligible after an unclean stop."""
     cluster, workload = begin(form, chance)
     workload.start(producers=1)

@@ -21,7 +21,7 @@ HISTORY = [
 CYCLES = [Cycle(("kill", "loss"), 1.0, hit_leader=True, ended_s=3.0, heal_s=0.5)]
 
 
-def test_what_overlaps_a_fault_counts_for_its_kinds_and_the_rest_as_quiet():
+def test_a_request_that_overlaps_a_fault_counts_for_its_kinds_and_the_rest_as_quiet():
     tally = Tally()
     tally.add(HISTORY, CYCLES, [], is_judged=True)
     assert (1, 1, 1, 1) == (
@@ -55,7 +55,7 @@ def test_a_violation_is_blamed_on_every_kind_of_its_round_and_shows_in_the_table
     assert "2.0 s" in lines[-1]
 
 
-def test_what_was_not_judged_is_in_no_row_and_is_counted_apart():
+def test_an_unjudged_round_is_in_no_row_and_is_counted_apart():
     tally = Tally()
     tally.add(HISTORY, CYCLES, [Violation("lost-write", "t-0", "...")], is_judged=False)
     for name in ("kill", "all"):

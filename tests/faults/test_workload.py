@@ -17,7 +17,7 @@ def workload(partitions: int = 1) -> Workload:
     return Workload([node], "t", partitions, random.Random(1))
 
 
-def test_what_was_sent_by_a_client_that_ended_with_an_error_is_unknown(monkeypatch: pytest.MonkeyPatch):
+def test_sends_of_a_client_that_ended_with_an_error_have_an_unknown_outcome(monkeypatch: pytest.MonkeyPatch):
     def odd(*_: object, **__: object) -> None:
         raise AssertionError("one batch, several outcomes")
 

@@ -3,7 +3,7 @@
     python -m tests.kraft.fuzz_quorum 1234            # or: a first and a last seed; negative ones change the voters
 
 Message loss, reorder, duplication and stragglers; pauses; partitions, also one-way; crashes that lose unsynced bytes,
-also in the middle of a write and right after a vote; processes killed, whose unsynced bytes a later power cut takes;
+also in the middle of a write and right after a vote; kills, whose unsynced bytes a later power failure takes;
 disks that fail to sync or are full; voters that lose their disk; two candidates of one term whose voters forget;
 compaction all the time; voter lists of 1, 3 and 5. With a negative seed the voters go into the log, and are added,
 removed and moved all the while, leaders resign, and nodes see signs of death: true ones, and false ones from links that
@@ -97,7 +97,7 @@ class Misfortune:
         self._restart_later(node_id)
 
     def _kill(self) -> None:
-        """kill -9: the next process reads unsynced data, which a later power cut loses."""
+        """kill -9: the next process reads unsynced data, which a later power failure loses."""
         node_id = self._some_node()
         if self.cluster.nodes[node_id].core is not None:
             self.cluster.kill(node_id)

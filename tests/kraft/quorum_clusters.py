@@ -17,8 +17,8 @@ LONG_TIMEOUTS = {"heartbeat_interval_s": 0.05, "election_timeout_min_s": 0.6, "e
 class ThreadCluster:
     """Real members with real journals and sockets; voters 1..n, then observers.
 
-    The first voter is eager to lead, the others are patient: a cluster starts quickly, and a machine that is busy for a
-    moment elects no second leader.
+    The first voter is eager to lead, the others have long timeouts: a cluster starts quickly, and a machine that is
+    busy for a moment elects no second leader.
     """
 
     def __init__(self, directory: Path, *, voters: int, observers: int = 0, **settings: object) -> None:

@@ -492,7 +492,7 @@ class SimulatedCluster:
                 raise CommittedIsLostError(f"node {node.node_id} lacks {len(lost)} acknowledged, first {lost[0]!r}")
 
     def isolate(self, node_id: int) -> None:
-        """Cut a node off, both ways."""
+        """Isolate a node, in both directions."""
         for other in self.nodes:
             self.weather.blocked |= {(node_id, other), (other, node_id)}
 

@@ -27,7 +27,7 @@ class _Content:
         """A sync has failed: no other one will write what this one had to (fsyncgate)."""
 
     def survivor(self, chance: random.Random) -> bytes:
-        """The content of a file after a power cut: all synced bytes and some of the others."""
+        """The content of a file after a power failure: all synced bytes and some of the others."""
         if not self.data.startswith(self.synced):
             return chance.choice([self.synced, bytes(self.data)])
         rest = bytearray(self.data[len(self.synced) :])
@@ -53,7 +53,7 @@ class SimulatedDisk:
         self.is_locked = False
 
     def step(self) -> None:
-        """Every operation is a place where power may fail."""
+        """The power may fail in every operation."""
         self.operations += 1
         if self.operations == self.fail_power_at:
             raise PowerFailure

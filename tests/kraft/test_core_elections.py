@@ -79,7 +79,7 @@ def test_the_next_leader_knows_how_long_the_last_one_was_silent():
             assert -0.05 <= silent_s - (cluster.now - died) <= 2 * heartbeat_s, f"seed {seed}"
 
 
-def test_a_leader_that_was_cut_off_is_followed_no_more_before_anybody_else_leads():
+def test_an_isolated_leader_is_followed_no_more_before_anybody_else_leads():
     for seed in range(10):
         with simulated(3, seed=seed) as cluster:
             old = cluster.leader()
@@ -235,7 +235,7 @@ def test_a_wiped_voter_does_not_help_to_elect_a_voter_that_lacks_what_was_commit
         assert cluster.core(wiped).has_committed_directory
 
 
-def test_a_wiped_voter_refuses_votes_and_pre_votes_until_itis_admitted():
+def test_a_wiped_voter_refuses_votes_and_pre_votes_until_it_is_admitted():
     with simulated(3, seed=1) as cluster:
         cluster.commit(b"a")
         leader = cluster.leader()
@@ -275,7 +275,7 @@ def test_a_wiped_voter_does_not_count_towards_a_commit():
         cluster.commit(b"counted again")
 
 
-def test_a_wiped_voteris_admitted_again_only_after_it_has_caught_up():
+def test_a_wiped_voter_is_admitted_again_only_after_it_has_caught_up():
     with simulated(3, seed=3, snapshot_entries=40, retained_entries=5, snapshot_chunk_bytes=100) as cluster:
         cluster.commit(*[b"%d" % number for number in range(100)])
         leader = cluster.leader()

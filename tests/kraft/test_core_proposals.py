@@ -215,7 +215,7 @@ def test_a_barrier_does_not_pass_at_a_leader_that_has_been_deposed_without_knowi
         assert [OutcomeUnknown] == [type(error) for _, error in results]
 
 
-def test_barriers_of_one_turn_share_an_entry_and_later_ones_do_not():
+def test_barriers_of_one_iteration_share_an_entry_and_later_ones_do_not():
     with simulated(1) as cluster:
         core = cluster.core(cluster.leader())
         indexes = []
@@ -227,7 +227,7 @@ def test_barriers_of_one_turn_share_an_entry_and_later_ones_do_not():
         assert [indexes[0]] * 5 + [indexes[0] + 1] == indexes
 
 
-def test_a_barrier_elsewhere_names_the_leader():
+def test_a_barrier_at_a_follower_names_the_leader():
     with simulated(3, seed=1) as cluster:
         refused = []
         cluster.core(followers(cluster)[0]).barrier(lambda _, error: refused.append(error))

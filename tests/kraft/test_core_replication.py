@@ -1,4 +1,4 @@
-"""What a follower keeps, cuts and acknowledges, and what a leader counts: each test fails without its guard (S16)."""
+"""What a follower keeps, truncates and acknowledges, and a leader counts: each test fails without its guard (S16)."""
 
 import msgspec
 import pytest
@@ -24,7 +24,7 @@ def terms(core):
     return {index: journal.term_at(index) for index in range(3, journal.last_index + 1)}
 
 
-def test_a_late_and_shorter_message_does_not_cut_what_was_acknowledged():
+def test_a_late_and_shorter_message_does_not_truncate_acknowledged_entries():
     with simulated(3, start=False) as cluster:
         core, leader, _ = lone_follower(cluster)
         leader.append(1, FORMED, entry(3, 1), entry(4, 1), entry(5, 1))
@@ -35,7 +35,7 @@ def test_a_late_and_shorter_message_does_not_cut_what_was_acknowledged():
         assert {3: 1, 4: 1, 5: 1} == terms(core)
 
 
-def test_a_conflicting_suffix_is_cut_from_the_first_difference_only():
+def test_a_conflicting_suffix_is_truncated_from_the_first_difference_only():
     with simulated(3, start=False) as cluster:
         core, leader, other = lone_follower(cluster)
         leader.append(1, FORMED, entry(3, 1), entry(4, 1), entry(5, 1))
@@ -224,7 +224,7 @@ def test_while_probing_only_the_answer_to_the_outstanding_probe_moves_the_positi
     assert 60 == progress.next_index, "each answered probe moves it back by one at least"
 
 
-def test_what_a_message_of_an_older_term_is_answered_moves_no_position():
+def test_the_answer_to_a_message_of_an_older_term_moves_no_position():
     """A deposed leader's last message arrives after the vote for it in the next term: its answer is of that term too.
 
     Taken for the answer to a probe it meant that the follower lacks all, and where no snapshot was ever taken the
@@ -255,7 +255,7 @@ def test_a_late_rejection_does_not_undo_an_acknowledgement():
 
 
 def test_a_follower_whose_disk_lost_what_it_acknowledged_is_sent_it_again():
-    """L1: its journal was cut short while it was down; the leader of before would ask the same for ever."""
+    """L1: its journal was truncated while it was down; the leader of before would ask the same for ever."""
     progress = ReplicationProgress(None, next_index=10)
     progress.on_acknowledgement(40)
     for _ in range(DENIALS_MAX):

@@ -1,4 +1,4 @@
-"""The journal's file: every cut is either healed without losing a synced byte, or refused by name (S16)."""
+"""The journal's file: every torn write is either healed without losing a synced byte, or refused by name (S16)."""
 
 import os
 import random
@@ -37,7 +37,7 @@ def fill(journal, indexes, *, term=1, sync_each=True):
             journal.sync()
 
 
-def test_what_was_synced_is_read_back():
+def test_synced_entries_are_read_back():
     disk, journal = new_journal()
     fill(journal, range(2, 10), sync_each=False)
     journal.setRaftCommitIndex(5)
@@ -66,8 +66,8 @@ def test_an_entry_is_durable_only_after_sync():
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_what_a_killed_process_had_written_is_durable_once_the_next_one_counts_on_it(seed):
-    """S16: the entry is in the page cache only; a power cut would lose it after it was acknowledged."""
+def test_entries_of_a_killed_process_are_durable_once_the_next_one_counts_on_them(seed):
+    """S16: the entry is in the page cache only; a power failure would lose it after it was acknowledged."""
     disk, journal = new_journal(SimulatedDisk(random.Random(seed)))
     fill(journal, range(2, 4), sync_each=False)
     disk.fail_power_at = disk.operations + 2
@@ -81,7 +81,7 @@ def test_what_a_killed_process_had_written_is_durable_once_the_next_one_counts_o
 
 @pytest.mark.parametrize("seed", range(10))
 def test_a_vote_whose_name_was_not_synced_is_durable_once_the_next_process_knows_of_it(seed):
-    """S16: else it would be given again, perhaps to another, after a power cut."""
+    """S16: else it would be given again, perhaps to another, after a power failure."""
     disk, _ = new_journal(SimulatedDisk(random.Random(seed)))
     TermAndVote(disk, 0, None).store(2, 1)
     disk.fail_power_at = disk.operations + 5
@@ -95,7 +95,7 @@ def test_a_vote_whose_name_was_not_synced_is_durable_once_the_next_process_knows
     assert 3 == TermAndVote.load(disk).term
 
 
-def test_what_a_failed_sync_lost_is_not_read_from_memory_by_the_next_process():
+def test_entries_that_a_failed_sync_lost_are_not_read_from_memory_by_the_next_process():
     """S16: the next fdatasync would report success (fsyncgate)."""
     disk, journal = new_journal()
     fill(journal, range(2, 6))
@@ -138,8 +138,8 @@ def test_truncating_and_appending_between_two_syncs_is_one_frame():
     assert contents(journal) == contents(reopen(disk))
 
 
-def test_a_cut_at_any_byte_loses_only_what_was_not_whole():
-    """A torn tail is cut at the last valid frame, and what is appended then is read back."""
+def test_a_write_torn_at_any_byte_loses_only_incomplete_frames():
+    """A torn tail is truncated at the last valid frame, and what is appended then is read back."""
     disk, journal = new_journal()
     ends = {}
     for index in range(2, 7):
@@ -147,17 +147,17 @@ def test_a_cut_at_any_byte_loses_only_what_was_not_whole():
         ends[journal._size_bytes] = index
     whole = disk.read("journal")
     start = min(ends)
-    for cut in range(start, len(whole)):
+    for length in range(start, len(whole)):
         torn = SimulatedDisk()
-        write_atomically(torn, "journal", whole[:cut])
+        write_atomically(torn, "journal", whole[:length])
         healed = reopen(torn)
-        expected = max(index for end, index in ends.items() if end <= cut)
+        expected = max(index for end, index in ends.items() if end <= length)
         assert expected == healed.last_index
         fill(healed, [expected + 1], term=9)
         assert [expected + 1, 9] == list(contents(reopen(torn))[-1][1:])
 
 
-def test_a_tail_of_zeros_or_noise_is_cut():
+def test_a_tail_of_zeros_or_noise_is_truncated():
     disk, journal = new_journal()
     fill(journal, [2, 3])
     whole = disk.read("journal")
@@ -308,7 +308,7 @@ def test_on_a_real_disk_a_journal_is_written_compacted_torn_and_read_back(tmp_pa
     assert (tmp_path / "journal").stat().st_size == again._size_bytes
 
 
-def test_one_directory_is_one_process(tmp_path):
+def test_a_directory_is_open_in_one_process_at_a_time(tmp_path):
     disk, other = PosixDisk(str(tmp_path)), PosixDisk(str(tmp_path))
     disk.lock()
     with pytest.raises(OSError, match="another process"):

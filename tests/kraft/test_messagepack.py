@@ -29,5 +29,5 @@ ONE = UUID(int=1)
         (Snapshot(42, 3, {1: ONE}, b"state").encode()[FILE_HEADER_BYTES:], [42, 3, {1: ONE.bytes}, b"state"]),
     ],
 )
-def test_another_library_reads_the_same(written, read):
+def test_another_messagepack_library_decodes_the_same_values(written, read):
     assert read == msgpack.unpackb(written, strict_map_key=False)

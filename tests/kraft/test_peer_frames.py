@@ -36,10 +36,10 @@ def read_all(reader: FrameReader, pieces: list[bytes]) -> list[tuple[int, bytes]
     return frames
 
 
-@given(payloads=st.lists(st.binary(max_size=300), max_size=8), cuts=st.lists(st.integers(0, 2500), max_size=12))
-def test_frames_survive_any_way_of_being_cut(payloads, cuts):
+@given(payloads=st.lists(st.binary(max_size=300), max_size=8), splits=st.lists(st.integers(0, 2500), max_size=12))
+def test_frames_survive_any_split_of_the_stream(payloads, splits):
     stream = b"".join(encode_frame(FrameKind.REQUEST, Request(9, 0, payload)) for payload in payloads)
-    bounds = [0, *sorted(min(cut, len(stream)) for cut in cuts), len(stream)]
+    bounds = [0, *sorted(min(split, len(stream)) for split in splits), len(stream)]
     pieces = [stream[start:end] for start, end in itertools.pairwise(bounds)]
     frames = read_all(FrameReader(1000), pieces)
     assert [(FrameKind.REQUEST, Request(9, 0, payload)) for payload in payloads] == [

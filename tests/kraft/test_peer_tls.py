@@ -50,7 +50,7 @@ async def test_nodes_with_their_own_certificates_are_linked(tmp_path, linked):
     assert is_linked
 
 
-async def test_what_a_slow_peer_has_not_read_is_counted_over_tls_too(tmp_path, linked, monkeypatch):
+async def test_bytes_that_a_slow_peer_has_not_read_are_counted_over_tls(tmp_path, linked, monkeypatch):
     """asyncio's own figure leaves out what is encrypted already."""
     monkeypatch.setattr(peer_transport, "SLOW_PEER_BYTES", 16 << 20)
     authority = Authority(tmp_path)
@@ -114,7 +114,7 @@ def test_a_missing_key_file_is_an_error_before_anything_listens(tmp_path):
         PeerTransport(config, wake=lambda: None)
 
 
-def test_names_are_the_alternative_ones_else_the_common_one():
+def test_a_certificate_has_its_alternative_names_or_else_its_common_name():
     subject = ((("commonName", "node-1"),),)
     assert ["node-1"] == names_of({"subject": subject})
     assert ["node-2"] == names_of({"subject": subject, "subjectAltName": (("DNS", "node-2"), ("IP Address", "::1"))})

@@ -208,7 +208,7 @@ class TestStrangers:
             hello_frame(),
         ],
     )
-    async def test_garbage_after_a_hello_closes_too(self, start, tmp_path, then):
+    async def test_garbage_after_a_hello_closes_the_connection(self, start, tmp_path, then):
         one = await start(quorum_configs(tmp_path, voters=3)[1])
         async with sending(one, hello_frame(), then) as reader:
             await is_closed_by_peer(reader)
@@ -341,7 +341,7 @@ class TestRequests:
             answer = await one.transport.requests.call(other_id, Channel.NODE, b"q", timeout_s=5)
             assert b"%d:q" % (3 - other_id) == answer
 
-    async def test_many_at_once_each_get_their_own(self, asking):
+    async def test_concurrent_requests_each_get_their_own_answer(self, asking):
         voter, observer = asking
         held = []
         voter.transport.requests.set_handler(Channel.NODE, lambda _, payload, reply: held.append((payload, reply)))
@@ -354,7 +354,7 @@ class TestRequests:
             reply(ReplyKind.DONE, payload * 2)
         assert [b"%d" % n * 2 for n in range(200)] == await asyncio.gather(*calls)
 
-    async def test_no_link_is_peer_unavailable(self, asking):
+    async def test_a_request_without_a_link_is_peer_unavailable(self, asking):
         _, observer = asking
         with pytest.raises(PeerUnavailable, match="no connection to node 7"):
             await observer.transport.requests.call(7, Channel.NODE, b"", timeout_s=5)
@@ -364,7 +364,7 @@ class TestRequests:
         with pytest.raises(PeerUnavailable, match="not ready"):
             await observer.transport.requests.call(1, Channel.NODE, b"", timeout_s=5)
 
-    async def test_too_many_at_once_are_turned_away_untouched(self, asking):
+    async def test_too_many_concurrent_requests_are_refused_unhandled(self, asking):
         voter, observer = asking
         asked = answer_with(voter, lambda *_: None)
         calls = [

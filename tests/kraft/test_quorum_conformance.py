@@ -214,7 +214,7 @@ async def test_a_node_that_joins_later_catches_up(cluster):
 
 @pytest.mark.sampled(1)
 @where_a_majority_is_left
-async def test_another_takes_over_from_a_stopped_leader_and_nothing_is_lost(cluster):
+async def test_another_voter_takes_over_from_a_stopped_leader_and_nothing_is_lost(cluster):
     leader = await cluster.leader()
     changes: dict[int, list[RoleChange]] = {node_id: [] for node_id in cluster.members}
     for node_id, member in cluster.members.items():

@@ -23,7 +23,7 @@ def test_a_snapshot_is_read_back():
     assert SNAPSHOT == load_snapshot(disk)
 
 
-def test_no_flipped_bit_and_no_cut_is_overlooked():
+def test_a_snapshot_with_any_flipped_bit_or_truncation_is_refused():
     encoded = SNAPSHOT.encode()
     for position in range(len(encoded)):
         damaged = bytearray(encoded)

@@ -87,7 +87,7 @@ def a_set_is_truncated(cluster: SimulatedCluster) -> None:
 
 
 def an_old_disk_returns(cluster: SimulatedCluster) -> None:
-    """Node 3 runs on a new disk while node 2 is cut off, and then on its old one while node 1 is."""
+    """Node 3 runs on a new disk while node 2 is isolated, and then on its old one while node 1 is."""
     only_between(cluster, {1, 3})
     old_disk = cluster.nodes[3].disk
     cluster.wipe(3)
@@ -212,13 +212,13 @@ def five():
 
 
 @pytest.mark.parametrize("invariant", SCHEDULES)
-def test_the_invariant_holds(five, invariant):
+def test_each_invariant_of_voter_changes_holds_in_its_schedule(five, invariant):
     SCHEDULES[invariant][0](five)
 
 
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("invariant", SCHEDULES)
-def test_its_planted_bug_is_found(five, invariant):
+def test_a_planted_bug_in_voter_changes_is_found(five, invariant):
     schedule, owner, name, bug = SCHEDULES[invariant]
     with patch.object(owner, name, bug, create=True), pytest.raises(AssertionError):
         schedule(five)

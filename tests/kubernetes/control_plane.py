@@ -21,7 +21,7 @@ GATEWAY = "10.77.0.1"
 PORT = 6443
 TOKEN = "of-this-test"
 CONTROLLERS = "statefulset,job,cronjob,garbagecollector,pvc-protection,serviceaccount,disruption"
-PATIENCE_S = 300
+TIMEOUT_S = 300
 
 
 class ControlPlane:
@@ -49,7 +49,7 @@ class ControlPlane:
                 "--enable-priority-and-fairness=false",
             ),
         )
-        wait_until(self._is_ready, "the API server is ready", timeout_s=PATIENCE_S)
+        wait_until(self._is_ready, "the API server is ready", timeout_s=TIMEOUT_S)
         # The API server itself then refuses a pod that may run as root, or that has any privilege.
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
         self.request("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
@@ -61,7 +61,7 @@ class ControlPlane:
         self._start("kube-controller-manager", *options, f"--controllers={CONTROLLERS}{binder}")
         if with_scheduler:
             self._start("kube-scheduler", *options)
-        wait_until(lambda: self.get("serviceaccounts/default"), "the controllers run", timeout_s=PATIENCE_S)
+        wait_until(lambda: self.get("serviceaccounts/default"), "the controllers run", timeout_s=TIMEOUT_S)
 
     def _write_credentials(self) -> None:
         authority = Authority.create("kubernetes")
@@ -113,7 +113,7 @@ class ControlPlane:
     def _exchange(self, method: str, path: str, body) -> tuple[int, bytes]:
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": kind}
-        connection = http.client.HTTPSConnection("127.0.0.1", PORT, timeout=PATIENCE_S, context=self._tls)
+        connection = http.client.HTTPSConnection("127.0.0.1", PORT, timeout=TIMEOUT_S, context=self._tls)
         try:
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()

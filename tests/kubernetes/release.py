@@ -7,13 +7,13 @@ import textwrap
 import time
 from pathlib import Path
 
-from tests.kubernetes.control_plane import CHART, PATIENCE_S, ControlPlane
+from tests.kubernetes.control_plane import CHART, TIMEOUT_S, ControlPlane
 from tests.kubernetes.kubelet import IMAGE, Kubelet
 from tests.kubernetes.writers import PARTITIONS, SERVICE, TOPIC
 
 PROJECT = CHART.parents[1]
 EXEC = "kubectl exec -n shop kraft-0 --"
-PATIENT_VALUES = {
+LONG_TIMEOUT_VALUES = {
     "image": IMAGE,
     "dnsCacheSeconds": 0,  # so /caughtupz alone paces an upgrade
     "settings": {"controller.quorum.election.timeout.ms": 2000, "broker.session.timeout.ms": 20000},
@@ -32,7 +32,7 @@ class Release:
     def begin_install(self, values: str, *options: str, chart: Path = CHART, succeeds: bool = True) -> str:
         note(f"install {values}")
         command = ("helm", "install", "kraft", chart, "--values=-", f"--set={values}", *options)
-        return self.plane.run(*command, stdin=json.dumps(PATIENT_VALUES), succeeds=succeeds)
+        return self.plane.run(*command, stdin=json.dumps(LONG_TIMEOUT_VALUES), succeeds=succeeds)
 
     def install(self, values: str, *, chart: Path = CHART) -> str:
         notes = self.begin_install(values, chart=chart)
@@ -60,7 +60,7 @@ class Release:
         return self.plane.run("bash", "-eu", "-o", "pipefail", "-c", script)
 
     def wait(self, condition, what: str) -> None:
-        deadline_s = time.monotonic() + PATIENCE_S
+        deadline_s = time.monotonic() + TIMEOUT_S
         while not condition():
             assert [] == self.kubelet.failures, "\n".join(self.kubelet.failures)
             assert self.writers is None or [] == self.writers.failed, self.writers.failed

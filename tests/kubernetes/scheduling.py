@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from tests.kubernetes.control_plane import CHART, PATIENCE_S, ControlPlane
+from tests.kubernetes.control_plane import CHART, TIMEOUT_S, ControlPlane
 from tests.waiting import wait_until
 
 ZONE = "topology.kubernetes.io/zone"
@@ -32,7 +32,7 @@ def zones_of(plane: ControlPlane, release: str) -> dict[str, str]:
         zones = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in pods if "nodeName" in pod["spec"]}
         return zones if len(zones) == 3 else None
 
-    wait_until(placed, f"the pods of {release} have machines", timeout_s=PATIENCE_S)
+    wait_until(placed, f"the pods of {release} have machines", timeout_s=TIMEOUT_S)
     return placed()
 
 
@@ -51,7 +51,7 @@ def restart_in_crowded_zone(plane: ControlPlane, zones: dict[str, str]) -> dict:
         pod = plane.get(f"pods/{name}")
         return bool(pod and pod["metadata"]["uid"] != former_id and pod["status"].get("conditions"))
 
-    wait_until(is_decided, f"the scheduler has seen {name}", timeout_s=PATIENCE_S)
+    wait_until(is_decided, f"the scheduler has seen {name}", timeout_s=TIMEOUT_S)
     return plane.get(f"pods/{name}")
 
 

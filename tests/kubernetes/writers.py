@@ -13,7 +13,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from tests.kubernetes.control_plane import NAMESPACE, PATIENCE_S
+from tests.kubernetes.control_plane import NAMESPACE, TIMEOUT_S
 from tests.kubernetes.kubelet import Kubelet
 
 SERVICE = f"kraft.{NAMESPACE}.svc"
@@ -55,7 +55,7 @@ class Writers:
             producer.poll(0)
             if self._is_stopped.wait(PAUSE_S):
                 break
-        assert 0 == producer.flush(PATIENCE_S)
+        assert 0 == producer.flush(TIMEOUT_S)
         self._ended.release()
 
     def _write_over_http(self) -> None:
@@ -71,9 +71,9 @@ class Writers:
         self._ended.release()
 
     def _post(self, address: str, value: str, number: int) -> str | None:
-        connection = http.client.HTTPConnection(address, 8082, timeout=PATIENCE_S)
+        connection = http.client.HTTPConnection(address, 8082, timeout=TIMEOUT_S)
         if self._tls is not None:
-            connection = http.client.HTTPSConnection(address, 8082, timeout=PATIENCE_S, context=self._tls)
+            connection = http.client.HTTPSConnection(address, 8082, timeout=TIMEOUT_S, context=self._tls)
         record = {"partition_id": number % PARTITIONS, "value": {"type": "STRING", "data": value}}
         try:
             connection.request("POST", f"/v3/clusters/-/topics/{TOPIC}/records", json.dumps(record), self.headers)
@@ -88,7 +88,7 @@ class Writers:
     def stop(self) -> None:
         self._is_stopped.set()
         for _ in ("Kafka", "HTTP"):
-            assert self._ended.acquire(timeout=PATIENCE_S), self._kubelet.failures
+            assert self._ended.acquire(timeout=TIMEOUT_S), self._kubelet.failures
 
     def check_records(self) -> None:
         """No write has failed, and the topic has each acknowledged record once."""
@@ -98,7 +98,7 @@ class Writers:
         consumer.assign([TopicPartition(TOPIC, index, 0) for index in range(PARTITIONS)])
         values, ended = [], set()
         while len(ended) < PARTITIONS:
-            message = consumer.poll(PATIENCE_S)
+            message = consumer.poll(TIMEOUT_S)
             if message.error() is None:
                 values.append(message.value().decode())
             else:

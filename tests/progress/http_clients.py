@@ -99,8 +99,8 @@ class HttpClients:
     # ---- plain requests
 
     async def _plainly(self, program: Callable[..., Awaitable[None]], *arguments: Any) -> None:
-        servers, patience = self._servers(), aiohttp.ClientTimeout(total=None)
-        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0), timeout=patience) as session:
+        servers, timeout = self._servers(), aiohttp.ClientTimeout(total=None)
+        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0), timeout=timeout) as session:
             client = _PlainClient(session, servers)
             while True:
                 with suppress(_TryAgainError, aiohttp.ClientError, OSError):

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 PROGRESS_WITHIN_S: Final = 15.0
-"""The nodes have ten seconds to send a client on. The rest is for the client's own pauses, and for joining a group."""
+"""The nodes have ten seconds to redirect a client. The rest is for the client's own pauses, and for joining a group."""
 
 Step = Callable[[], None]
 """Notes that one client has made progress."""

@@ -1,4 +1,4 @@
-"""A producer that knows only one node: a leader that was cut off from the controller, and from no other node.
+"""A producer that knows only one node: a leader whose link to the controller is blocked, and no other link.
 
 Another broker becomes leader of its partitions. The old one must redirect its clients soon, before the link heals (L1).
 """

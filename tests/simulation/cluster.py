@@ -30,8 +30,8 @@ from wire.errors import RefusedError
 
 STEP_S: Final = 0.05
 RESTART_S: Final = 0.5
-PATIENCE_S: Final = 3.0
-OPERATOR_LOOKS_S: Final = 0.3
+FULL_HASTE_S: Final = 3.0
+OPERATOR_POLL_INTERVAL_S: Final = 0.3
 REDO_BYTES: Final = (256 << 10, 1 << 20, 0, 64 << 10, 256 << 10)
 """The size of the redo log, by the seed. The smallest is often full, and 0 turns it off."""
 
@@ -136,7 +136,7 @@ class SimulatedCluster:
             self.machines[node_id].lose_power()
 
     def replace_disk(self, node_id: int) -> None:
-        """Cut the power and install an empty disk."""
+        """Fail the power and install an empty disk."""
         self.fail_power(node_id)
         self.machines[node_id].replace_disk()
         self.metadata.lose_disk(node_id)
@@ -225,7 +225,7 @@ class SimulatedCluster:
         while not condition():
             if self.loop.time() > until_s:
                 raise ViolationError(promise, f"after {within_s} s still not: {what}")
-            self.haste = 1.0 if until_s - self.loop.time() > within_s - PATIENCE_S else 0.05
+            self.haste = 1.0 if until_s - self.loop.time() > within_s - FULL_HASTE_S else 0.05
             await self.run_for(STEP_S)
 
     # ---- start and healing
@@ -235,10 +235,10 @@ class SimulatedCluster:
         for node_id in self.node_ids:
             self.start(node_id)
         await self.until(self._all_ready, "all nodes ready", 30)
-        self._look_after_the_topic()
+        self._check_topic()
         await self.until(lambda: self.topic is not None, "the topic created", 15)
 
-    def _look_after_the_topic(self) -> None:
+    def _check_topic(self) -> None:
         """Create the topic whenever it is missing, as an operator does: at the start, and after a deletion."""
         ready = [node_id for node_id, process in sorted(self.processes.items()) if process.is_ready]
         if self.topic is None and ready:
@@ -246,7 +246,7 @@ class SimulatedCluster:
                 name=TOPIC, partitions_count=self.partitions_count, replication_factor=3, configs=self.topic_configs
             )
             self.ask(self.rng.choice(ready), create)
-        self.loop.call_later(self.rng.uniform(0, OPERATOR_LOOKS_S), self._look_after_the_topic, context=Context())
+        self.loop.call_later(self.rng.uniform(0, OPERATOR_POLL_INTERVAL_S), self._check_topic, context=Context())
 
     def _all_ready(self) -> bool:
         return all(node_id in self.processes and self.processes[node_id].is_ready for node_id in self.node_ids)

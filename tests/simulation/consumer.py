@@ -1,4 +1,4 @@
-"""A consumer that reads the simulated topic from random places, and asks for the ends of its partitions.
+"""A consumer that reads the simulated topic from random offsets, and asks for the ends of its partitions.
 
 The checkers compare the records and ends that it gets.
 """

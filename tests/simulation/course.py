@@ -96,7 +96,7 @@ class ReplicationCourse(Course):
         await self._heal()
         await self._write_to_new_topics()
         if not self._cluster.watch.only_clocks_jump:
-            await self._cut_one_link()
+            await self._block_one_link()
         for checkers in self._cluster.watch.partitions.values():
             checkers.healed()
 
@@ -138,8 +138,8 @@ class ReplicationCourse(Course):
         producer.run(producer.send(), "new topics")
         await self._soon(lambda: producer.is_done, "topics made and written to")
 
-    async def _cut_one_link(self) -> None:
-        """Cut a leader from the controller: a client that knows only this node must find the next leader."""
+    async def _block_one_link(self) -> None:
+        """Block a leader's link to the controller: a client that knows only this node must find the next leader."""
         cluster = self._cluster
         partition = self._nemesis.block_one_link()
         if partition is None:

@@ -51,13 +51,13 @@ class DiskCheckers:
                     and operation in NEVER_RETRIED
                     and (os_process := CURRENT_PROCESS.get()) is not None
                 ):
-                    self._after_a_turn(lambda: self._failed.setdefault(os_process, f"{operation} of {path}"))
+                    self._after_two_iterations(lambda: self._failed.setdefault(os_process, f"{operation} of {path}"))
                 raise
 
         return enter
 
-    def _after_a_turn(self, know: Callable[[], object]) -> None:
-        """Call `know` two turns of the loop later, when the thread has reported the failed sync."""
+    def _after_two_iterations(self, know: Callable[[], object]) -> None:
+        """Call `know` two iterations of the loop later, when the thread has reported the failed sync."""
         loop = asyncio.get_running_loop()
         loop.call_soon(lambda: loop.call_soon(know))
 

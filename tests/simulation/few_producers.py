@@ -81,7 +81,7 @@ class FewProducersCourse(ReplicationCourse):
         )
 
     async def _heal(self) -> None:
-        """Stop the short-lived producers, which could otherwise take every place that becomes free."""
+        """Stop the short-lived producers, which could otherwise take every slot that becomes free."""
         for task in self._tasks:
             task.cancel()
         await super()._heal()
@@ -89,5 +89,5 @@ class FewProducersCourse(ReplicationCourse):
     async def _write_to_new_topics(self) -> None:
         """Other kinds of runs do that, and the next phase too. Both expect that no new producer is refused."""
 
-    async def _cut_one_link(self) -> None:
+    async def _block_one_link(self) -> None:
         pass

@@ -67,7 +67,7 @@ class Disk(SimulatedStorage):
         return bool(self._faults) or self._short_bytes is not None
 
     def damage(self, path: str, rng: Random) -> None:
-        """Flip a bit or cut the end of a file that is not open."""
+        """Flip a bit or truncate a file that is not open."""
         file = self.file(path)
         if not file.live:
             return
@@ -191,8 +191,8 @@ class Threads(Executor):
         """Without effect."""
 
 
-class SimulatedPlace:
-    """The place of a node's directory. Set `placement` to MOVED for a directory that is a copy."""
+class SimulatedLocation:
+    """The location of a node's directory. Set `placement` to MOVED for a directory that is a copy."""
 
     placement = Placement.NEW
 
@@ -221,7 +221,7 @@ class SimulatedMachine:
         self.drawn_ids: set[uuid.UUID] = set()
         """The ids that processes drew while they ran on this log directory, their incarnation ids among them."""
         self.directory_id = self._new_id()
-        self.place = SimulatedPlace()
+        self.location = SimulatedLocation()
 
     def ports(self, quorum_for: Any, store: Any = None) -> Machine:
         threads = Threads(self._loop, self.disk, lambda: self._rng.uniform(*self.sync_s))
@@ -229,7 +229,7 @@ class SimulatedMachine:
             clock=self.clock,
             storage=lambda: self.disk,
             identify_directory=self._identify,
-            place_of=lambda _config: self.place,
+            place_of=lambda _config: self.location,
             threads=lambda _count, _name: threads,
             job_threads=lambda _count, _name: threads,
             work_queue=self.core.new_queue,

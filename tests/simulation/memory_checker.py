@@ -18,11 +18,11 @@ class MemoryChecker:
         self._cluster = cluster
 
     def begin(self) -> None:
-        self._look()
+        self._poll()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         self._cluster.watch.check(self._all_is_counted)
-        self._cluster.loop.call_later(POLL_INTERVAL_S, self._look, context=Context())
+        self._cluster.loop.call_later(POLL_INTERVAL_S, self._poll, context=Context())
 
     def _all_is_counted(self) -> None:
         buffered = self._cluster.network.unsent_bytes()

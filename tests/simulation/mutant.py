@@ -14,7 +14,7 @@ MASKED_SEEDS_MAX = 60
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """`what` describes the bug. `killed_by`: the invariants it may violate; any other finding needs a look.
+    """`what` describes the bug. `killed_by`: the invariants it may violate; any other finding must be examined.
 
     `is_masked`: other guards of whole nodes hide the bug, so the model cluster's long test and the scenario tests must
     find it.

@@ -56,14 +56,14 @@ STRIKE_S = (0.0, 0.0, 0.0005, 0.005, 0.05)
 REJECTING_SHARE = 0.6
 """The share of runs that have links which reject, on top of their other faults."""
 REJECTS_S = (0.05, 0.4, 0.9, 0.9, 2.5)
-PARTIAL_CUTS_SHARE = 0.3
-"""The share of runs that have blocked ports and cut links beside the controller, on top of their other faults."""
-PARTIAL_CUT_S = (0.4, 2.0, 3.5, 6.0)
+PARTIAL_PARTITIONS_SHARE = 0.3
+"""The share of runs that have blocked ports and links beside the controller, on top of their other faults."""
+PARTIAL_PARTITION_S = (0.4, 2.0, 3.5, 6.0)
 
 
 class Nemesis:
     rejecting_share = REJECTING_SHARE
-    partial_partitions_share = PARTIAL_CUTS_SHARE
+    partial_partitions_share = PARTIAL_PARTITIONS_SHARE
     blockable_ports: tuple[str, ...] = ("kafka",)
 
     def __init__(self, cluster: "SimulatedCluster", *, without: frozenset[str] = frozenset()) -> None:
@@ -83,19 +83,19 @@ class Nemesis:
         self._number = 0
         self._rejections = Random(f"{cluster.seed} rejections")
         self._rejections_count = 0
-        self._cuts = Random(f"{cluster.seed} partial cuts")
-        self._cuts_count = 0
+        self._partial_partitions = Random(f"{cluster.seed} partial cuts")
+        self._partial_partitions_count = 0
         self.stubborn_client = refusals.StubbornClient(cluster)
         self._faults: dict[str, Callable[[], str | None]] = {
             "kill": self._kill,
             "kill leader": self._kill_leader,
             "reboot": self._reboot,
-            "power cut": self._cut_power,
-            "power cut of all": self._cut_power_of_all,
+            "power cut": self._fail_power,
+            "power cut of all": self._fail_power_of_all,
             "death in a write": self._die_in_a_write,
             "pause": self._pause,
-            "cut link": self._cut_link,
-            "cut from controller": self._cut_from_controller,
+            "cut link": self._block_link,
+            "cut from controller": self._block_controller_link,
             "isolate": self._isolate,
             "slow network": self._slow_network,
             "reset connections": self._reset_connections,
@@ -121,8 +121,8 @@ class Nemesis:
         self._later(self._times.uniform(0.2, 1.0), self._strike)
         if self._rejections.random() < self.rejecting_share:
             self._later(self._rejections.uniform(0.2, 2.5), self._strike_with_rejection)
-        if self._cuts.random() < self.partial_partitions_share:
-            self._later(self._cuts.uniform(0.2, 2.5), self._strike_with_partial_cut)
+        if self._partial_partitions.random() < self.partial_partitions_share:
+            self._later(self._partial_partitions.uniform(0.2, 2.5), self._strike_with_partial_partition)
 
     def stop(self) -> None:
         self.is_over = True
@@ -167,7 +167,7 @@ class Nemesis:
             if rng.random() < 0.25:  # in its next writes
                 self._commit(name, point, lambda: self._die_in_next_write(victim, for_s))
                 return
-            how = rng.choice([self._kill_one, self._kill_one, self._cut_power_of, self._isolate_one, self._pause_one])
+            how = rng.choice([self._kill_one, self._kill_one, self._fail_power_of, self._isolate_one, self._pause_one])
             self._later(rng.choice(STRIKE_S), lambda: self._commit(name, point, lambda: how(victim, for_s)))
 
     # ---- processes
@@ -196,17 +196,17 @@ class Nemesis:
         """Restart a process before its session ends."""
         return self._kill_one(self.rng.choice(self.cluster.node_ids), 0.001)
 
-    def _cut_power(self) -> str | None:
-        return self._cut_power_of(self.rng.choice(self.cluster.node_ids), self.rng.choice([0.05, 0.5, 2.5]))
+    def _fail_power(self) -> str | None:
+        return self._fail_power_of(self.rng.choice(self.cluster.node_ids), self.rng.choice([0.05, 0.5, 2.5]))
 
-    def _cut_power_of(self, node_id: int, down_s: float) -> str | None:
+    def _fail_power_of(self, node_id: int, down_s: float) -> str | None:
         if node_id not in self.cluster.processes:
             return None
         self.cluster.fail_power(node_id)
         self._start_later(node_id, down_s)
         return f"node {node_id} for {down_s} s"
 
-    def _cut_power_of_all(self) -> str | None:
+    def _fail_power_of_all(self) -> str | None:
         if self.rng.random() < 0.7:
             return None
         for node_id in self.cluster.node_ids:
@@ -262,7 +262,7 @@ class Nemesis:
         network.block(source, target)
         self._later(for_s, lambda: network.unblock(source, target))
 
-    def _cut_link(self) -> str:
+    def _block_link(self) -> str:
         source, target = self.rng.sample(self.cluster.node_ids, 2)
         for_s = self.rng.choice([0.1, 0.7, 2.0, 3.5])
         self._block(source, target, for_s)
@@ -270,8 +270,8 @@ class Nemesis:
             self._block(target, source, for_s)
         return f"{source} to {target} for {for_s} s"
 
-    def _cut_from_controller(self) -> str | None:
-        """Cut only the link between a leader and the controller, for longer than the leader's session."""
+    def _block_controller_link(self) -> str | None:
+        """Block only the link between a leader and the controller, for longer than the leader's session."""
         controller, partition = self.cluster.metadata.leader_id, self._led_elsewhere()
         if controller is None or partition is None:
             return None
@@ -288,7 +288,7 @@ class Nemesis:
         return self.rng.choice(led) if led else None
 
     def block_one_link(self) -> int | None:
-        """Cut a leader from the controller until the cluster is healed; returns its partition.
+        """Block a leader's link to the controller until the cluster is healed; returns its partition.
 
         None if the controller leads all partitions.
         """
@@ -324,22 +324,22 @@ class Nemesis:
         self._later(for_s, lambda: refusals.accept(self.cluster, links))
         return f"{links} for {for_s} s"
 
-    def _strike_with_partial_cut(self) -> None:
-        """Block one port of one node, or cut the link between two nodes that are not the controller."""
-        self._cuts_count += 1
-        cluster, rng, name = self.cluster, self._cuts, f"cuts-{self._cuts_count}"
-        for_s = rng.choice(PARTIAL_CUT_S)
+    def _strike_with_partial_partition(self) -> None:
+        """Block one port of one node, or the link between two nodes that are not the controller."""
+        self._partial_partitions_count += 1
+        cluster, rng, name = self.cluster, self._partial_partitions, f"cuts-{self._partial_partitions_count}"
+        for_s = rng.choice(PARTIAL_PARTITION_S)
         if rng.random() < 0.6:
             port = partial_partitions.draw_blocked_port(cluster, rng, self.blockable_ports)
-            self._commit(name, "blocked port", lambda: self._cut_partly(port, for_s))
+            self._commit(name, "blocked port", lambda: self._partition_partly(port, for_s))
         elif (link := partial_partitions.draw_link_beside(cluster.controller_id, cluster, rng)) is not None:
-            self._commit(name, "link beside the controller", lambda: self._cut_partly(link, for_s))
-        self._later(for_s + rng.uniform(0.5, 4.0), self._strike_with_partial_cut)
+            self._commit(name, "link beside the controller", lambda: self._partition_partly(link, for_s))
+        self._later(for_s + rng.uniform(0.5, 4.0), self._strike_with_partial_partition)
 
-    def _cut_partly(self, cut: partial_partitions.PartialPartition, for_s: float) -> str:
-        cut.begin(self.cluster)
-        self._later(for_s, lambda: cut.end(self.cluster))
-        return f"{cut} for {for_s} s"
+    def _partition_partly(self, fault: partial_partitions.PartialPartition, for_s: float) -> str:
+        fault.begin(self.cluster)
+        self._later(for_s, lambda: fault.end(self.cluster))
+        return f"{fault} for {for_s} s"
 
     def _slow_network(self) -> str:
         self.cluster.network.slowness = self.rng.choice([0.0, 0.01, 0.05])
@@ -368,7 +368,7 @@ class Nemesis:
         self.cluster.machines[node_id].disk.fail(operation, errno.EIO, path=path)
         if operation == "fdatasync":
             self.cluster.watch.failing_syncs.add(node_id)
-        ends = self.rng.choice([self._kill_one, self._cut_power_of])
+        ends = self.rng.choice([self._kill_one, self._fail_power_of])
         self._later(self.rng.uniform(0.3, 2.0), lambda: ends(node_id, 0.1))
         return f"node {node_id}, {operation} {path}"
 

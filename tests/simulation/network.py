@@ -1,7 +1,7 @@
 """A network in memory: connections as in TCP, and links between machines that fail as the seed decides.
 
 A connection delivers bytes in order. A blocked link (source, target) holds data until it is unblocked, as TCP does by
-retransmitting. Peers of a killed process learn of it at once; after a power cut they do only when they write to the
+retransmitting. Peers of a killed process learn of it at once; after a power failure they do only when they write to the
 restarted machine. A firewall can also block one port for one machine, which stops only the connections to that port.
 Listeners are identified by port, machines by small numbers.
 """
@@ -67,7 +67,7 @@ class Network:
         if (source, target) not in self.blocked:
             self.blocked[source, target] = self.loop.time()
             for connection in sorted(self._connections, key=lambda one: one.number):
-                connection.link_was_cut(source, target)
+                connection.link_was_blocked(source, target)
 
     def unblock(self, source: int, target: int) -> None:
         self.blocked.pop((source, target), None)
@@ -93,7 +93,7 @@ class Network:
             if rejects:
                 connection.break_off()
             else:
-                connection.link_was_cut(source, connection.server.os_process.address)
+                connection.link_was_blocked(source, connection.server.os_process.address)
 
     def unblock_port(self, source: int, port: int) -> None:
         self.refused_ports.discard((source, port))
@@ -264,11 +264,11 @@ class Connection:
             not network.dropped_ports or (self.client.os_process.address, self.port) not in network.dropped_ports
         )
 
-    def cut_s(self, link: tuple[int, int]) -> float:
+    def blocked_since_s(self, link: tuple[int, int]) -> float:
         """The time since which this link or this connection's port is blocked; the present time if neither is."""
         network, now_s = self.network, self.network.loop.time()
-        port_cut_s = network.dropped_ports.get((self.client.os_process.address, self.port), now_s)
-        return min(network.blocked.get(link, now_s), port_cut_s)
+        port_blocked_since_s = network.dropped_ports.get((self.client.os_process.address, self.port), now_s)
+        return min(network.blocked.get(link, now_s), port_blocked_since_s)
 
     def accept(self, factory: Callable[[], Any]) -> None:
         """Accept the connection, in the server's process."""
@@ -282,7 +282,7 @@ class Connection:
         for end in self.ends:
             end.flush()
 
-    def link_was_cut(self, source: int, target: int) -> None:
+    def link_was_blocked(self, source: int, target: int) -> None:
         """Stop the answers to both ends' probes, whichever direction is blocked."""
         if {source, target} == {self.client.os_process.address, self.server.os_process.address}:
             for end in self.ends:

@@ -19,7 +19,7 @@ WITHIN_S: Final = 20.0
 
 
 def fail_power_and_damage(cluster: SimulatedCluster, victim: int, rng: Random) -> None:
-    """Cut the power of all nodes. The victim loses all that is not synced, and a bit of its newest frame."""
+    """Fail the power of all nodes. The victim loses all that is not synced, and a bit of its newest frame."""
     disk = cluster.machines[victim].disk
     for path in disk.paths(".log"):
         disk.file(path).pending.clear()

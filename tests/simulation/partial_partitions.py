@@ -1,7 +1,7 @@
-"""Faults of the network that leave a majority of the nodes connected: a blocked port, a cut link, a cut-off node.
+"""Faults of the network that leave a majority of the nodes connected: a blocked port or link, or an isolated node.
 
 None of them stops a client from reaching any node. Each one either drops packets silently or rejects connections, as
-firewalls do. A cut lasts from its `begin` until its `end`, or until the cluster is healed.
+firewalls do. A fault lasts from its `begin` until its `end`, or until the cluster is healed.
 """
 
 from collections.abc import Callable

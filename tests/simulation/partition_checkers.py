@@ -23,7 +23,7 @@ class PartitionCheckers(Checkers):
         self.deleted_to = 0
         """The highest offset before which records were deleted."""
         self.uploaded_to: int | None = None
-        """The end of the committed manifest; None unless the topic is stored."""
+        """The end of the committed manifest; None unless the topic has remote storage."""
         self._sent_by_name = sent_by_name
         self._lacks_last_write: set[int] = set()
         self._rotten: dict[int, range] = {}
@@ -74,7 +74,7 @@ class PartitionCheckers(Checkers):
             )
 
     def starts_where_it_may(self, node_id: int) -> None:
-        """S1: only deleted records are missing at the start of a log; R1: or stored ones."""
+        """S1: only deleted records are missing at the start of a log; R1: or uploaded ones."""
         start, allowed = self.shadows[node_id].log_start_offset, max(self.deleted_to, self.uploaded_to or 0)
         promise = "S1" if self.uploaded_to is None else "R1"
         self._require(promise, start <= allowed, f"node {node_id}'s log starts at {start}, deleted up to", allowed)

@@ -76,7 +76,7 @@ class MetadataLog:
         """The links (source, target) on which the target's port refuses although it may live. The two nodes have no
         link then, and the source sees a false sign of death."""
         self._leaderless_s = 0.0
-        loop.call_later(POLL_INTERVAL_S, self._look)
+        loop.call_later(POLL_INTERVAL_S, self._poll)
 
     @property
     def leader_id(self) -> int | None:
@@ -94,7 +94,7 @@ class MetadataLog:
 
     # ---- elections
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         """Elect another leader if the current one seems dead, or was disconnected for an election timeout."""
         leads = self._leads()
         self._leaderless_s = 0.0 if leads else self._leaderless_s + POLL_INTERVAL_S
@@ -103,7 +103,7 @@ class MetadataLog:
         if leads:
             self._replicate()
             self._announce_leader()
-        self.loop.call_later(POLL_INTERVAL_S, self._look)
+        self.loop.call_later(POLL_INTERVAL_S, self._poll)
 
     def _seems_dead(self) -> bool:
         """Whether a majority of the voters has seen the leader's sign of death."""
@@ -290,10 +290,10 @@ class SimulatedQuorum:
             self.foreign_leader_id = None
             if self.is_leader:
                 self._become(self.term, None)
-        self._look_at_links()
+        self._check_links()
         loop.call_later(POLL_INTERVAL_S, self._check_lease)
 
-    def _look_at_links(self) -> None:
+    def _check_links(self) -> None:
         """Report to `deaths` what a transport would see. The link to a silent process or machine stays open."""
         log, now_s = self._log, self._log.loop.time()
         for node_id in sorted({*log.nodes, *self._links} - {self.node_id}):

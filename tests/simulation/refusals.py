@@ -75,9 +75,9 @@ class StubbornClient(Client):
         """Look for replaced leaders for as long as any link rejects."""
         if not self._is_looking:
             self._is_looking = True
-            self.run(self._look(), "stubborn client")
+            self.run(self._poll(), "stubborn client")
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         while self.cluster.metadata.rejected:
             await asyncio.sleep(POLL_INTERVAL_S)  # sleeps: virtual time
             for node_id, former, successor in list(self._replaced_leaders()):

@@ -55,7 +55,7 @@ class Shadow:
         self._left = (0, 0, 0, 0)
         self._on_disk = 0
         """The end of the data that survives any crash; a process that has just opened the log may know less."""
-        self.cutting_to: int | None = None
+        self.truncating_to: int | None = None
         """The target of a running truncation; if the process dies now, records beyond it may be lost."""
 
     @property
@@ -133,9 +133,9 @@ class Shadow:
                 values = values_of(one)[max(0, end - one.base_offset) :]
                 self.records += [(one.partition_leader_epoch, value) for value in values]
 
-    def cut(self) -> None:
+    def end_truncation(self) -> None:
         """Handle the end of a truncation, complete or interrupted."""
-        self.cutting_to = None
+        self.truncating_to = None
         if self.log is None:
             return
         self._on_disk = min(self._on_disk, self.log.log_end_offset)
@@ -145,14 +145,14 @@ class Shadow:
         del self.records[self.log.log_end_offset - self.first_offset :]
 
     def left(self, *, keeps_unsynced: bool) -> None:
-        """Handle the end of the process; after a power cut only synced data counts."""
+        """Handle the end of the process; after a power failure only synced data counts."""
         log = self.log
         if log is None:
             return
         self._on_disk = max(log.safe_point.offset, min(self._on_disk, log.log_end_offset))
         end = log.log_end_offset if keeps_unsynced else max(log.log_start_offset, self._on_disk)
-        if self.cutting_to is not None:
-            end = min(end, self.cutting_to)
+        if self.truncating_to is not None:
+            end = min(end, self.truncating_to)
             self._on_disk = min(self._on_disk, end)
         self._left = (log.log_start_offset, end, self._on_disk, min(log.high_watermark, end))
         self.log = None

@@ -25,7 +25,7 @@ PACE_S: Final = (0.002, 0.01, 0.05)
 LATE_S: Final = (0.0, 0.0, 0.0, 0.5, 3.0)
 NEXT_S: Final = 0.1
 ASKS_AGAIN: Final = 0.1
-"""The probability that an idle connection sends requests when its turn comes."""
+"""The probability that an idle connection sends requests when it is drawn."""
 
 
 class SlowConnection(PipelinedConnection):

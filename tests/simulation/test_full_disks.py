@@ -32,7 +32,7 @@ async def test_a_full_leader_hands_over_to_the_replica_with_space_and_leads_agai
 @pytest.mark.long
 @pytest.mark.ci
 @scenario
-async def test_if_all_are_full_the_leader_stays_and_a_full_replica_is_elected_after_it(one: Partition):
+async def test_the_leader_stays_if_all_disks_are_full_and_a_full_replica_succeeds_it(one: Partition):
     one.fill(*one.cluster.node_ids)
     await one.cluster.run_for(1)
     leader, epoch = one.state.leader, one.state.leader_epoch

@@ -18,7 +18,7 @@ WRITTEN = 33
 
 
 async def damage_first(partition: Partition) -> None:
-    """Cut the power of all nodes, so that the first replica loses the last acknowledged record."""
+    """Fail the power of all nodes, so that the first replica loses the last acknowledged record."""
     cluster = partition.cluster
     await cluster.until(lambda: uses_redo_logs(cluster), "redo logs", 5)
     await partition.write(3)
@@ -54,7 +54,7 @@ async def test_the_best_running_log_leads_although_its_node_was_the_first_to_ret
 @pytest.mark.long
 @pytest.mark.ci
 @scenario
-async def test_what_a_doubtful_leader_lacks_is_reported_if_it_had_to_be_elected_alone(partition):
+async def test_records_that_a_doubtful_leader_lacks_are_reported_if_it_was_elected_alone(partition):
     cluster = partition.cluster
     cluster.kill(partition.third)
     await cluster.until(lambda: len(partition.state.in_sync_replicas) == 2, "two in sync", 5)
@@ -187,7 +187,7 @@ async def test_a_failed_read_does_not_make_a_damaged_replica_count_as_complete(p
 @pytest.mark.long
 @pytest.mark.ci
 @scenario
-async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_cut(partition):
+async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_truncated(partition):
     cluster, last = partition.cluster, partition.first
     await fail_other_disks(partition, last)
     log, disk = partition.replica(last).log, cluster.machines[last].disk

@@ -45,7 +45,7 @@ from tests.simulation.kinds import (
     TIERING,
     TRANSACTIONS,
 )
-from tests.simulation.progress.course import CUTS
+from tests.simulation.progress.course import NETWORK_FAULTS
 from tests.simulation.queues.ordering import KEPT_OPEN, RETRIED, SAME_KEY, SEEKS
 from tests.simulation.racks.course import FOLLOWER_READS, SENT_BACK
 from tests.simulation.run import RunResult, run
@@ -232,9 +232,9 @@ def test_all_features_keep_their_promises_through_the_recipes_of_the_manual(
     record_counts(ran.outcomes + ran.transactions)
 
 
-@each_seed(few(range(4), ci=1), many(range(4, 2 * len(CUTS))))
-def test_l6_every_client_goes_on_during_a_lasting_cut(seed: int) -> None:
-    assert 1 == checked(seed, PROGRESS).faults[CUTS[seed // 2]]
+@each_seed(few(range(4), ci=1), many(range(4, 2 * len(NETWORK_FAULTS))))
+def test_l6_every_client_continues_during_a_lasting_network_partition(seed: int) -> None:
+    assert 1 == checked(seed, PROGRESS).faults[NETWORK_FAULTS[seed // 2]]
 
 
 @each_seed(few(range(2), means=RACK_MEANS), many(range(2, 6), means=RACK_MEANS))
@@ -266,7 +266,7 @@ def test_one_seed_is_one_run_in_any_process(kind: str, monkeypatch: pytest.Monke
     environment = os.environ | {"PYTHONHASHSEED": "1"}
     command = [sys.executable, "-c", program]
     again = subprocess.run(command, cwd=PROJECT, env=environment, capture_output=True, text=True, check=True)
-    # This process plays a machine so slow that a second passes between two looks at the real clock.
+    # This process plays a machine so slow that a second passes between two reads of the real clock.
     monkeypatch.setattr("broker.steps.perf_counter", itertools.count().__next__)
     ran = run(seed, kind=kind)
     here = (ran.trace, ran.events, sorted(ran.outcomes.items()), sorted(ran.faults.items()))

@@ -84,7 +84,7 @@ def run(scenario, **by):
             loop.run_until_complete(live())
 
 
-def test_what_the_kernel_does_not_take_lies_in_the_buffer_until_the_reader_goes_on():
+def test_bytes_that_the_kernel_does_not_take_stay_buffered_until_the_reader_resumes():
     async def scenario(connected):
         await connected.write(bytes(3_000))
         assert [] == connected.server.calls

@@ -172,7 +172,7 @@ def test_a_node_that_reaches_no_port_gives_up_its_leaderships_and_the_others_kee
 
 @pytest.mark.long
 @pytest.mark.ci
-def test_of_two_nodes_with_a_cut_link_one_gives_up_its_leaderships():
+def test_one_of_two_nodes_with_a_blocked_link_gives_up_its_leaderships():
     async def story(one: Story) -> None:
         cluster = one.cluster
         lower, higher = sorted({*cluster.node_ids} - {cluster.controller_id})
@@ -295,8 +295,8 @@ def test_a_follower_that_flaps_stops_stalling_writes_until_the_partition_needs_i
     async def story(one: Story) -> None:
         cluster, stalls = one.cluster, []
         flapping, steady = sorted((one.second, one.third), key=lambda node_id: node_id == cluster.controller_id)
-        cut = BlockedLinks(flapping, (one.first, steady), rejects=False)
-        fault = cut if is_fenced else BlockedPort(flapping, "kafka", is_inbound=False, rejects=True)
+        links = BlockedLinks(flapping, (one.first, steady), rejects=False)
+        fault = links if is_fenced else BlockedPort(flapping, "kafka", is_inbound=False, rejects=True)
         for _ in range(6 if is_fenced else 3):
             fault.begin(cluster)
             stalls.append(not await one.write())

@@ -57,7 +57,7 @@ class Transport(_FlowControlMixin):
         self.window_bytes = WINDOW_BYTES
         self.is_dead = False
         self.is_half_open = False
-        """The other end is gone without a reset: its machine lost power, or the link was cut."""
+        """The other end is gone without a reset: its machine lost power, or the link was blocked."""
         self._protocol: Any = None
         self._is_closing = False
         self._is_lost = False
@@ -273,7 +273,7 @@ class Transport(_FlowControlMixin):
         return data
 
     def miss_peer(self, link: tuple[int, int] | None = None) -> None:
-        """Start the user timeout, since nothing arrives from the other end while this link is cut, or for ever."""
+        """Start the user timeout, since nothing arrives from the other end while this link is blocked, or for ever."""
         if self.is_half_open:
             self.schedule()
         if self.socket.user_timeout_s:
@@ -281,8 +281,8 @@ class Transport(_FlowControlMixin):
 
     def _give_up(self, link: tuple[int, int] | None) -> None:
         now_s = self._loop.time()
-        cut_s = 0.0 if link is None else self.connection.cut_s(link)
-        if now_s - cut_s >= self.socket.user_timeout_s:
+        blocked_since_s = 0.0 if link is None else self.connection.blocked_since_s(link)
+        if now_s - blocked_since_s >= self.socket.user_timeout_s:
             self._force_close(TimeoutError(errno.ETIMEDOUT, "no answer from the other end"))
 
     def reset_peer(self) -> None:

@@ -21,9 +21,9 @@ from runtime.background.client_tasks import CLIENT_TASKS
 CURRENT_PROCESS: ContextVar["OsProcess | None"] = ContextVar("CURRENT_PROCESS", default=None)
 MACHINE_EPOCH_MS = 1_700_000_000_000
 LATE_S = 1e-8
-TURNS_MAX = 100_000
-"""Turns of the loop without progress of time."""
-ROUNDING_TURNS = 100
+ITERATIONS_MAX = 100_000
+"""Iterations of the loop without progress of time."""
+ROUNDING_ITERATIONS = 100
 
 AnyHandle = TypeVar("AnyHandle", bound=asyncio.Handle)
 
@@ -118,7 +118,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def __init__(self) -> None:
         super().__init__()
         self._now_s = 0.0
-        self._turns = 0
+        self._iterations = 0
         self._clock_resolution = 1e-9
         self._selector = self  # what BaseEventLoop asks to wait
         self._unfinished: list[asyncio.Task[Any]] = []
@@ -137,11 +137,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
         if timeout > 0:
             # Slightly late, so that callers that round to milliseconds see the deadline as passed.
             self._now_s = max(self._now_s, self._scheduled[0].when()) + LATE_S
-            self._turns = 0
-        elif self._turns > ROUNDING_TURNS and not self._ready:
+            self._iterations = 0
+        elif self._iterations > ROUNDING_ITERATIONS and not self._ready:
             self._now_s += LATE_S  # a timer sets itself again because of rounding; a real clock would have moved on
-        self._turns += 1
-        if self._turns > TURNS_MAX:
+        self._iterations += 1
+        if self._iterations > ITERATIONS_MAX:
             raise StuckError(f"no end to what happens at {self._now_s} s")
         return []
 

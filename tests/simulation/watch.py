@@ -146,7 +146,7 @@ class Watch:
         )
 
     def left(self, node_id: int, *, keeps_unsynced: bool) -> None:
-        """Handle the end of a process by a kill or a power cut."""
+        """Handle the end of a process by a kill or a power failure."""
         for checkers in self.partitions.values():
             checkers.shadows[node_id].left(keeps_unsynced=keeps_unsynced)
             checkers.lost(node_id, -1, counted=False)
@@ -243,13 +243,13 @@ class Watch:
             known = self._shadow(log)
             if known is not None and offset < log.log_end_offset:
                 self.check(known[0].will_truncate, current_process().address, offset)
-                known[1].cutting_to = min(offset, known[0].matching(current_process().address))
+                known[1].truncating_to = min(offset, known[0].matching(current_process().address))
                 self.on_point("truncates", {current_process().address})
             try:
                 real(log, offset, **how)
             finally:  # a full disk may interrupt it
                 if known is not None:
-                    known[1].cut()
+                    known[1].end_truncation()
             if known is not None:
                 known[0].was_truncated(current_process().address)
 
@@ -260,12 +260,12 @@ class Watch:
             known = self._shadow(log)
             if known is not None:
                 self.check(known[0].will_start_at, current_process().address, offset)
-                known[1].cutting_to = 0
+                known[1].truncating_to = 0
             try:
                 kept_in: str | None = real(log, offset, **how)
             finally:  # a full disk may interrupt it
                 if known is not None:
-                    known[1].cut()
+                    known[1].end_truncation()
             if known is not None:
                 known[0].was_truncated(current_process().address)
             return kept_in

@@ -19,13 +19,13 @@ from tests.faults.everything import commands
 from tests.faults.everything.commands import Interruption, Result
 from tests.faults.everything.evidence import Evidence, Step, UselessAdvice, Wait
 from tests.faults.harness import Cluster, Node
-from tests.faults.operator.advice import MOVES_METADATA, PATIENCE_S, Operator, reasons_of
+from tests.faults.operator.advice import ADVICE_DELAY_S, MOVES_METADATA, Operator, reasons_of
 from tests.faults.operator.backups import stop
 
 WAIT_S = 120.0
 POLL_INTERVAL_S = 1.0
 EFFECT_S = 12.0
-"""How long health may go on advising a command that has run; a node looks at the store every 10 s."""
+"""How long health may go on advising a command that has run; a node checks the store every 10 s."""
 RUNS_MAX = 3
 """A command may fail while a node starts, so it is useless only if its advice outlasts this many runs."""
 INTERRUPTED_SHARE = 0.4
@@ -62,7 +62,7 @@ class Advisor(Operator):
         """The nodes that a recipe has stopped or lost. Any other node that ends must say what helps."""
         self.journal = cluster.directory / "operator.log"
         self.reasons: dict[Node, list[str]] = {}
-        """What each running node said at the last look."""
+        """What each running node said at the last poll."""
         self.delete_topics: Callable[..., None] = lambda *topics: None
         """The round sets this, since it knows what a deletion removes."""
         self._evidence = evidence
@@ -162,7 +162,7 @@ class Advisor(Operator):
     def _wait(self, condition: Callable[[], object], postpones: str, well_at_s: list[float]) -> bool:
         deadline_s = time.monotonic() + WAIT_S
         while True:
-            self._look()
+            self._poll()
             if condition():
                 return True
             if self.is_well:
@@ -172,7 +172,7 @@ class Advisor(Operator):
             self._follow_advice(postpones)
             time.sleep(POLL_INTERVAL_S)  # sleeps: the state of other processes
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         for node in self.running:
             if not node.is_running():
                 self._start_as_advised(node)
@@ -201,7 +201,7 @@ class Advisor(Operator):
             return
         standing = {command: (node, reason) for command, node, reason in reversed([*self._advice()])}
         now_s = time.monotonic()
-        self._due_s = {command: self._due_s.get(command, now_s + PATIENCE_S) for command in standing}
+        self._due_s = {command: self._due_s.get(command, now_s + ADVICE_DELAY_S) for command in standing}
         self._runs = Counter({command: self._runs[command] for command in standing})
         for command, (node, reason) in standing.items():
             if self._due_s[command] <= now_s and not (postpones and postpones in command):
@@ -253,4 +253,4 @@ class Advisor(Operator):
             result = self._follow_refusal(words, result, at)
         self._answers[command] = result
         self._runs[command] += result.code >= 0
-        self._due_s[command] = time.monotonic() + (EFFECT_S if result.code == 0 else PATIENCE_S)
+        self._due_s[command] = time.monotonic() + (EFFECT_S if result.code == 0 else ADVICE_DELAY_S)

@@ -106,8 +106,8 @@ def _is_replaced(seen: Sighting, newest: Mapping[tuple[str, str], int]) -> bool:
 def _report(name: str, what: str, records: Collection[Sighting]) -> Iterator[Violation]:
     """One violation for each partition that has some of the records."""
     for partition in sorted({seen.partition for seen in records}):
-        places = sorted({(seen.offset or 0, seen.text) for seen in records if seen.partition == partition})
-        yield Violation(name, partition, f"{what}: {len(places)} records, from {places[0]} to {places[-1]}")
+        positions = sorted({(seen.offset or 0, seen.text) for seen in records if seen.partition == partition})
+        yield Violation(name, partition, f"{what}: {len(positions)} records, from {positions[0]} to {positions[-1]}")
 
 
 def _writes(facts: _Facts) -> Iterator[Violation]:
@@ -133,7 +133,7 @@ def unread(evidence: Evidence, due: Due) -> list[Sighting]:
     texts = {got.text for got in own}
     # The cleaner may have removed a record between the survey and the reader's fetch, which then got its successor.
     newest = {(got.partition, key_of(got.text)): got.offset for got in own}
-    # The cluster can't correct a position that a client outside of any group's membership carries over a cut (G4).
+    # The cluster can't correct a position that a client outside of any group's membership carries over a log loss (G4).
     carried = {
         held.partition: held.offset
         for held in sorted(evidence.held_positions, key=lambda held: held.offset)
@@ -153,13 +153,13 @@ def _readers(facts: _Facts) -> Iterator[Violation]:
 
 def _offsets(facts: _Facts) -> Iterator[Violation]:
     """An offset changes its record only in a destructive step; `_losses` asks where the old record is then."""
-    by_place = defaultdict[tuple[str, int], list[Sighting]](list)
+    by_position = defaultdict[tuple[str, int], list[Sighting]](list)
     for seen in facts.sightings:
         if seen.offset is not None:
-            by_place[seen.partition, seen.offset].append(seen)
+            by_position[seen.partition, seen.offset].append(seen)
     changed = [
         first
-        for sightings in by_place.values()
+        for sightings in by_position.values()
         for first, second in combinations(sightings, 2)
         if first.text != second.text
         and facts.is_calm(min(first.began_s, second.began_s), max(first.ended_s, second.ended_s))
@@ -202,7 +202,7 @@ def _unserved(facts: _Facts, survey: Survey) -> list[Sighting]:
 
 
 def _has_notice(survey: Survey, seen: Sighting) -> bool:
-    """A notice about a folder counts only for the records in one. That of a cut names only one partition."""
+    """A notice about a folder counts only for the records in one. The notice of a log loss names only one partition."""
     words = ("may be lost", "set aside") if seen.text in survey.set_aside else ("may be lost",)
     return any(word in notice for word in words for notice in survey.notices)
 

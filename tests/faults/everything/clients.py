@@ -253,8 +253,8 @@ class Pipeline(Application):
             evidence.transactional.add(write.value)
             evidence.sends.append(Send(partition, (write.value,), began_s, time.monotonic(), outcome, offsets))
         if transaction.progress is not None and transaction.ending in MAY_BE_VISIBLE:
-            place = f"{self._context.source}-0", transaction.progress.end
-            evidence.held_positions.append(HeldPosition(self._name, *place, began_s, transaction.commit_sent_s))
+            position = f"{self._context.source}-0", transaction.progress.end
+            evidence.held_positions.append(HeldPosition(self._name, *position, began_s, transaction.commit_sent_s))
         evidence.counts[f"transactions {transaction.ending}"] += bool(transaction.writes)
 
     def _read_input(self) -> Progress | None:

@@ -15,7 +15,7 @@ from tests.faults.history import Send
 from tests.faults.queue_workers import Job
 
 EVENTS, STATE = TOPICS = ("events", "state")
-"""Both are stored and validate their schema. The disks keep nothing of `events`, and `state` is compacted."""
+"""Both have remote storage and validate their schema. The disks keep nothing of `events`; `state` is compacted."""
 PARTITIONS = 2
 SHARED_KEYS = 8
 QUEUE = "queue"
@@ -97,7 +97,7 @@ class Survey:
     ended_s: float
     logs: Logs
     set_aside: frozenset[str] = frozenset()
-    """The records in the folders that `kraft log dirs` lists as set aside or as cut tails."""
+    """The records in the folders that `kraft log dirs` lists as set aside or as truncated tails."""
     notices: tuple[str, ...] = ()
     in_store: frozenset[str] = frozenset()
     """The records that the store has in any object."""

@@ -23,19 +23,19 @@ POLL_INTERVAL_S = 0.2
 def frozen_follower(world: World) -> None:
     """Each node stands still in turn, so the readers' follower has records beyond the high watermark."""
     nodes = world.chance.sample(world.nodes, len(world.nodes))
-    for turn in range(len(nodes)):
-        leader, near, frozen = nodes[turn:] + nodes[:turn]
+    for shift in range(len(nodes)):
+        leader, near, frozen = nodes[shift:] + nodes[:shift]
         _move_readers(world, near)
         epochs = {name: row["leader_epoch"] for name, row in _led_by(leader).items()}
         with ThreadPoolExecutor() as threads, _standing_still(frozen):
             writes = [threads.submit(_write, world, leader, name) for name in epochs]
-            looks = _watch(leader, epochs)
+            polls = _watch(leader, epochs)
         for write in writes:
             write.result()
         world.wait_well()
         # A leader that was replaced meanwhile may have reported an outdated high watermark.
         kept = {name for name, row in _led_by(leader).items() if row["leader_epoch"] == epochs.get(name)}
-        for at_s, name, row in looks:
+        for at_s, name, row in polls:
             if name in kept and row["high_watermark"] is not None:
                 world.evidence.watermarks.append(Watermark(name, row["high_watermark"], at_s))
                 is_behind = row["high_watermark"] < row["log_end_offset"]
@@ -71,11 +71,11 @@ def _write(world: World, leader: Node, partition: str) -> None:
 
 def _watch(leader: Node, names: Iterable[str]) -> list[tuple[float, str, Any]]:
     """Ask the leader about its partitions for `FROZEN_S`. Return when each request began, a partition and its state."""
-    looks, end_s = [], time.monotonic() + FROZEN_S
+    polls, end_s = [], time.monotonic() + FROZEN_S
     while (began_s := time.monotonic()) < end_s:
-        looks += [(began_s, name, row) for name, row in _led_by(leader, names).items()]
-        time.sleep(POLL_INTERVAL_S)  # sleeps: the time between two looks
-    return looks
+        polls += [(began_s, name, row) for name, row in _led_by(leader, names).items()]
+        time.sleep(POLL_INTERVAL_S)  # sleeps: the time between two polls
+    return polls
 
 
 def _led_by(node: Node, partitions: Iterable[str] = PARTITION_NAMES) -> dict[str, Any]:

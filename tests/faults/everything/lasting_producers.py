@@ -13,7 +13,7 @@ from tests.faults.everything.clients import DELIVERY_TIMEOUT_S, Shared, connecti
 from tests.faults.everything.evidence import PARTITIONS
 from tests.faults.history import Outcome, Send
 
-PATIENCE_S = 8 * DELIVERY_TIMEOUT_S
+CALL_TIMEOUT_S = 8 * DELIVERY_TIMEOUT_S
 
 
 class LastingProducers:
@@ -23,13 +23,13 @@ class LastingProducers:
         self._shared = shared
         self._topic = topic
         self._librdkafka = confluent_kafka.Producer(connection_settings(shared) | {"enable.idempotence": True})
-        self._python = kraft_log.Client(http_servers(shared), timeout_s=PATIENCE_S)
+        self._python = kraft_log.Client(http_servers(shared), timeout_s=CALL_TIMEOUT_S)
 
     def write(self) -> None:
         """Have each producer write a record to each partition, and fail unless all are acknowledged."""
         shared, topic = self._shared, self._topic
         texts = {produce(shared, self._librdkafka, topic, partition) for partition in range(PARTITIONS)}
-        self._librdkafka.flush(PATIENCE_S)
+        self._librdkafka.flush(CALL_TIMEOUT_S)
         sends = (send for send in shared.evidence.sends if send.outcome is Outcome.ACKNOWLEDGED)
         assert texts <= {text for send in sends for text in send.values}, "librdkafka's producer has not lived on"
         for partition in range(PARTITIONS):

@@ -10,30 +10,30 @@ from tests.faults import redo_logs
 from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything.world import AHEAD, World
 from tests.faults.harness import Node
-from tests.faults.power_failure import cut
+from tests.faults.power_failure import undo_unsynced
 from tests.faults.preload import FailingCalls
 
 START_S = 2.0
-"""A cut within this time after a start often hits the replay or the recovery of the logs."""
+"""A power failure within this time after a start often hits the replay or the recovery of the logs."""
 
 
 def power_failure(world: World) -> None:
     """One machine or all lose their power, and sometimes again while they start."""
-    if not _can_cut(world):
+    if not _can_fail_power(world):
         return
     victims = world.chance.choice((world.nodes, world.nodes, [world.chance.choice(world.nodes)]))
     with _recorded(world, victims) as fail_power:
         fail_power()
         if world.chance.random() < 0.5:
             world.start(*victims)
-            time.sleep(world.chance.uniform(0, START_S))  # sleeps: the moment of the cut is what the seed draws
+            time.sleep(world.chance.uniform(0, START_S))  # sleeps: the seed draws the moment of the power failure
             fail_power()
     world.start(*victims)
 
 
 def lost_redo_log(world: World) -> None:
     """All machines lose their power, and the redo log of one is then missing or damaged."""
-    if not _can_cut(world):
+    if not _can_fail_power(world):
         return
     with _recorded(world, world.nodes) as fail_power:
         fail_power()
@@ -44,7 +44,7 @@ def lost_redo_log(world: World) -> None:
     world.start(*world.nodes)
 
 
-def _can_cut(world: World) -> bool:
+def _can_fail_power(world: World) -> bool:
     if not calls_can_fail():
         world.evidence.counts["power cuts left out for lack of a C compiler"] += 1
     return calls_can_fail()
@@ -52,7 +52,7 @@ def _can_cut(world: World) -> bool:
 
 @contextlib.contextmanager
 def _recorded(world: World, nodes: Sequence[Node]) -> Iterator[Callable[[], None]]:
-    """Restart these nodes so that their unsynced changes are recorded, and yield a function that cuts their power."""
+    """Restart these nodes so that their unsynced changes are recorded, and yield a function that fails their power."""
     calls = {node: FailingCalls(node.directory) for node in nodes}
     usual = {node: node.environment for node in nodes}
 
@@ -62,7 +62,7 @@ def _recorded(world: World, nodes: Sequence[Node]) -> Iterator[Callable[[], None
             node.signal(signal.SIGKILL)
         for node in nodes:
             node.kill()
-            world.evidence.counts.update(cut(calls[node].journal, node.directory, world.chance).counts)
+            world.evidence.counts.update(undo_unsynced(calls[node].journal, node.directory, world.chance).counts)
 
     try:
         for node in nodes:

@@ -8,7 +8,7 @@ from tests.faults.everything.clients import PYTHON_GROUPS
 from tests.faults.everything.world import AHEAD, WRITERS, World
 from tests.faults.network import put_settings
 from tests.faults.proxies.faulty_proxy import BROKEN_LINK, FaultyProxy, Plan, at_random
-from tests.faults.proxies.ledger import PATIENCE_S, Ledger
+from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
 
 
 def faulty_proxy(world: World) -> None:
@@ -17,8 +17,8 @@ def faulty_proxy(world: World) -> None:
     with _broken_links(world) as ports, FaultyProxy(ports, at_random(world.chance.random(), share=0.5)) as front:
         _move_clients(world, front.servers)
         with (
-            Client(front.servers, timeout_s=PATIENCE_S) as kraft,
-            Client(world.cluster.servers, timeout_s=PATIENCE_S) as direct,
+            Client(front.servers, timeout_s=TIMEOUT_S) as kraft,
+            Client(world.cluster.servers, timeout_s=TIMEOUT_S) as direct,
         ):
             violations = Ledger(kraft, direct, name).run(_deaths(world))
         assert not violations, f"behind the proxy: {violations}"

@@ -1,4 +1,4 @@
-"""Compares the replicas on the nodes' disks, and has the recipes in which a compaction comes before a cut (S25)."""
+"""Compares the replicas on the nodes' disks, and has the recipes in which a log loss follows a compaction (S25)."""
 
 import contextlib
 import shutil

@@ -34,7 +34,7 @@ class SickNode:
 
 @pytest.fixture
 def treat(monkeypatch, tmp_path):
-    """`treat(node, *facts)`: whether the node got well, and the evidence. Each look at the clock takes 0.1 s."""
+    """`treat(node, *facts)`: whether the node got well, and the evidence. Each read of the clock takes 0.1 s."""
 
     def treat(node, *facts):
         clock = SimpleNamespace(monotonic=itertools.count(0, 0.1).__next__, sleep=lambda _: None, strftime=str)
@@ -53,7 +53,7 @@ def treat(monkeypatch, tmp_path):
     return treat
 
 
-def test_the_very_command_is_run_and_counts_as_a_destructive_step(treat):
+def test_the_advised_command_is_run_exactly_and_counts_as_a_destructive_step(treat):
     node = SickNode(TAKE_OVER, ("restore", "/a store", "--take-over"))
     is_well, evidence = treat(node)
     assert (True, [node.cure], 1, []) == (is_well, node.commands, len(evidence.steps), evidence.advice)
@@ -65,7 +65,7 @@ def test_advice_that_outlasts_its_command_is_reported(treat):
 
 
 @pytest.mark.parametrize("reason", [MAJORITY, "see `kraft transaction list --hanging`"])
-def test_nothing_is_run_if_its_condition_does_not_hold_or_it_only_shows(treat, reason):
+def test_advice_is_not_run_if_its_condition_does_not_hold_or_it_only_shows(treat, reason):
     node = SickNode(reason, ())
     assert (False, []) == (treat(node)[0], node.commands)
 

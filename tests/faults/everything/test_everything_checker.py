@@ -26,7 +26,7 @@ from tests.faults.history import Outcome, Send
 from tests.faults.queue_workers import Job
 
 TEXTS = [f"text/{number}" for number in range(200)]
-KEPT, CUT, NEW, ABORTED, OWN_KEY, *_ = (text for text in TEXTS if key_of(text) == text)
+KEPT, OLD, NEW, ABORTED, OWN_KEY, *_ = (text for text in TEXTS if key_of(text) == text)
 REPLACED, SUCCESSOR, *_ = (text for text in TEXTS if key_of(text) == "key-0")
 EVENTS, STATE = PARTITIONS = ("events-0", "state-0")
 NOTICE = "acknowledged records of events-0 may be lost"
@@ -37,30 +37,30 @@ def acknowledged(partition, offset, text, at_s):
 
 
 def clean():
-    """A recovery at 10 s cuts `events` to one record, and a new one takes the offset. `state` is compacted."""
-    before = {EVENTS: {0: KEPT, 1: CUT}, STATE: {}}
+    """A recovery at 10 s truncates `events` to one record, and a new one takes the offset. `state` is compacted."""
+    before = {EVENTS: {0: KEPT, 1: OLD}, STATE: {}}
     after = {EVENTS: {0: KEPT, 1: NEW}, STATE: {1: OWN_KEY, 2: SUCCESSOR}}
     return Evidence(
         sends=[
             acknowledged(EVENTS, 0, KEPT, 1),
-            acknowledged(EVENTS, 1, CUT, 2),
+            acknowledged(EVENTS, 1, OLD, 2),
             acknowledged(EVENTS, 1, NEW, 12),
             *(acknowledged(STATE, offset, text, 13) for offset, text in enumerate((REPLACED, OWN_KEY, SUCCESSOR))),
             Send(EVENTS, (ABORTED,), 14, 15, Outcome.REFUSED),
         ],
         deliveries=[
             Delivery("group", EVENTS, 0, KEPT, 3),
-            Delivery("group", EVENTS, 1, CUT, 16),  # fetched before the cut, and handed out after it
+            Delivery("group", EVENTS, 1, OLD, 16),  # fetched before the log loss, and handed out after it
             Delivery("group", EVENTS, 1, NEW, 17),
             Delivery("group", STATE, 1, OWN_KEY, 17),
             Delivery("group", STATE, 2, SUCCESSOR, 17),
         ],
-        jobs={NEW: Job(16, 17, was_accepted=True), CUT: Job(12, 3, was_accepted=True)},
+        jobs={NEW: Job(16, 17, was_accepted=True), OLD: Job(12, 3, was_accepted=True)},
         dead_letters={OWN_KEY},
         registrations=[Registration(1, "first", 1, 2), Registration(100_001, "second", 12, 13)],
         schemas={100_001: "second"},
         steps=[Step("quorum recover", 10, 11)],
-        surveys=[Survey("the start", 4, 5, before), Survey("a recovery", 20, 21, after, frozenset({CUT}), (NOTICE,))],
+        surveys=[Survey("the start", 4, 5, before), Survey("a recovery", 20, 21, after, frozenset({OLD}), (NOTICE,))],
         dues=[Due("group", PARTITIONS, 1, 30)],
         copies=[Copy("backup", "checkpoint 1", 6, before), Copy("mirror", "the mirror", 20, after)],
         waits=[Wait("a write", 0, (1, 74)), Wait("an upload", 0, ())],
@@ -84,7 +84,7 @@ def without(text):
     return [got for got in clean().deliveries if got.text != text]
 
 
-def test_a_recovery_that_sets_aside_and_names_what_it_cuts_is_clean():
+def test_a_recovery_that_sets_aside_and_names_what_it_truncates_is_clean():
     assert [] == names_after()
 
 
@@ -109,17 +109,17 @@ PLANTED = {
     "a record comes too late": ("skipped", {"dues": [Due("group", PARTITIONS, 1, 16.5)]}),
     "the store has another history than the disk": (
         "changed-offset",
-        {"surveys": [*clean().surveys, Survey("a while", 40, 41, served({0: KEPT, 1: CUT}))]},
+        {"surveys": [*clean().surveys, Survey("a while", 40, 41, served({0: KEPT, 1: OLD}))]},
     ),
     "a cut record is deleted": ("deleted", {"surveys": surveys(set_aside=frozenset())}),
     "no notice names the file that alone has a record": (
         "deleted",
-        {"surveys": surveys(set_aside=frozenset(), in_store=frozenset({CUT}))},
+        {"surveys": surveys(set_aside=frozenset(), in_store=frozenset({OLD}))},
     ),
     "no notice names a loss": ("unnoticed-loss", {"surveys": surveys(notices=("a group was moved back",))}),
     "no notice names what only lost disks had": (
         "unnoticed-loss",
-        {"surveys": surveys(set_aside=frozenset(), notices=("set aside",)), "removals": [Removal(9, frozenset({CUT}))]},
+        {"surveys": surveys(set_aside=frozenset(), notices=("set aside",)), "removals": [Removal(9, frozenset({OLD}))]},
     ),
     "an aborted record is read": ("aborted-read", {"deliveries": [Delivery("other", EVENTS, 2, ABORTED, 25)]}),
     "a record is read before its commit": ("read-beyond-high-watermark", {"watermarks": [Watermark(EVENTS, 1, 18)]}),
@@ -153,7 +153,7 @@ PLANTED = {
     ),
     "a mirror keeps the old history": (
         "joined-mirror",
-        {"copies": [Copy("mirror", "it", 20, served({0: KEPT, 1: CUT}))]},
+        {"copies": [Copy("mirror", "it", 20, served({0: KEPT, 1: OLD}))]},
     ),
     "an id names a second schema": (
         "reused-schema-id",
@@ -180,8 +180,8 @@ def test_a_high_watermark_counts_neither_for_later_reads_nor_for_records_from_be
     assert [] == names_after(watermarks=[Watermark(EVENTS, 1, 16.5), Watermark(EVENTS, 2, 18)])
 
 
-def test_what_no_node_can_know_of_needs_neither_a_folder_nor_a_notice():
-    removals = [Removal(9, frozenset({CUT}), needs_notice=False)]
+def test_a_removal_that_no_node_can_know_of_needs_neither_a_folder_nor_a_notice():
+    removals = [Removal(9, frozenset({OLD}), needs_notice=False)]
     assert [] == names_after(surveys=surveys(set_aside=frozenset(), notices=()), removals=removals)
 
 
@@ -191,7 +191,7 @@ def test_the_notice_of_set_aside_records_names_the_loss_too():
 
 def test_a_file_that_a_recovery_has_left_in_the_store_counts_as_set_aside_if_a_notice_names_it():
     notices = (NOTICE, "the store has 2 files; no reader gets their records")
-    assert [] == names_after(surveys=surveys(set_aside=frozenset(), in_store=frozenset({CUT}), notices=notices))
+    assert [] == names_after(surveys=surveys(set_aside=frozenset(), in_store=frozenset({OLD}), notices=notices))
 
 
 @pytest.mark.parametrize(("offset", "began_s", "names"), [(2, 9, []), (1, 9, ["skipped"]), (2, 12, ["skipped"])])

@@ -70,7 +70,7 @@ def test_s31_a_follower_that_serves_beyond_its_high_watermark_is_found(tmp_path,
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_a_copy_from_before_the_first_stored_topic_gets_the_store_back(tmp_path):
+def test_a_copy_from_before_the_first_tiered_topic_gets_the_store_back(tmp_path):
     campaign = EverythingCampaign(1, tmp_path, print, ("restore-everything",))
     campaign.run(0)
     assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
@@ -80,7 +80,7 @@ def test_a_copy_from_before_the_first_stored_topic_gets_the_store_back(tmp_path)
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(not calls_can_fail(), reason="needs Linux and a C compiler")
-def test_power_cuts_and_a_lost_redo_log_lose_nothing(tmp_path):
+def test_power_failures_and_a_lost_redo_log_lose_nothing(tmp_path):
     campaign = EverythingCampaign(3, tmp_path, print, ("power-failure", "lost-redo-log"), ROOMY_BYTES)
     campaign.run(0)
     assert ([], 1) == (campaign.violations, campaign.counts["rounds judged"])
@@ -90,7 +90,7 @@ def test_power_cuts_and_a_lost_redo_log_lose_nothing(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_s25_compaction_before_a_cut_leaves_all_replicas_the_same(tmp_path):
+def test_s25_compaction_before_a_log_loss_leaves_all_replicas_the_same(tmp_path):
     campaign = EverythingCampaign(2, tmp_path, print, ("compacted-election", "compacted-recovery"))
     campaign.run(0)
     assert ([], 2) == (campaign.violations, campaign.counts["comparisons of all replicas"])

@@ -64,7 +64,7 @@ SCHEDULER = "scheduler"
 """It starts and stops with the writers."""
 BEHIND, AHEAD = SLEEPERS = ("behind", "ahead")
 """Groups that are stopped in a recipe. `behind` has read nothing since the recipe before, so its records are only in
-the store. `ahead` reads until the last moment, so a cut leaves its commit beyond the end of the log."""
+the store. `ahead` reads until the last moment, so a log loss leaves its commit beyond the end of the log."""
 PROTOCOLS = ("classic", "consumer")
 AWAKE = (*PROTOCOLS, *PYTHON_GROUPS, *RACK_GROUPS)
 """The groups that go on reading at once after a stop of all applications."""
@@ -89,7 +89,7 @@ class World:
         self.copy: dict[Node, Path] = {}
         """The copies of the nodes' directories, once there are some."""
         self.is_copy_before_store = False
-        """Whether these copies are older than the first stored topic."""
+        """Whether these copies are older than the first tiered topic."""
         self.reader_rack: str | None = None
         """The rack of the `RACK_GROUPS` that start from now on. If it is None, each start draws a rack."""
         self._follower_bytes: dict[int, int] = {}
@@ -122,9 +122,9 @@ class World:
         self.store_topics()
 
     def store_topics(self) -> None:
-        stored = ("-c", "remote.storage.enable=true")
-        self.advisor.complete("topic", "config", EVENTS, *stored, "-c", "local.retention.bytes=0")
-        self.advisor.complete("topic", "config", STATE, *stored)
+        remote = ("-c", "remote.storage.enable=true")
+        self.advisor.complete("topic", "config", EVENTS, *remote, "-c", "local.retention.bytes=0")
+        self.advisor.complete("topic", "config", STATE, *remote)
 
     def close(self) -> None:
         for application in self._running.values():
@@ -188,7 +188,7 @@ class World:
         self.advisor.wait_for_service(is_written, "every partition takes a write")
 
     def outgrow(self) -> None:
-        """Try to make each log longer than it ever was, so that no commit from before a cut is beyond its end."""
+        """Try to make each log longer than it ever was, so that no commit from before a log loss is beyond its end."""
         for partition in PARTITION_NAMES:
             highest = max(max(send.offsets, default=0) for send in self.evidence.sends if send.partition == partition)
             while self.write(partition, 40) and self._acknowledged_last(partition) <= highest + 20:
@@ -273,12 +273,12 @@ class World:
     def _known_texts(self, topics: tuple[str, ...]) -> set[str]:
         """The records of these topics that any client has sent or seen."""
         evidence = self.evidence
-        places = [(send.partition, text) for send in evidence.sends for text in send.values]
-        places += [(got.partition, got.text) for got in evidence.deliveries]
-        places += [
+        positions = [(send.partition, text) for send in evidence.sends for text in send.values]
+        positions += [(got.partition, got.text) for got in evidence.deliveries]
+        positions += [
             (name, text) for survey in evidence.surveys for name, log in survey.logs.items() for text in log.values()
         ]
-        return {text for partition, text in places if partition.startswith(topics)}
+        return {text for partition, text in positions if partition.startswith(topics)}
 
     # --- after a recipe -----------------------------------------------------------------------------------------------
 
@@ -338,7 +338,7 @@ class World:
 
         before = len(self.evidence.deliveries)
         self.advisor.wait_for_service(lambda: have_read_all() or have_new_records(), "every reader gets some record")
-        # A reader that a cut has moved far back reads all those records again. It gets more time while it does so.
+        # A reader that a log loss has moved far back reads all those records again. It gets more time while it does so.
         surveyed = texts_of(self.evidence.surveys[-1].logs)
         for _ in range(READING_WAITS_MAX):
             self.advisor.give_time(have_read_all)

@@ -17,7 +17,7 @@ from tests.faults.operator.backups import stop
 
 WELL_S = 120.0
 POLL_INTERVAL_S = 0.5
-PATIENCE_S = 3.0
+ADVICE_DELAY_S = 3.0
 """Advice is followed when it has stood for so long."""
 COMMAND = re.compile(r"kraft (quorum recover|partition transfer-leader (?:[\w.-]+ )?--unclean)")
 CHECKPOINT = re.compile(r"stop this node, delete (\S+-checkpoint), and start it")
@@ -92,7 +92,7 @@ class Operator:
             self._format(node, moves_metadata=True)
 
     def _has_stood(self, advice: str) -> bool:
-        if time.monotonic() - self._first_seen_s.setdefault(advice, time.monotonic()) < PATIENCE_S:
+        if time.monotonic() - self._first_seen_s.setdefault(advice, time.monotonic()) < ADVICE_DELAY_S:
             return False
         del self._first_seen_s[advice]
         return True

@@ -65,10 +65,10 @@ class Story:
         over = threading.Event()
 
         def write() -> None:
-            for place in itertools.cycle(itertools.product(self._topics, range(PARTITIONS), self.nodes)):
+            for route in itertools.cycle(itertools.product(self._topics, range(PARTITIONS), self.nodes)):
                 if over.wait(THINK_S):
                     return
-                self._send(place[2], *place[:2], idempotent=False)
+                self._send(route[2], *route[:2], idempotent=False)
 
         thread = threading.Thread(target=write)
         thread.start()

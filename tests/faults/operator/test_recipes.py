@@ -227,7 +227,7 @@ def test_a_damaged_only_replica_is_restored_from_an_older_backup_and_takes_write
     assert sorted([*map(str, range(1, 101)), *day("tuesday")]) == shell.read("access")
 
 
-def test_everything_is_restored(shell):
+def test_all_directories_of_a_cluster_are_restored(shell):
     shell.begin(3)
     shell(recipe("Restore everything"))
     shell.expect("monday")

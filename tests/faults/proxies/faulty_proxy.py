@@ -27,7 +27,7 @@ OF_ONE_CONNECTION = {"connection", "content-length", "transfer-encoding"}
 
 class Fault(enum.Enum):
     PAGE = "answers replaced by an error page"
-    CUT = "answers cut in the middle"
+    TRUNCATED = "answers cut in the middle"
     CLOSED = "connections closed before the answer"
     TWICE = "requests sent twice"
     RACE = "requests sent twice at once"
@@ -38,7 +38,7 @@ class Fault(enum.Enum):
     CACHED = "answers offered to a cache"
 
 
-BROKEN_LINK = (Fault.CUT, Fault.CLOSED)
+BROKEN_LINK = (Fault.TRUNCATED, Fault.CLOSED)
 
 
 class Request(NamedTuple):
@@ -108,7 +108,7 @@ class FaultyProxy(http.server.ThreadingHTTPServer):
         self.hits: Counter[str] = Counter()
         self.connections: set[socket.socket] = set()
         self._ports = ports
-        self._turns = itertools.cycle(ports)
+        self._cycle = itertools.cycle(ports)
         self._statuses = itertools.cycle((503, 502, 504, 520))
         self._delays = itertools.cycle((2, 4, 3, 6))
         self._lock = threading.Lock()
@@ -174,7 +174,7 @@ class FaultyProxy(http.server.ThreadingHTTPServer):
 
     def _forward(self, request: Request) -> Reply:
         try:
-            with contextlib.closing(http.client.HTTPConnection(LOOPBACK, next(self._turns), timeout=ANSWER_S)) as node:
+            with contextlib.closing(http.client.HTTPConnection(LOOPBACK, next(self._cycle), timeout=ANSWER_S)) as node:
                 node.request(request.method, request.path, request.body or None, request.headers)
                 answer = node.getresponse()
                 reply = Reply(answer.status, dict(answer.getheaders()), answer.read())
@@ -208,7 +208,7 @@ class _Connection(http.server.BaseHTTPRequestHandler):
             raise ConnectionResetError
         reply, fault = self.server.answer(Request(self.command, self.path, body, dict(self.headers)))
         self.close_connection |= fault in BROKEN_LINK
-        if fault is Fault.CLOSED or (fault is Fault.CUT and not reply.body):
+        if fault is Fault.CLOSED or (fault is Fault.TRUNCATED and not reply.body):
             return
         self.send_response_only(reply.status)
         for name, value in reply.headers.items():
@@ -216,6 +216,6 @@ class _Connection(http.server.BaseHTTPRequestHandler):
                 self.send_header(name, value)
         self.send_header("Content-Length", str(len(reply.body)))
         self.end_headers()
-        self.wfile.write(reply.body[: len(reply.body) // 2] if fault is Fault.CUT else reply.body)
+        self.wfile.write(reply.body[: len(reply.body) // 2] if fault is Fault.TRUNCATED else reply.body)
 
     do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = _serve  # noqa: N815 - the names that the base class calls

@@ -15,7 +15,7 @@ from typing import Any
 from kraft_log import Client, KraftError
 
 PARTITIONS = 3
-PATIENCE_S = 120.0
+TIMEOUT_S = 120.0
 FULL_DISK = 507
 
 
@@ -98,7 +98,7 @@ class Ledger:
 
     def _work(self) -> None:
         stop = threading.Event()
-        timer = threading.Timer(PATIENCE_S, stop.set)
+        timer = threading.Timer(TIMEOUT_S, stop.set)
         timer.start()
         try:
             options = {"group": f"{self._name}-queue", "concurrency": 8, "drain": True, "stop": stop}
@@ -123,7 +123,7 @@ class Ledger:
 
 
 def _repeat(step: Callable[[], None], *, until: Callable[[], bool]) -> None:
-    deadline_s = time.monotonic() + PATIENCE_S
+    deadline_s = time.monotonic() + TIMEOUT_S
     while not until():
         if time.monotonic() > deadline_s:
             raise TimeoutError(f"no end of {step.__qualname__}")
@@ -131,5 +131,5 @@ def _repeat(step: Callable[[], None], *, until: Callable[[], bool]) -> None:
 
 
 if __name__ == "__main__":
-    with Client(sys.argv[1], timeout_s=PATIENCE_S) as client:
+    with Client(sys.argv[1], timeout_s=TIMEOUT_S) as client:
         sys.exit(Ledger(client, client, sys.argv[2]).run(range(2)) or None)

@@ -31,8 +31,8 @@ def use(node, name, environment):
     def kraft(*words, text=""):
         return run(KRAFT, "-b", address, "-y", *words, text=text)
 
-    places = run(sys.executable, "-P", "-c", "import cli, kraft_log; print(cli.__file__, kraft_log.__file__)").split()
-    assert all(place.startswith(environment.get("PYTHONPATH", "/")) for place in places)
+    paths = run(sys.executable, "-P", "-c", "import cli, kraft_log; print(cli.__file__, kraft_log.__file__)").split()
+    assert all(path.startswith(environment.get("PYTHONPATH", "/")) for path in paths)
     run(sys.executable, "-P", ledger.__file__, address, f"{name}-ledger")
     with Client(address) as client:
         client.create_topic(name, partitions=1)

@@ -9,7 +9,7 @@ from kraft_log.core import requester
 from kraft_log.core.instance import Instance
 from kraft_log.core.write_rules import Sequencer
 from tests.faults.proxies.faulty_proxy import Fault, FaultyProxy, at_random
-from tests.faults.proxies.ledger import PATIENCE_S, Ledger
+from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
 from tests.python.both_clients import clients_of_kind
 
 
@@ -25,7 +25,7 @@ def violations(kraft_cluster, kraft_topic):
             clients_of_kind(kind) as connect,
             Client(kraft_cluster.http_servers) as direct,
         ):
-            found = Ledger(connect(proxy.servers, timeout_s=PATIENCE_S), direct, f"{kraft_topic}-ledger").run(
+            found = Ledger(connect(proxy.servers, timeout_s=TIMEOUT_S), direct, f"{kraft_topic}-ledger").run(
                 range(waves)
             )
             assert proxy.hits
@@ -37,7 +37,7 @@ def violations(kraft_cluster, kraft_topic):
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["blocking", "async"])
 @pytest.mark.parametrize("waves", [3, pytest.param(20, marks=[pytest.mark.long, pytest.mark.timeout(600)])])
-def test_nothing_is_lost_skipped_or_doubled(violations, chance, kind, waves):
+def test_a_faulty_proxy_makes_clients_lose_skip_or_double_nothing(violations, chance, kind, waves):
     assert {} == violations(at_random(chance.random()), waves, kind)
 
 

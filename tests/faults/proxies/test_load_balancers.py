@@ -14,7 +14,7 @@ import pytest
 from kraft_log import Client
 from tests.api.secure_cluster import Authority
 from tests.faults.harness import KRAFT
-from tests.faults.proxies.ledger import PATIENCE_S, Ledger
+from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
 from tests.faults.proxies.tls_port import check_forgotten_scheme
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
 from tests.ports import free_ports
@@ -79,7 +79,7 @@ def load_balancer(program, cluster):
 def test_one_address_outlasts_a_node(program, form, blow):
     cluster = form(3, *SMALL_INTERNAL_TOPICS, secure=True)
     password_file, public_ca = cluster.directory / "security/admin-password", cluster.directory / "public-ca.pem"
-    login = {"user": "admin", "password": password_file.read_text().strip(), "timeout_s": PATIENCE_S}
+    login = {"user": "admin", "password": password_file.read_text().strip(), "timeout_s": TIMEOUT_S}
     with (
         load_balancer(program, cluster) as url,
         Client(url, ca_file=public_ca, **login) as kraft,
@@ -101,4 +101,4 @@ def test_one_address_outlasts_a_node(program, form, blow):
         assert {} == Ledger(kraft, direct, "ledger").run(waves())
         command = [KRAFT, "-b", url, "--user", "admin", "--password-file", password_file, "topic", "list"]
         trusting = os.environ | {"SSL_CERT_FILE": str(public_ca)}
-        assert b"ledger" in subprocess.check_output(command, env=trusting, timeout=PATIENCE_S)
+        assert b"ledger" in subprocess.check_output(command, env=trusting, timeout=TIMEOUT_S)

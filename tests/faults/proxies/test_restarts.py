@@ -10,7 +10,7 @@ import pytest
 
 from kraft_log import Client, KraftError
 from tests.api.secure_cluster import Authority
-from tests.faults.proxies.ledger import PATIENCE_S, Ledger
+from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
 from tests.faults.proxies.tls_port import check_forgotten_scheme
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
 from tests.ports import free_ports
@@ -99,7 +99,7 @@ def test_clients_outlast_a_restart(configure, form, caplog):
         for file, text in late_files.values():
             file.write_text(text)
         first = start()
-        kraft = stack.enter_context(Client(url, ca_file=authority.file, timeout_s=PATIENCE_S, **login))
+        kraft = stack.enter_context(Client(url, ca_file=authority.file, timeout_s=TIMEOUT_S, **login))
         direct = stack.enter_context(Client(cluster.servers, ca_file=folder / "security/ca.pem", **login))
         wait_until(has_routes, "the proxy has its routes")
         check_forgotten_scheme(url)

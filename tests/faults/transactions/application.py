@@ -1,6 +1,6 @@
 """An application that reads a source, and writes records and its offset in transactions that end in every way.
 
-It takes its place in the source from its group's stable offset each time, so a wrong offset shows in its output.
+It takes its position in the source from its group's stable offset each time, so a wrong offset shows in its output.
 """
 
 import contextlib

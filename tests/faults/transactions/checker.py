@@ -58,9 +58,9 @@ def check(history: Iterable[Event]) -> list[Violation]:
 
 def _records(facts: _Facts) -> Iterator[Violation]:
     """S12, S13: what is read was sent, and lies at one offset: the acknowledged one."""
-    places = {(partition, *record) for (_, partition), records in facts.views.items() for record in records}
-    copies = Counter(value for _, _, value in places)
-    for partition, offset, value in sorted(places):
+    positions = {(partition, *record) for (_, partition), records in facts.views.items() for record in records}
+    copies = Counter(value for _, _, value in positions)
+    for partition, offset, value in sorted(positions):
         write, where = facts.writes.get(value), f"partition {partition}"
         if write is None or write.partition != partition:
             yield Violation("phantom", where, f"{value} at {offset} was never sent there")

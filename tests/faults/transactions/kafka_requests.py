@@ -18,7 +18,7 @@ from kio.serial import entity_reader, entity_writer
 from tests.faults.harness import Node
 
 ANSWER_S = 3.0
-PATIENCE_S = 12.0
+STEP_TIMEOUT_S = 12.0
 """How long a client repeats one step."""
 RETRY_S = 0.1
 
@@ -47,15 +47,15 @@ class Leader(NamedTuple):
 class KafkaRequests:
     """One thread's connections."""
 
-    def __init__(self, nodes: Sequence[Node], *, patience_s: float = PATIENCE_S) -> None:
-        self._patience_s = patience_s
+    def __init__(self, nodes: Sequence[Node], *, patience_s: float = STEP_TIMEOUT_S) -> None:
+        self._step_timeout_s = patience_s
         self._servers = itertools.cycle([(node.host, node.kafka_port) for node in nodes])
         self._sockets: dict[Address, socket.socket] = {}
         self._routes: dict[Coordinator | Leader, Address] = {}
 
     def ask(self, target: Coordinator | Leader, request: Any, part: Callable[[Any], Any] = lambda whole: whole) -> Any:
         """Return the `part` of the answer that has the error code, once there is none; raises StepError."""
-        deadline_s = time.monotonic() + self._patience_s
+        deadline_s = time.monotonic() + self._step_timeout_s
         while True:
             try:
                 if target not in self._routes:

@@ -29,7 +29,7 @@ from tests.faults.record_batches import TRANSACTIONAL, Producer, Serializer, enc
 from tests.faults.transactions.history import Progress, Write
 from tests.faults.transactions.kafka_requests import (
     ANSWER_S,
-    PATIENCE_S,
+    STEP_TIMEOUT_S,
     Coordinator,
     KafkaRequests,
     KeyType,
@@ -65,7 +65,7 @@ class LibrdkafkaProducer:
         settings = {"transactional.id": transactional_id, "transaction.timeout.ms": timeout_s * 1000}
         self._producer = confluent_kafka.Producer({"bootstrap.servers": context.servers, **LIBRDKAFKA, **settings})
         with _as_step():
-            self._producer.init_transactions(PATIENCE_S)
+            self._producer.init_transactions(STEP_TIMEOUT_S)
 
     def begin(self) -> None:
         with _as_step():
@@ -85,7 +85,7 @@ class LibrdkafkaProducer:
                 report = functools.partial(on_delivery, one)
                 key, value = self._context.serialize(one.value)
                 self._producer.produce(self._context.topic, value, key, partition=one.partition, on_delivery=report)
-            if self._producer.flush(PATIENCE_S) or errors:
+            if self._producer.flush(STEP_TIMEOUT_S) or errors:
                 raise StepError(errors[0] if errors else "no delivery report")
 
     def send_offset(self, progress: Progress) -> None:
@@ -110,7 +110,7 @@ class LibrdkafkaProducer:
 
     def end(self, *, commits: bool) -> None:
         with _as_step():
-            (self._producer.commit_transaction if commits else self._producer.abort_transaction)(PATIENCE_S)
+            (self._producer.commit_transaction if commits else self._producer.abort_transaction)(STEP_TIMEOUT_S)
 
     def close(self) -> None:
         del self._producer

@@ -40,11 +40,11 @@ def test_a_marker_decides_for_the_open_transaction_of_its_producer_only():
         ("__consumer_offsets", "b b+ a a- a+", "b b+ a . a+", {"replica-divergence"}),
     ],
 )
-def test_two_replicas(topic: str, one: str, other: str, names: set[str]):
+def test_comparison_of_two_replicas_names_their_defects(topic: str, one: str, other: str, names: set[str]):
     assert names == {found.name for found in compare(f"{topic}-0", [stored(one), stored(other)], replicas=2)}
 
 
-def test_what_is_still_wrong_on_disk_at_the_deadline_is_reported(tmp_path: Path):
+def test_a_defect_that_is_still_on_disk_at_the_deadline_is_reported(tmp_path: Path):
     undecided = encode(("a",), timestamp_ms=0, producer=Producer(7, 0, 0), attributes=TRANSACTIONAL)
     nodes = [write(tmp_path, 1, undecided, broken(batch("b")))]
     _, violations = settled_logs(nodes, "t", 0, replicas=3, deadline=Deadline(0))

@@ -98,7 +98,7 @@ def test_a_history_is_the_same_after_it_was_saved(history, tmp_path: Path):
         ((0, "committed/0"), "nonmonotonic-poll"),
     ],
 )
-def test_a_record_in_the_wrong_place(history, record, name):
+def test_a_record_at_the_wrong_offset_is_found(history, record, name):
     history.reads.append(Read("one", 0, 30, (record,)))
     assert name in history.found(has_ended=False)
 

@@ -27,13 +27,13 @@ INTERRUPTED: Final = 0.3
 """The share of commands that are killed, and then typed again."""
 AFTERMATH_S: Final = 1.0
 """The nodes may carry out the last request of a command that was killed."""
-LOOKS_EVERY_S: Final = 0.25
+POLL_INTERVAL_S: Final = 0.25
 FAULTS_S: Final = 3.0
 """How long machines go on failing while the operator waits for something."""
 UNSERVED_S: Final = 75.0
 """A minute (H2), and the time that health may take to notice."""
 TRIES_MAX: Final = 4
-PATIENCE_S: Final = 3.0
+RETRY_DELAY_S: Final = 3.0
 """How long the operator waits for a command's effect before typing it again."""
 
 
@@ -61,7 +61,7 @@ class Advice:
         self._tries.clear()
         while not self._faults.is_over and cluster.loop.time() < calm_s:
             await self.follow()
-            await cluster.run_for(LOOKS_EVERY_S)
+            await cluster.run_for(POLL_INTERVAL_S)
         self._faults.end()
         self._tries.clear()
         deadline_s = cluster.loop.time() + UNSERVED_S
@@ -71,7 +71,7 @@ class Advice:
                 promise = "H3" if any(self.reasons().values()) else "H2"
                 raise ViolationError(promise, f"after {UNSERVED_S} s still not: {what}; nodes say {self.reasons()}")
             await self.follow()
-            await cluster.run_for(LOOKS_EVERY_S)
+            await cluster.run_for(POLL_INTERVAL_S)
 
     async def insist(self, command: str, *, promise: str = "L1") -> None:
         """Run a command that must succeed."""
@@ -109,7 +109,7 @@ class Advice:
 
     async def _try(self, node_id: int, command: str, reason: str) -> None:
         cluster, tries = self._cluster, self._tries.setdefault(command, [])
-        if tries and cluster.loop.time() < tries[-1] + PATIENCE_S:
+        if tries and cluster.loop.time() < tries[-1] + RETRY_DELAY_S:
             return
         if len(tries) == TRIES_MAX:
             raise ViolationError("H3", f"`{command}` has not helped {TRIES_MAX} times; node {node_id} says: {reason}")
@@ -128,10 +128,10 @@ class Advice:
                 return finished
             self.followed["interrupted"] += 1
         finished = await self._run(command, at, None)
-        for _ in range(round(UNSERVED_S / PATIENCE_S)):
+        for _ in range(round(UNSERVED_S / RETRY_DELAY_S)):
             if OPEN_TRANSACTION not in finished.stderr:
                 break
-            await self._cluster.run_for(PATIENCE_S)  # the command says to wait for the transaction's end
+            await self._cluster.run_for(RETRY_DELAY_S)  # the command says to wait for the transaction's end
             finished = await self._run(command, at, None)
         if finished.exit_code and (deletion := DELETION.search(finished.stderr)):
             await self._run(deletion[1], at, None)  # the command names this step, and then itself again

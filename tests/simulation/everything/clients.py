@@ -64,7 +64,7 @@ class Pipeline(Application):
     async def _transact(self, producer: TransactionalProducer, partitions: list) -> bool:
         return bool(partitions) and await super()._transact(producer, partitions)
 
-    def _look_at_offset(self, attempt: Attempt, *, is_stable: bool) -> None:
+    def _check_offset(self, attempt: Attempt, *, is_stable: bool) -> None:
         """Without effect: the offsets of transactions are judged in runs of their own."""
 
     async def _pause(self) -> None:

@@ -162,7 +162,7 @@ class WholeCluster(OperatedCluster):
             store.heal()
 
     def check(self) -> None:
-        self.watch.look()
+        self.watch.update_image()
         if self.loop.callbacks_run > EVENTS_MAX:
             raise StuckError(f"{EVENTS_MAX:,} events in {self.loop.time():.0f} s: something repeats without a pause")
         super().check()

@@ -19,8 +19,8 @@ from tests.simulation.queues.course import DEAD_LETTERS
 from tests.simulation.queues.course import SETTINGS as QUEUE_SETTINGS
 from tests.simulation.queues.workers import GROUP as QUEUE
 
-STORED: Final = "-c remote.storage.enable=true"
-TIERING: Final = f"{STORED} -c local.retention.bytes=1000"
+REMOTE_STORAGE: Final = "-c remote.storage.enable=true"
+TIERING: Final = f"{REMOTE_STORAGE} -c local.retention.bytes=1000"
 READ_WITHIN_S: Final = 20.0
 
 
@@ -71,7 +71,7 @@ class EverythingCourse(Course):
         create = "kraft topic create -r 3 -c min.insync.replicas=2 -c retention.ms=-1"
         compaction = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0.2"
         await advice.insist(f"{create} {TIERED} -p 2 {'' if is_tiered_late else TIERING}")
-        await advice.insist(f"{create} {COMPACTED} -p 1 {compaction} {'' if is_tiered_late else STORED}")
+        await advice.insist(f"{create} {COMPACTED} -p 1 {compaction} {'' if is_tiered_late else REMOTE_STORAGE}")
         await advice.insist(f"{create} {DEAD_LETTERS} -p 1 -c errors.deadletterqueue.group.enable=true")
         settings = " ".join(f"-c {key}={value}" for key, value in QUEUE_SETTINGS.items())
         await advice.insist(f"kraft group config {QUEUE} {settings}")
@@ -80,7 +80,7 @@ class EverythingCourse(Course):
         if is_tiered_late:
             await self._copy_directories()
             await advice.insist(f"kraft topic config {TIERED} {TIERING}")
-            await advice.insist(f"kraft topic config {COMPACTED} {STORED}")
+            await advice.insist(f"kraft topic config {COMPACTED} {REMOTE_STORAGE}")
             await cluster.run_for(2.0)
 
     async def _copy_directories(self) -> None:

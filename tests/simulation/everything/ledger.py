@@ -163,8 +163,8 @@ class Ledger:
 
     def _see(self, record: Record, era: int | None) -> None:
         if record.topic == COMPACTED:
-            place = record.partition, record.value % KEYS
-            self._last_offsets[place] = max(record.offset, self._last_offsets.get(place, 0))
+            key = record.partition, record.value % KEYS
+            self._last_offsets[key] = max(record.offset, self._last_offsets.get(key, 0))
         if self.is_current(era) and (before := self._values_at.setdefault(record[:3], record.value)) != record.value:
             raise ViolationError("R2", f"{record} had the value {before}, and the operator has done nothing since")
 

@@ -112,7 +112,7 @@ class Recipes:
         # Nodes notice a copy of their files, but not a snapshot of their whole disk.
         used = self.rng.choice((Placement.MOVED, Placement.SAME))
         placements = {
-            node_id: Placement.NEW if machine.place.placement is Placement.NEW else used
+            node_id: Placement.NEW if machine.location.placement is Placement.NEW else used
             for node_id, machine in cluster.machines.items()
         }
         self.copies.append(Copy(name, data, placements))
@@ -144,11 +144,11 @@ class Recipes:
         if metadata:
             shutil.rmtree(cluster.folder_of(node_id))
             shutil.copytree(cluster.folder_of(copy.name) / str(node_id), cluster.folder_of(node_id))
-            cluster.machines[node_id].place.placement = copy.placements[node_id]
+            cluster.machines[node_id].location.placement = copy.placements[node_id]
 
     def _empty_disk(self, node_id: int) -> None:
         self._cluster.machines[node_id].replace_disk()
-        self._cluster.machines[node_id].place.placement = Placement.NEW
+        self._cluster.machines[node_id].location.placement = Placement.NEW
         shutil.rmtree(self._cluster.folder_of(node_id))
 
     def _voters(self) -> list[int]:
@@ -294,7 +294,7 @@ class Recipes:
         await cluster.run_for(self.rng.choice((0.0, 5.0)))
         await self._advice.until(cluster.is_ready, "all nodes ready")
         if not any(node.remote.is_used for node in cluster.nodes().values()):
-            await self._take_over()  # the copy is from before the first stored topic, so health knows of no store
+            await self._take_over()  # the copy is from before the first tiered topic, so health knows of no store
 
     async def _restore_data(self) -> None:
         node_id = self.rng.choice(self._cluster.node_ids)

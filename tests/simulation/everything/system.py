@@ -139,14 +139,14 @@ def simulated_system(loop: VirtualLoop, seed: int, store_at: Callable[[str], Any
             (asyncio, "run", _in_programs(lambda program, work: program.run_coroutine(work), asyncio.run)),
             (threaded_quorum, "threading", SimpleNamespace(Thread=_QuorumThread)),
             (loop, "set_exception_handler", lambda _handler: None),  # the quorum would take all errors for its own
-            (served_node, "READY_POLL_S", 0.1),  # nodes wait for many seconds here, and each look costs time
+            (served_node, "READY_POLL_S", 0.1),  # nodes wait for many seconds here, and each poll costs time
             (transactional_ids, "POOL_SIZE", 1),  # each start asks the coordinators about all of them
             (socket, "create_connection", _connect),
             (blocking_runtime, "_is_closed_by_peer", lambda used: used.sock is None or used.sock.is_closed_by_peer),
             (aiohttp, "TCPConnector", _Connector),
             (async_runtime, "_NotingConnector", _Connector),
             (opening, "FolderStore", lambda path: store_at(str(path))),
-            # The metadata directories are real ones. No power cut reaches them, so a sync would only cost time.
+            # The metadata directories are real ones. No power failure reaches them, so a sync would only cost time.
             (os, "fsync", lambda _descriptor: None),
             (os, "fdatasync", lambda _descriptor: None),
             (PosixDisk, "_open", _closed_at_death(PosixDisk._open)),

@@ -24,7 +24,7 @@ class LeaderWatch(Watch):
         with self._cluster.running():
             yield
 
-    def look(self) -> None:
+    def update_image(self) -> None:
         """Take the leader's image. If two quorums have a leader, clients stay with the one that has more brokers."""
         leaders = [node for node in self._cluster.nodes().values() if node.quorum.is_leader and node.broker_epoch]
         if not leaders:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import asyncio
 
 PRODUCERS: Final = 3
-LOOKS_EVERY_S: Final = 0.5
+POLL_INTERVAL_S: Final = 0.5
 """How often the operator reads what the nodes say."""
 
 
@@ -70,7 +70,7 @@ class OperatorCourse(Course):
             nemesis.begin()
         until_s = cluster.loop.time() + max(START_DELAYS_S) + 2 * has_faults
         while cluster.loop.time() <= until_s:
-            await cluster.run_for(LOOKS_EVERY_S)
+            await cluster.run_for(POLL_INTERVAL_S)
             if is_hasty:
                 self._advice.follow()
         nemesis.stop()
@@ -79,7 +79,7 @@ class OperatorCourse(Course):
             if cluster.loop.time() > self._deadline_s:
                 raise ViolationError("L1", f"not whole after {HEALED_WITHIN_S} s; nodes say {self._advice.reasons()}")
             self._advice.follow()
-            await cluster.run_for(LOOKS_EVERY_S)
+            await cluster.run_for(POLL_INTERVAL_S)
         self.healed_s = max(self.healed_s, cluster.loop.time() - began_s)
         await self._check_records()
 

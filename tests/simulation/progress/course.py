@@ -1,6 +1,6 @@
 """Runs with the default timeouts and one lasting fault of the network, in which every client must go on (L6).
 
-Consecutive seeds go through `CUTS`. Every client reaches every node, and most clients begin at the fault's victim.
+Consecutive seeds go through `NETWORK_FAULTS`. Every client reaches every node, and most begin at the fault's victim.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ STARTS_WITHIN_S: Final = 30.0
 AT_VICTIM: Final = 0.7
 """The share of clients that begin at the victim."""
 
-CUT_OFF: Final = "node cut off"
+ISOLATED: Final = "node cut off"
 BESIDE: Final = "link beside the controller"
 TO_CONTROLLER: Final = "link to the controller"
 BLOCKED_PORTS: Final = {
@@ -42,32 +42,32 @@ BLOCKED_PORTS: Final = {
     for is_inbound in (True, False)
 }
 ONLY_QUORUM: Final = "all ports but the peer port"
-CUTS: Final = (CUT_OFF, BESIDE, TO_CONTROLLER, *BLOCKED_PORTS, ONLY_QUORUM)
+NETWORK_FAULTS: Final = (ISOLATED, BESIDE, TO_CONTROLLER, *BLOCKED_PORTS, ONLY_QUORUM)
 
 
 class LastingPartition(Nemesis):
-    """Two consecutive seeds have the same kind of cut: the first drops packets, and the second rejects connections."""
+    """Two consecutive seeds have the same fault: the first drops packets, and the second rejects connections."""
 
     cluster: WholeCluster
 
     def draw(self) -> PartialPartition:
         cluster, rng, self.log = self.cluster, self.rng, self.cluster.log
-        self.kind, rejects = CUTS[cluster.seed // 2 % len(CUTS)], bool(cluster.seed % 2)
+        self.kind, rejects = NETWORK_FAULTS[cluster.seed // 2 % len(NETWORK_FAULTS)], bool(cluster.seed % 2)
         node_id, controller_id = rng.choice(cluster.node_ids), cluster.controller_id
         assert controller_id is not None
         if self.kind in BLOCKED_PORTS:
             return BlockedPort(node_id, *BLOCKED_PORTS[self.kind], rejects)
         if self.kind == ONLY_QUORUM:
             return OnlyQuorum(node_id, rejects)
-        if self.kind == CUT_OFF:
+        if self.kind == ISOLATED:
             return BlockedLinks(node_id, tuple(other for other in cluster.node_ids if other != node_id), rejects)
         node_id, other_id = rng.sample([other for other in cluster.node_ids if other != controller_id], 2)
         return BlockedLinks(node_id, (other_id if self.kind == BESIDE else controller_id,), rejects)
 
-    def strike(self, cut: PartialPartition) -> None:
+    def strike(self, fault: PartialPartition) -> None:
         def begin() -> str:
-            cut.begin(self.cluster)
-            return f"{cut}, controller {self.cluster.controller_id}"
+            fault.begin(self.cluster)
+            return f"{fault}, controller {self.cluster.controller_id}"
 
         self._commit("1", self.kind, begin)
 
@@ -92,14 +92,14 @@ class ProgressCourse(Course):
     async def run(self) -> None:
         cluster, standstills = self._cluster, self._standstills
         await self._form()
-        cut = self._nemesis.draw()
-        self._victim_id = cut.node_id
+        fault = self._nemesis.draw()
+        self._victim_id = fault.node_id
         try:
             self._start_clients()
             await cluster.until(lambda: not standstills.without_step(0), "a step of every client", STARTS_WITHIN_S)
             await cluster.run_for(cluster.rng.uniform(0.5, 3))
             standstills.begin()
-            self._nemesis.strike(cut)
+            self._nemesis.strike(fault)
             await cluster.run_for(LASTS_S)
             self._check("during the cut")
             mended_s = self._mend()

@@ -1,4 +1,4 @@
-"""L6: a node that was cut off for a while, and is still the leader afterwards, does all of its work again."""
+"""L6: a node that was isolated for a while, and is still the leader afterwards, does all of its work again."""
 
 import asyncio
 from contextlib import suppress
@@ -39,7 +39,7 @@ async def stall_all_but_the_controller(cluster):
     stalled = [process.os_process for node_id, process in cluster.processes.items() if node_id != node.broker_id]
     for process in stalled:
         process.stop()
-    # A write that is under way when its leader counts as cut off ends the coordinator.
+    # A write that is under way when its leader counts as isolated ends the coordinator.
     await asyncio.wait([client.run(try_to_replace(node.broker_id, schedule_id), "scheduler") for schedule_id in IDS])
     shards = node.coordinators.schedules.loaded_shards()
     await cluster.until(lambda: any(shard.is_over for shard in shards), "a coordinator ended", 10)

@@ -77,7 +77,7 @@ def simulate(scenario, *, replicas):
         cluster.loop.run_until_complete(form_and_work())
 
 
-async def cut_link_to_coordinator(cluster, *, rejects):
+async def block_link_to_coordinator(cluster, *, rejects):
     cluster.network.block_port(VICTIM_ID, port_of(COORDINATOR_ID), rejects=rejects)
     cluster.network.block_port(COORDINATOR_ID, port_of(VICTIM_ID), rejects=rejects)
     await cluster.until(lambda: cluster.nodes()[VICTIM_ID].has_blocked_links, "the victim is found at fault", 15)
@@ -92,14 +92,14 @@ def test_l6_a_worker_leaves_a_node_that_reaches_no_other_broker(holds_a_job):
         if not holds_a_job:
             assert 200 == await worker.settle("accept", receipt)
         BlockedPort(VICTIM_ID, "kafka", is_inbound=False, rejects=False).begin(cluster)
-        cut_s = cluster.loop.time()
+        blocked_since_s = cluster.loop.time()
         await asyncio.sleep(BUSY_S)  # sleeps: the worker comes back before the node hands its partitions over
         if holds_a_job:
             assert 50003 == await worker.settle("accept", receipt)
         assert await worker.acquire() is None
         worker.node_id = OTHER_ID
         assert 200 == await worker.settle("accept", await worker.acquire())
-        assert cluster.loop.time() - cut_s < PROGRESS_WITHIN_S
+        assert cluster.loop.time() - blocked_since_s < PROGRESS_WITHIN_S
 
     simulate(scenario, replicas=(VICTIM_ID, COORDINATOR_ID, OTHER_ID))
 
@@ -109,7 +109,7 @@ def test_l6_a_worker_leaves_a_node_that_reaches_no_other_broker(holds_a_job):
 def test_a_release_succeeds_if_its_write_gets_through_a_third_broker():
     async def scenario(cluster, worker):
         receipt = await worker.acquire()
-        await cut_link_to_coordinator(cluster, rejects=True)
+        await block_link_to_coordinator(cluster, rejects=True)
         assert 200 == await worker.settle("release", receipt)
 
     simulate(scenario, replicas=(VICTIM_ID,))
@@ -117,7 +117,7 @@ def test_a_release_succeeds_if_its_write_gets_through_a_third_broker():
 
 @pytest.mark.long
 @pytest.mark.ci
-def test_a_node_with_a_cut_link_waits_for_a_slow_leader_that_it_reaches(monkeypatch):
+def test_a_node_with_a_blocked_link_waits_for_a_slow_leader_that_it_reaches(monkeypatch):
     await_jobs = ShareLeader.await_jobs
 
     async def await_slowly(leader, call):
@@ -126,7 +126,7 @@ def test_a_node_with_a_cut_link_waits_for_a_slow_leader_that_it_reaches(monkeypa
 
     async def scenario(cluster, worker):
         assert await worker.acquire() is not None
-        await cut_link_to_coordinator(cluster, rejects=False)
+        await block_link_to_coordinator(cluster, rejects=False)
         assert await worker.acquire() is not None
 
     monkeypatch.setattr(ShareLeader, "await_jobs", await_slowly)

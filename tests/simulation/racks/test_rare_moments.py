@@ -65,7 +65,7 @@ async def test_t1_a_replica_that_finds_damage_during_a_read_calls_no_committed_t
 @pytest.mark.parametrize("has_session", [False, True])
 @scenario()
 async def test_a_consumer_does_not_spin_between_two_nodes_that_name_each_other(zones, has_session):
-    """The old leader names the new one, which has not heard of its election. No client pauses after being sent on."""
+    """The old leader names the new one, which has not heard of its election. No client pauses after a redirect."""
     cluster = zones.cluster
     successor = FAR if cluster.controller_id != FAR else NEAR
     links = {(successor, node_id) for node_id in cluster.node_ids if node_id != successor}

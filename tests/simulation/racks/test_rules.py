@@ -35,7 +35,7 @@ NOT_LEADER = "NOT_LEADER_OR_FOLLOWER"
 both_kinds_of_clients = pytest.mark.parametrize("has_session", [False, True])
 
 
-def turn(value):
+def set_follower_reads(value):
     return AlterBrokerConfigsRequest(broker_id=CLUSTER_WIDE, changes=(ConfigChange(name=FOLLOWER_READS, value=value),))
 
 
@@ -172,10 +172,10 @@ async def test_a_follower_leaves_epochs_that_may_not_fit_to_the_leader(zones):
 @pytest.mark.ci
 @pytest.mark.parametrize("lost", ["all", "leader's port", "controller"])
 @scenario()
-async def test_l6_a_follower_that_loses_contact_sends_its_waiting_consumers_on(zones, lost):
+async def test_l6_a_follower_that_loses_contact_redirects_its_waiting_consumers(zones, lost):
     waiting = await Consumer(zones, has_session=True).begin_wait(NEAR, END)
     if lost == "all":
-        zones.cut(NEAR, LEADER, FAR)
+        zones.block_links(NEAR, LEADER, FAR)
     elif lost == "leader's port":
         zones.cluster.network.block_port(NEAR, port_of(LEADER), rejects=True)
     else:
@@ -232,7 +232,7 @@ class WithoutSessions(InRacks):
 @pytest.mark.long
 @pytest.mark.ci
 @scenario(make=WithoutSessions)
-async def test_a_follower_without_a_fetch_session_gets_them_at_once_too_and_does_not_spin(zones):
+async def test_a_follower_without_a_fetch_session_gets_high_watermarks_at_once_and_does_not_spin(zones):
     assert 0 == len(zones.cluster.processes[LEADER].kafka.sessions)
     assert 3 == await requests_per_write(zones, 0.1, Consumer(zones).start())
 
@@ -241,15 +241,15 @@ async def test_a_follower_without_a_fetch_session_gets_them_at_once_too_and_does
 
 
 @scenario()
-async def test_the_setting_brings_consumers_back_to_the_leader_without_an_error(zones):
+async def test_disabling_follower_reads_brings_consumers_back_to_the_leader_without_an_error(zones):
     consumer = Consumer(zones, has_session=True).start()
     await consumer.gets(WRITTEN)
-    await zones.admin(turn("false"))
+    await zones.admin(set_follower_reads("false"))
     assert (LEADER, WRITTEN) == (await zones.fetch(NEAR, 0), await zones.fetch(LEADER, 0))
     await zones.write(b"off")
     await consumer.gets([*WRITTEN, b"off"])
     assert [NEAR, NEAR, NEAR, LEADER] == consumer.served_by
-    await zones.admin(turn(None))
+    await zones.admin(set_follower_reads(None))
     assert ([*WRITTEN, b"off"], NEAR) == (await zones.fetch(NEAR, 0), await zones.fetch(LEADER, 0))
 
 
@@ -267,7 +267,7 @@ async def test_only_leaders_serve_until_the_cluster_has_metadata_version_8(zones
     await zones.write(b"next")
     assert 17 == zones.node(NEAR)._fetchers._fetchers[LEADER]._version, "the first release serves no later Fetch"
     with pytest.raises(RefusedError, match="metadata version 8"):
-        await zones.admin(turn("false"))
+        await zones.admin(set_follower_reads("false"))
     await zones.admin(SetMetadataVersionRequest(version=METADATA_V8))
     await zones.run_for(1)
     assert (NEAR, [*WRITTEN, b"next"]) == (await zones.fetch(LEADER, 0), await zones.fetch(NEAR, 0))

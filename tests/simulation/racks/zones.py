@@ -199,7 +199,7 @@ class Zones:
         """Send one fetch on a new connection, and return its `outcome`."""
         return await Consumer(self, rack=rack).fetch(node_id, offset, **options)
 
-    def cut(self, node_id: int, *other_ids: int) -> None:
+    def block_links(self, node_id: int, *other_ids: int) -> None:
         for other_id in other_ids:
             self.cluster.network.block(node_id, other_id)
             self.cluster.network.block(other_id, node_id)

@@ -21,7 +21,7 @@ from metadata.remote.remote_state import UploadedPartition
 from metadata.remote.topic_rules import has_remote_storage
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.shadow import values_of
-from tests.simulation.tiering.store import StoredFiles
+from tests.simulation.tiering.store import RemoteFiles
 from tests.simulation.virtual_loop import current_process
 from tests.simulation.watch import Key
 from wire.record_batch import iterate_batches
@@ -42,7 +42,7 @@ def _at_once(work: Coroutine[Any, Any, Result]) -> Result:
 
 
 class StoreCheckers:
-    def __init__(self, cluster: "SimulatedCluster", content: StoredFiles, *, has_retention: bool) -> None:
+    def __init__(self, cluster: "SimulatedCluster", content: RemoteFiles, *, has_retention: bool) -> None:
         self.new_replicas = 0
         """Those that began above the partition's start."""
         self._cluster = cluster
@@ -65,24 +65,24 @@ class StoreCheckers:
             for key in (
                 (topic.topic_id, at) for at in range(len(topic.partitions)) if has_remote_storage(topic.configs)
             ):
-                stored, checkers = image.remote.partition(*key), self._watch.of(key)
-                checkers.uploaded_to = stored.end_offset
+                uploaded, checkers = image.remote.partition(*key), self._watch.of(key)
+                checkers.uploaded_to = uploaded.end_offset
                 if self._has_retention:
-                    checkers.deleted_to = max(checkers.deleted_to, stored.start_offset)
-                if stored != before.remote.partition(*key):
-                    self._watch.check(self._has_committed_records, key, stored)
+                    checkers.deleted_to = max(checkers.deleted_to, uploaded.start_offset)
+                if uploaded != before.remote.partition(*key):
+                    self._watch.check(self._has_committed_records, key, uploaded)
 
-    def _has_committed_records(self, key: Key, stored: UploadedPartition) -> None:
+    def _has_committed_records(self, key: Key, uploaded: UploadedPartition) -> None:
         """R2: the objects have the committed records without a gap; R3: all of them are there."""
         checkers, files = self._watch.of(key), self._files(key)
-        if stored.start_offset > checkers.deleted_to:
-            raise ViolationError("R1", f"{key} starts at {stored.start_offset}, trimmed to {checkers.deleted_to}")
-        if stored.manifest is None or not stored.has_records:
+        if uploaded.start_offset > checkers.deleted_to:
+            raise ViolationError("R1", f"{key} starts at {uploaded.start_offset}, trimmed to {checkers.deleted_to}")
+        if uploaded.manifest is None or not uploaded.has_records:
             return
-        if lacking := self._named(key, stored.manifest, stored.start_offset) - self._content.files.keys():
+        if lacking := self._named(key, uploaded.manifest, uploaded.start_offset) - self._content.files.keys():
             raise ViolationError("R3", f"the manifest of {key} that is committed now lacks {sorted(lacking)}")
-        offset = stored.start_offset
-        for entry in self._objects(key, stored.manifest, offset):
+        offset = uploaded.start_offset
+        for entry in self._objects(key, uploaded.manifest, offset):
             if entry.name not in self._compared:
                 self._compared.add(entry.name)
                 for batch in iterate_batches(_at_once(files.read_object(entry)).batches):
@@ -91,8 +91,8 @@ class StoreCheckers:
                         raise ViolationError("R2", f"{entry.name} lacks the committed records from {offset} on")
                     offset = batch.next_offset
             offset = entry.end_offset
-        if offset != stored.end_offset:
-            raise ViolationError("R2", f"the objects of {key} end at {offset}, not at {stored.end_offset}")
+        if offset != uploaded.end_offset:
+            raise ViolationError("R2", f"the objects of {key} end at {offset}, not at {uploaded.end_offset}")
 
     def _objects(self, key: Key, name: str, start_offset: int) -> list[Any]:
         async def objects() -> list[Any]:
@@ -121,8 +121,8 @@ class StoreCheckers:
 
     def _needed(self, key: Key) -> set[str]:
         """What the image and the last two checkpoints name of a partition."""
-        stored = self._image.remote.partition(*key)
-        copies = [(stored.manifest, stored.start_offset)] if stored.has_records else []
+        uploaded = self._image.remote.partition(*key)
+        copies = [(uploaded.manifest, uploaded.start_offset)] if uploaded.has_records else []
         for data in (self._content.files[name] for name in self._last_checkpoints()):
             if data not in self._checkpoints:
                 self._checkpoints[data] = decode_checkpoint(data, place="a checkpoint")

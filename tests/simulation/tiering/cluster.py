@@ -1,4 +1,4 @@
-"""A simulated cluster whose topics are stored, and whose disks keep few of their records."""
+"""A simulated cluster whose topics are tiered, and whose disks keep few of their records."""
 
 import contextlib
 from collections.abc import Iterator

@@ -13,9 +13,9 @@ WRITES_GO_ON_WITHIN_S: Final = 3.0
 
 
 async def _settle_store(cluster: TieredCluster) -> None:
-    """L1: everything gets stored and the disks are freed; R3: the sweep deletes all that is not needed."""
+    """L1: everything gets uploaded and the disks are freed; R3: the sweep deletes all that is not needed."""
 
-    def is_stored() -> bool:
+    def is_uploaded() -> bool:
         image = cluster.watch.image
         return all(
             image.remote.partition(*replica.key).next_offset == replica.last_stable_offset
@@ -25,7 +25,7 @@ async def _settle_store(cluster: TieredCluster) -> None:
             if replica.is_leader and replica.log.damaged_from is None
         )
 
-    await cluster.until(is_stored, "all records stored and the disks freed", HEALED_WITHIN_S)
+    await cluster.until(is_uploaded, "all records stored and the disks freed", HEALED_WITHIN_S)
     await cluster.until(
         lambda: not cluster.store_checkers.garbage(), "all other files deleted", HEALED_WITHIN_S, promise="R3"
     )

@@ -14,7 +14,7 @@ QUICK_S: Final = (0.001, 0.02)
 LATE_S: Final = (0.5, 4.0)
 
 
-class StoredFiles:
+class RemoteFiles:
     """The files as a `Store` that never waits, for the checkers."""
 
     url = "simulated"
@@ -39,7 +39,7 @@ class SimulatedStore:
     url = "simulated"
 
     def __init__(self, loop: VirtualLoop, rng: Random) -> None:
-        self.content = StoredFiles()
+        self.content = RemoteFiles()
         self.counts = Counter[str]()
         self.on_delete: Callable[[str], None] = lambda _key: None
         self._loop = loop

@@ -21,7 +21,7 @@ FAULT_RATE: Final = 0.06
 REPLACED: Final = 0.15
 """The share of transactions during which the instance dies or becomes a zombie."""
 REPLACED_AFTER_S: Final = (0.005, 0.02, 0.05)
-IMPATIENT: Final = 0.1
+ABORTED_EARLY: Final = 0.1
 """The share of transactions that are aborted while their writes are in flight."""
 COMMITS: Final = 0.75
 WITH_OFFSET: Final = 0.5
@@ -76,14 +76,14 @@ class Application:
         try:
             is_whole = await self._write_all(producer, attempt, rng.sample(partitions, rng.randint(1, len(partitions))))
             is_whole &= producer.requests.raises_epochs or partitions == data_partitions(self._cluster)
-            self._look_at_offset(attempt, is_stable=False)
+            self._check_offset(attempt, is_stable=False)
             if is_whole and not is_last:
                 await self._pause()
             commits = is_whole and (is_last or rng.random() < COMMITS)
             await producer.end(attempt, commits=commits)
         except RefusedError:
             return False
-        self._look_at_offset(attempt, is_stable=True)
+        self._check_offset(attempt, is_stable=True)
         self.is_done |= is_last and commits
         return partitions == data_partitions(self._cluster) and (is_whole or producer.requests.raises_epochs)
 
@@ -95,8 +95,8 @@ class Application:
         writes = [asyncio.create_task(self._write(producer, attempt, one)) for one in partitions]
         if self._rng.random() < WITH_OFFSET:
             writes.append(asyncio.create_task(producer.commit_offset(attempt)))
-        patience_s = self._rng.uniform(0, 0.003) if self._rng.random() < IMPATIENT else None
-        await asyncio.wait(writes, timeout=patience_s)
+        abort_after_s = self._rng.uniform(0, 0.003) if self._rng.random() < ABORTED_EARLY else None
+        await asyncio.wait(writes, timeout=abort_after_s)
         for write in writes:
             write.cancel()
         errors = [error for error in await asyncio.gather(*writes, return_exceptions=True) if error is not None]
@@ -110,7 +110,7 @@ class Application:
         for _ in range(self._rng.choice((1, 1, 2))):
             await producer.write(attempt, target)
 
-    def _look_at_offset(self, attempt: Attempt, *, is_stable: bool) -> None:
+    def _check_offset(self, attempt: Attempt, *, is_stable: bool) -> None:
         if attempt.has_offset:
             self._reader.run(self._fetch_offset(attempt.instance.transactional_id, is_stable=is_stable), "offset")
 

@@ -42,12 +42,12 @@ class OneFailure(Nemesis):
         return {
             "kill": lambda: self._kill_one(node_id, 2 * LASTS_S),
             "reboot": lambda: self._kill_one(node_id, 1.0),
-            "power cut": lambda: self._cut_power_of(node_id, 2 * LASTS_S),
+            "power cut": lambda: self._fail_power_of(node_id, 2 * LASTS_S),
             "pause": lambda: self._pause_one(node_id, 2 * LASTS_S),
             "isolate": lambda: self._isolate_one(node_id, 2 * LASTS_S),
             "disk error": lambda: self._fail_sync(node_id),
             "reset connections": self._reset_connections,
-            "cut link": lambda: self._cut_a_link_of(node_id),
+            "cut link": lambda: self._block_a_link_of(node_id),
         }
 
     def _fail_sync(self, node_id: int) -> str:
@@ -55,7 +55,7 @@ class OneFailure(Nemesis):
         self.cluster.watch.failing_syncs.add(node_id)
         return f"node {node_id}"
 
-    def _cut_a_link_of(self, node_id: int) -> str:
+    def _block_a_link_of(self, node_id: int) -> str:
         other = self.rng.choice([one for one in self.cluster.node_ids if one != node_id])
         self._block(node_id, other, 2 * LASTS_S)
         self._block(other, node_id, 2 * LASTS_S)

@@ -65,8 +65,8 @@ class CommittedReader(Consumer):
                 node_id or self.leader_of(0, OFFSETS_TOPIC), ApiKey.OFFSET_FETCH, OFFSET_FETCH_VERSION, request
             )
             if not answer.error_code and not (found := answer.topics[0].partitions[0]).error_code:
-                # The offsets are numbers of attempts, which may lie beyond the log's end. A cut moves those back (G4),
-                # also the cut after a doubtful crash, which has lost nothing (S29).
+                # The offsets are numbers of attempts, which may lie beyond the log's end. A log loss moves those back
+                # (G4), even the one that is assumed after a doubtful crash, which has lost nothing (S29).
                 topic = self.cluster.watch.image.topic(LASTING_TOPIC)
                 if topic is None or not topic.loss_epochs_of(0):
                     self._history.on_offset(group_id, found.committed_offset, at_least=at_least)

@@ -178,7 +178,7 @@ class StaleOffsets(Scenario):
 
 
 class MovedOffsets(Scenario):
-    """The group's partition is moved away from a coordinator that is cut off, and whose session has not ended yet."""
+    """The group's partition is moved away from a coordinator that is isolated, and whose session has not ended yet."""
 
     def __init__(self, cluster: SimulatedCluster, nemesis: Nemesis) -> None:
         super().__init__(cluster, nemesis)

@@ -23,7 +23,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-const patience = 100 * time.Second
+const callTimeout = 100 * time.Second
 
 // record is the conversation's: bytes in base64, null where they are.
 type record struct {
@@ -139,7 +139,7 @@ func (d *driver) produce(ctx context.Context, c call) (any, error) {
 	options := []kgo.Opt{
 		kgo.ProducerBatchCompression(codecs[c.Compression]), kgo.RequiredAcks(acks[c.Acks]),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(20 * time.Millisecond),
-		kgo.ProducerBatchMaxBytes(1048576 - 1000), kgo.RecordDeliveryTimeout(patience),
+		kgo.ProducerBatchMaxBytes(1048576 - 1000), kgo.RecordDeliveryTimeout(callTimeout),
 	}
 	if !c.Idempotent {
 		options = append(options, kgo.DisableIdempotentWrite())
@@ -461,7 +461,7 @@ func (d *driver) administer(ctx context.Context, c call) (any, error) {
 }
 
 func (d *driver) answer(c call) (any, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	if c.Producer != "" {
 		return nil, d.transact(ctx, c)

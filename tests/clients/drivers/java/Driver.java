@@ -49,7 +49,7 @@ import org.apache.kafka.common.utils.AppInfoParser;
 
 public class Driver {
     private static final ObjectMapper JSON = new ObjectMapper();
-    private static final Duration PATIENCE = Duration.ofSeconds(60);
+    private static final Duration CALL_TIMEOUT = Duration.ofSeconds(60);
     private static final String END = "";
 
     private Map<String, Object> common;
@@ -199,7 +199,7 @@ public class Driver {
 
     private static List<Object> consume(KafkaConsumer<byte[], byte[]> consumer, int count) {
         List<Object> found = new ArrayList<>();
-        long deadline = System.nanoTime() + PATIENCE.toNanos();
+        long deadline = System.nanoTime() + CALL_TIMEOUT.toNanos();
         while (found.size() < count) {
             for (ConsumerRecord<byte[], byte[]> one : consumer.poll(Duration.ofMillis(200))) found.add(record_fields(one));
             if (System.nanoTime() > deadline) throw new IllegalStateException(found.size() + " of " + count + " records came");

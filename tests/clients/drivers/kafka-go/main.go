@@ -22,7 +22,7 @@ import (
 	"github.com/segmentio/kafka-go/sasl/scram"
 )
 
-const patience = 100 * time.Second
+const callTimeout = 100 * time.Second
 
 // unsupported says why this client cannot do what a call asks for.
 type unsupported string
@@ -181,7 +181,7 @@ func (d *driver) offsets(ctx context.Context, c call) (any, error) {
 }
 
 func (d *driver) answer(c call) (any, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	if c.Producer != "" {
 		return nil, unsupported("its Writer and Reader have no transactions")

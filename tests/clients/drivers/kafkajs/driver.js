@@ -17,7 +17,7 @@ const CODECS = {
   none: CompressionTypes.None, gzip: CompressionTypes.GZIP, snappy: CompressionTypes.Snappy,
   lz4: CompressionTypes.LZ4, zstd: CompressionTypes.ZSTD,
 }
-const PATIENCE_MS = 60000
+const CALL_TIMEOUT_MS = 60000
 const BATCH_BYTES = 800000
 
 class Unsupported extends Error {}
@@ -101,7 +101,7 @@ async function withReader (topic, seeks, readUncommitted, onMessage, work) {
 }
 
 async function until (condition, what) {
-  const deadline = Date.now() + PATIENCE_MS
+  const deadline = Date.now() + CALL_TIMEOUT_MS
   while (!condition()) {
     if (Date.now() > deadline) throw new Error(what())
     await sleep(20)
@@ -247,7 +247,7 @@ const calls = {
     let isCommitted = false
     const stopListening = member.on(member.events.COMMIT_OFFSETS, () => { isCommitted = true })
     try {
-      const deadline = Date.now() + PATIENCE_MS
+      const deadline = Date.now() + CALL_TIMEOUT_MS
       while (!isCommitted && positions().length > 0) {
         if (Date.now() > deadline) throw new Error('the consumer did not run again')
         await member.commitOffsets(positions()).catch((error) => {
