@@ -4,6 +4,7 @@ A mutant breaks one rule while its context is active. Those of the cores are sha
 (`tests/broker/replication/model_mutants.py`), which finds the same bugs in milliseconds.
 """
 
+import contextlib
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
@@ -54,6 +55,7 @@ from tests.simulation.kinds import (
 )
 from tests.simulation.machine import Clock
 from tests.simulation.mutant import Mutant, Mutants
+from tests.simulation.nemesis import Nemesis
 from tests.simulation.watch import TOPIC
 from wire.errors import ErrorCode, RefusedError
 
@@ -270,18 +272,30 @@ def recovery_calls_torn_tails_damage() -> Iterator[None]:
         yield
 
 
+def _often(fault: str) -> contextlib.AbstractContextManager[Any]:
+    """Make a third of the faults of this kind, for a bug that only such a fault can show."""
+    begin = Nemesis.begin
+
+    def begin_with_copies(nemesis: Nemesis) -> None:
+        faults = nemesis._faults
+        faults |= {f"{fault} {copy}": faults[fault] for copy in range(len(faults) // 2)}
+        begin(nemesis)
+
+    return patch.object(Nemesis, "begin", begin_with_copies)
+
+
 @mutant("reads check no CRC", "S18")
 def rotten_bytes_are_served_and_copied() -> Iterator[None]:
     def unchecked(*of: Any) -> ReadRequest:
         return replace(ReadRequest(*of), check_crc=False)
 
-    with patch("logstore.partition_log.ReadRequest", unchecked):
+    with patch("logstore.partition_log.ReadRequest", unchecked), _often("bit rot"):
         yield
 
 
 @mutant("a log stays writable after a disk error", "S19")
 def a_failed_disk_is_written_on() -> Iterator[None]:
-    with patch.object(Disk, "fail", lambda *_: None):
+    with patch.object(Disk, "fail", lambda *_: None), _often("disk error"):
         yield
 
 
