@@ -232,9 +232,9 @@ def encode_checkpoint(checkpoint: Checkpoint) -> bytes:
     return encode_frame(_KIND, checkpoint, version=version)
 
 
-def decode_checkpoint(data: Buffer, *, place: str) -> Checkpoint:
-    """Return the checkpoint in `data`. Raises DamagedFileError or NewerFormatError, which name the file as `place`."""
-    return decode_frame(_KIND, Checkpoint, data, place=place)[0]
+def decode_checkpoint(data: Buffer, *, label: str) -> Checkpoint:
+    """Return the checkpoint in `data`. Raises DamagedFileError or NewerFormatError, which name the file as `label`."""
+    return decode_frame(_KIND, Checkpoint, data, label=label)[0]
 
 
 async def checkpoint_numbers(store: Store) -> list[int]:
@@ -245,16 +245,16 @@ async def checkpoint_numbers(store: Store) -> list[int]:
 
 async def read_checkpoint(store: Store, number: int) -> Checkpoint:
     key = checkpoint_key(number)
-    place = f"{key} in {store.url}"
-    checkpoint = decode_checkpoint(await store.read(key), place=place)
+    label = f"{key} in {store.url}"
+    checkpoint = decode_checkpoint(await store.read(key), label=label)
     if checkpoint.number != number:
-        raise damaged_file(place, f"it is checkpoint {checkpoint.number}")
+        raise damaged_file(label, f"it is checkpoint {checkpoint.number}")
     return checkpoint
 
 
 async def read_checkpoint_head(store: Store, number: int) -> CheckpointHead:
     key = checkpoint_key(number)
-    return decode_frame(_KIND, CheckpointHead, await store.read(key), place=f"{key} in {store.url}")[0]
+    return decode_frame(_KIND, CheckpointHead, await store.read(key), label=f"{key} in {store.url}")[0]
 
 
 async def create_checkpoint(store: Store, checkpoint: Checkpoint) -> bool:

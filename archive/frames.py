@@ -38,29 +38,29 @@ def frame_bytes(prefix: Buffer) -> int:
     return PREFIX_BYTES + int(_FIELDS.unpack_from(prefix)[2])
 
 
-def decode_frame(kind: bytes, content_type: type[T], data: Buffer, *, place: str) -> tuple[T, int]:
-    """The content of the frame at the start of `data`, and the frame's size. `place` names the file in errors.
+def decode_frame(kind: bytes, content_type: type[T], data: Buffer, *, label: str) -> tuple[T, int]:
+    """The content of the frame at the start of `data`, and the frame's size. `label` names the file in errors.
 
     Raises DamagedFileError and NewerFormatError.
     """
     view = memoryview(data)
     if len(view) < PREFIX_BYTES:
-        raise damaged_file(place, f"it has only {len(view)} bytes")
+        raise damaged_file(label, f"it has only {len(view)} bytes")
     found_kind, version, size_bytes, crc = _FIELDS.unpack_from(view)
     if found_kind != kind or _CRC.unpack_from(view, _FIELDS.size)[0] != crc32c(view[: _FIELDS.size]):
-        raise damaged_file(place, "it does not have the header of such a file")
+        raise damaged_file(label, "it does not have the header of such a file")
     if version > READ_VERSION_MAX:
         raise NewerFormatError(
-            f"{place} has format {version}, and this Kraft reads up to {READ_VERSION_MAX}: use a later version of Kraft"
+            f"{label} has format {version}, and this Kraft reads up to {READ_VERSION_MAX}: use a later version of Kraft"
         )
     encoded = view[PREFIX_BYTES : PREFIX_BYTES + size_bytes]
     if len(encoded) < size_bytes or crc32c(encoded) != crc:
-        raise damaged_file(place, "it is cut, or its CRC does not match")
+        raise damaged_file(label, "it is cut, or its CRC does not match")
     try:
         return msgspec.msgpack.decode(encoded, type=content_type), PREFIX_BYTES + size_bytes
     except msgspec.DecodeError as error:
-        raise damaged_file(place, str(error)) from None
+        raise damaged_file(label, str(error)) from None
 
 
-def damaged_file(place: str, reason: str) -> DamagedFileError:
-    return DamagedFileError(f"{place} is damaged: {reason}")
+def damaged_file(label: str, reason: str) -> DamagedFileError:
+    return DamagedFileError(f"{label} is damaged: {reason}")

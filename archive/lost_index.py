@@ -60,7 +60,7 @@ async def find_candidates(files: PartitionFiles, lost_name: str, *, now_ms: int)
         path = files.prefix + key.name
         try:
             head_bytes = min(frame_bytes(await files.store.read(path, 0, PREFIX_BYTES)), sizes[path])
-            head = decode_head(await files.store.read(path, 0, head_bytes), place=path)
+            head = decode_head(await files.store.read(path, 0, head_bytes), label=path)
         except LOST_FILE:
             return None
         if (head.topic_id, head.partition, head_bytes + head.size_bytes) != (*key[:2], sizes[path]):

@@ -151,26 +151,26 @@ def build_object(
     return ArchiveObject(head, len(frame), b"".join((frame, *parts)))
 
 
-def decode_head(data: Buffer, *, place: str) -> ObjectHead:
+def decode_head(data: Buffer, *, label: str) -> ObjectHead:
     """Return the object's head at the start of `data`. Raises DamagedFileError or NewerFormatError."""
-    return decode_frame(_KIND, ObjectHead, data, place=place)[0]
+    return decode_frame(_KIND, ObjectHead, data, label=label)[0]
 
 
-def decode_object(data: Buffer, *, place: str) -> ArchiveObject:
+def decode_object(data: Buffer, *, label: str) -> ArchiveObject:
     """Decode an object's whole file and check all its CRCs. Raises DamagedFileError or NewerFormatError."""
-    decoded = ArchiveObject(*decode_frame(_KIND, ObjectHead, data, place=place), data)
-    check_blocks(decoded.head.blocks, decoded.batches, place=place)
+    decoded = ArchiveObject(*decode_frame(_KIND, ObjectHead, data, label=label), data)
+    check_blocks(decoded.head.blocks, decoded.batches, label=label)
     return decoded
 
 
-def check_blocks(blocks: Sequence[Block], data: Buffer, *, place: str) -> None:
+def check_blocks(blocks: Sequence[Block], data: Buffer, *, label: str) -> None:
     """Raise DamagedFileError unless `data` has exactly the size and the CRCs of these consecutive blocks."""
     view, expected_bytes = memoryview(data), sum(block.size_bytes for block in blocks)
     if len(view) != expected_bytes:
-        raise damaged_file(place, f"it has {len(view)} bytes of batches, not {expected_bytes}")
+        raise damaged_file(label, f"it has {len(view)} bytes of batches, not {expected_bytes}")
     for block in blocks:
         at = block.position - blocks[0].position
         if crc32c(view[at : at + block.size_bytes]) != block.crc:
             raise damaged_file(
-                place, f"the CRC of the offsets {block.base_offset} to {block.end_offset - 1} does not match"
+                label, f"the CRC of the offsets {block.base_offset} to {block.end_offset - 1} does not match"
             )

@@ -17,7 +17,10 @@ It is short because the node's own loops try again for ever, and readers and hea
 
 
 def open_store(
-    url: FolderUrl | S3Url, environment: Mapping[str, str] = os.environ, *, patience: RetryLimits = NODE_RETRY_LIMITS
+    url: FolderUrl | S3Url,
+    environment: Mapping[str, str] = os.environ,
+    *,
+    retry_limits: RetryLimits = NODE_RETRY_LIMITS,
 ) -> Store:
     """Return the store at a URL, without sending a request. Raises StoreError if S3's library or keys are missing."""
-    return FolderStore(url.path) if isinstance(url, FolderUrl) else S3Store(url, environment, patience)
+    return FolderStore(url.path) if isinstance(url, FolderUrl) else S3Store(url, environment, retry_limits)

@@ -32,7 +32,7 @@ class PartitionFiles:
 
     async def read_manifest(self, name: str) -> Manifest:
         data = await self.store.read(self.prefix + name)
-        manifest, _ = decode_frame(_MANIFEST, Manifest, data, place=self._label(name))
+        manifest, _ = decode_frame(_MANIFEST, Manifest, data, label=self._label(name))
         entries = (*manifest.pages, *manifest.objects)
         self._check(name, manifest, fits=is_gapless(entries, manifest.start_offset, manifest.end_offset))
         return manifest
@@ -40,7 +40,7 @@ class PartitionFiles:
     async def read_page(self, entry: Entry) -> tuple[Entry, ...]:
         """Read the page that an entry of `Manifest.pages` names, and return its objects from the entry's start on."""
         data = await self.store.read(self.prefix + entry.name)
-        page, _ = decode_frame(_PAGE, Page, data, place=self._label(entry.name))
+        page, _ = decode_frame(_PAGE, Page, data, label=self._label(entry.name))
         self._check(entry.name, page, fits=is_gapless(page.objects, entry.base_offset, entry.end_offset))
         return entries_from(page.objects, entry.base_offset)
 
@@ -57,13 +57,13 @@ class PartitionFiles:
         data = await self.store.read(self.prefix + entry.name)
         if len(data) < entry.head_bytes + entry.size_bytes:
             raise truncated_file(self.store, self.prefix + entry.name, entry.head_bytes + entry.size_bytes)
-        decoded = decode_object(data, place=self._label(entry.name))
+        decoded = decode_object(data, label=self._label(entry.name))
         self._check_head(entry, decoded.head)
         return decoded
 
     async def read_head(self, entry: Entry) -> ObjectHead:
         data = await self.store.read(self.prefix + entry.name, 0, entry.head_bytes)
-        head = decode_head(data, place=self._label(entry.name))
+        head = decode_head(data, label=self._label(entry.name))
         self._check_head(entry, head)
         return head
 
@@ -71,7 +71,7 @@ class PartitionFiles:
         """Download consecutive blocks of an object with one request, check their CRCs, and return their batches."""
         start, end = blocks[0].position, blocks[-1].position + blocks[-1].size_bytes
         data = await self.store.read(self.prefix + entry.name, entry.head_bytes + start, entry.head_bytes + end)
-        check_blocks(blocks, data, place=self._label(entry.name))
+        check_blocks(blocks, data, label=self._label(entry.name))
         return data
 
     async def check_presence(self, manifest: Manifest, offset: int) -> None:

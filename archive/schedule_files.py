@@ -63,5 +63,5 @@ async def read_schedules(store: Store, checkpoint: Checkpoint) -> list[ScheduleP
     pages, topic_ids = schedule_pages_of(checkpoint), {topic.topic_id for topic in checkpoint.topics}
     for file in schedule_files_of(checkpoint):
         if not topic_ids.isdisjoint(file.counts):
-            pages += decode_export(await store.read(file.key), place=f"{file.key} in {store.url}").pages
+            pages += decode_export(await store.read(file.key), label=f"{file.key} in {store.url}").pages
     return [page for page in pages if page.topic_id in topic_ids]

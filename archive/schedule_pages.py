@@ -39,6 +39,6 @@ def encode_export(export: ScheduleExport) -> bytes:
     return encode_frame(_EXPORT_KIND, export)
 
 
-def decode_export(data: bytes, *, place: str) -> ScheduleExport:
-    """Return the part in `data`. Raises DamagedFileError or NewerFormatError, which name the part as `place`."""
-    return decode_frame(_EXPORT_KIND, ScheduleExport, data, place=place)[0]
+def decode_export(data: bytes, *, label: str) -> ScheduleExport:
+    """Return the part in `data`. Raises DamagedFileError or NewerFormatError, which name the part as `label`."""
+    return decode_frame(_EXPORT_KIND, ScheduleExport, data, label=label)[0]

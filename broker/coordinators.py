@@ -55,7 +55,7 @@ class Coordinators:
         self.schema_host.resign()
         self.schedules.resign()
 
-    def send_waiting_on(self) -> None:
+    def redirect_waiting(self) -> None:
         """Refuse the requests that wait at the coordinators and queues whose partition's leader is isolated (L6).
 
         Schedules are left out, because a change must hold its schedule until its write has an outcome (D3). Their
@@ -64,6 +64,6 @@ class Coordinators:
         for host in (self.groups, self.transactions, self.schema_host):
             for shard in host.loaded_shards():
                 if shard.replica.is_isolated:
-                    shard.send_waiting_on()
+                    shard.redirect_waiting()
         if self.shares.running_leader is not None:
-            self.shares.running_leader.send_waiting_on()
+            self.shares.running_leader.redirect_waiting()

@@ -26,18 +26,18 @@ from wire.errors import RefusedError
 POLL_INTERVAL_S: Final = 0.25
 CONTROLLER_UNREACHABLE_MS: Final = 2_000
 """How long after the end of its session a node takes the controller for unreachable. An election takes less time."""
-TURN_MS: Final = 2_000
+GUESS_PERIOD_MS: Final = 2_000
 """How long the node names the same leader. Kafka's clients ask about once a second while they don't reach a leader."""
 
 
 class LostContact:
     """Redirects this node's clients. Use it on the node's loop."""
 
-    def __init__(self, node: NodeContext, session: ControllerSession, send_waiting_on: Callable[[], None]) -> None:
-        """`send_waiting_on` refuses the requests that wait at the coordinators and queues of isolated leaders."""
+    def __init__(self, node: NodeContext, session: ControllerSession, redirect_waiting: Callable[[], None]) -> None:
+        """`redirect_waiting` refuses the requests that wait at the coordinators and queues of isolated leaders."""
         self._node = node
         self._session = session
-        self._send_waiting_on = send_waiting_on
+        self._redirect_waiting = redirect_waiting
         self._is_silent = asyncio.Event()
 
     def on_silence(self) -> None:
@@ -56,7 +56,7 @@ class LostContact:
                 if news := [replica for replica in isolated if replica not in known]:
                     for replica in news:
                         replica.end_waits()
-                    self._send_waiting_on()
+                    self._redirect_waiting()
                 known = set(isolated)
                 await asyncio.sleep(POLL_INTERVAL_S)
             self._is_silent.clear()
@@ -100,7 +100,7 @@ class LostContact:
         if leader is not None and not is_isolated and not self.is_beyond_reach(leader.broker_id):
             return leader
         # The first period is longer, so that all clients that were waiting when the network failed get the best guess.
-        period = int(max(0.0, overdue_ms - CONTROLLER_UNREACHABLE_MS) // TURN_MS)
+        period = int(max(0.0, overdue_ms - CONTROLLER_UNREACHABLE_MS) // GUESS_PERIOD_MS)
         if is_isolated and serves_readers:
             period, is_own_period = divmod(period, 2)
             if is_own_period:

@@ -54,7 +54,7 @@ class Machine:
     clock: Clock = field(default_factory=SystemClock)
     storage: Callable[[], Storage] = PosixStorage
     identify_directory: IdentifyDirectory = identify_directory
-    place_of: Callable[[NodeConfig], Location] = NodeLocation
+    location_of: Callable[[NodeConfig], Location] = NodeLocation
     threads: Callable[[int, str], Executor] = _threads
     job_threads: Callable[[int, str], JobRunner] = JobThreads
     has_kernel_syncs: bool = False

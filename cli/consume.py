@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 WAIT_MS: Final = 5_000
 WAIT_AMONG_TOPICS_MS: Final = 100
 UNREADABLE_PAUSE_S: Final = 0.2
-UNREADABLE_PATIENCE_S: Final = 30.0
+UNREADABLE_TIMEOUT_S: Final = 30.0
 WAITING: Final = "Waiting for new records (Ctrl-C stops). For existing ones, add --from-beginning."
 GROUP_WAITING: Final = (
     "Waiting for records (Ctrl-C stops). The group resumes at its committed offsets.\n"
@@ -278,11 +278,11 @@ def _interrupt(*_: object) -> None:
 def _check_unreadable(consumers: Sequence[TopicConsumer], silent_s: float, *, ends: bool) -> None:
     """Pause briefly if a partition can't be read at present.
 
-    If the command is meant to end by itself (`ends`), raise Failure once no record has come for UNREADABLE_PATIENCE_S.
+    If the command is meant to end by itself (`ends`), raise Failure once no record has come for UNREADABLE_TIMEOUT_S.
     """
     for consumer in consumers:
         for partition, reason in consumer.unreadable.items():
-            if ends and silent_s >= UNREADABLE_PATIENCE_S:
+            if ends and silent_s >= UNREADABLE_TIMEOUT_S:
                 raise Failure(f"{consumer.topic} partition {partition}: {reason}", ExitCode.UNAVAILABLE)
     if any(consumer.unreadable for consumer in consumers):
         time.sleep(UNREADABLE_PAUSE_S)

@@ -30,7 +30,7 @@ from logstore.segments.gaps import load_gaps, next_intact
 from logstore.segments.offset_index import OffsetIndex
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.segments.time_index import TimeIndex
-from logstore.set_aside import SET_ASIDE, TRUNCATED_TAILS, UNPLACED, places
+from logstore.set_aside import SET_ASIDE, TRUNCATED_TAILS, UNPLACED, list_destinations
 from wire.errors import RefusedError
 from wire.markers import read_marker
 
@@ -196,8 +196,8 @@ def list_all_logs(storage: Storage, directory: str) -> list[InspectedLog]:
     `directory` may also be `set-aside` or `cut-tails` itself, or a folder in one of them.
     """
     parent, _, name = directory.rpartition("/")
-    own = places(storage, parent) if name in _STATES_BY_FOLDER else []
-    paths = [path for path in (*own, *places(storage, directory)) if path.startswith(f"{directory}/")]
+    own = list_destinations(storage, parent) if name in _STATES_BY_FOLDER else []
+    paths = [path for path in (*own, *list_destinations(storage, directory)) if path.startswith(f"{directory}/")]
     return [log for path in (directory, *paths) for log in list_logs(storage, path)]
 
 

@@ -389,20 +389,20 @@ class PartitionLog(LogState):
 
     # ---- truncation at either end
 
-    def truncate_to(self, offset: int, *, place: str | None = None) -> None:
+    def truncate_to(self, offset: int, *, destination: str | None = None) -> None:
         """Remove everything from `offset` on, durably, including the whole batch that holds `offset` (S5).
 
-        The removed records are kept in `place` (see `set_aside.py`), or deleted if it is None. If the disk has no
+        The removed records are kept in `destination` (see `set_aside.py`), or deleted if it is None. If the disk has no
         space to keep them, raise KAFKA_STORAGE_ERROR and leave the log unchanged.
         """
-        truncate_to(self, offset, place)
+        truncate_to(self, offset, destination)
 
-    def truncate_fully_and_start_at(self, offset: int, *, place: str | None = None) -> str | None:
+    def truncate_fully_and_start_at(self, offset: int, *, destination: str | None = None) -> str | None:
         """Remove all records durably, and let the empty log continue at `offset`.
 
-        The records are kept in `place`, or deleted if it is None. Return the folder that keeps them, if any.
+        The records are kept in `destination`, or deleted if it is None. Return the folder that keeps them, if any.
         """
-        return truncate_fully_and_start_at(self, offset, place)
+        return truncate_fully_and_start_at(self, offset, destination)
 
     def delete_records_before(self, offset: int) -> None:
         """Move the log start up to `offset`, durably; raises OFFSET_OUT_OF_RANGE above the high watermark."""

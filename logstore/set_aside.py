@@ -56,7 +56,7 @@ def time_label(now_ms: int) -> str:
     return f"{datetime.fromtimestamp(now_ms // 1000, UTC):%Y%m%dT%H%MZ}"
 
 
-def places(storage: Storage, directory: str) -> list[str]:
+def list_destinations(storage: Storage, directory: str) -> list[str]:
     """Return the folders under `set-aside/`, `cut-tails/` and `unplaced/`, each in the order of their names."""
     return [
         path

@@ -77,11 +77,11 @@ def is_in_log(storage: Storage, run: Run, log: PartitionLog) -> bool:
     return True
 
 
-def set_run_aside(storage: Storage, directory: str, run: Run, *, place: str, topic_name: str) -> str:
-    """Move a run durably into `place` (see `set_aside.py`) under its topic's name; return its new folder."""
+def set_run_aside(storage: Storage, directory: str, run: Run, *, destination: str, topic_name: str) -> str:
+    """Move a run durably into `destination` (see `set_aside.py`) under its topic's name; return its new folder."""
     name = run.name._replace(topic_name=topic_name)
     write_metadata(storage, run.folder, name)
-    folder = free_path(storage, directory, place, folder_name(*name))
+    folder = free_path(storage, directory, destination, folder_name(*name))
     storage.rename(run.folder, folder)
     storage.fsync_directory(parent_directory(folder))
     _remove_if_empty(storage, run)

@@ -19,7 +19,7 @@ for consumers, which join all their patterns into one.
 """
 MEMORY_BYTES_MAX: Final = 256 * 1024
 """The most memory for a compiled pattern. It also bounds the time to compile, and to match a character of a name."""
-TURN_CPU_S: Final = 0.02
+STEP_CPU_S: Final = 0.02
 """The CPU time of one step of matching. Between steps the thread is free for other work, and a request can end."""
 TOTAL_CPU_S: Final = 5.0
 
@@ -47,7 +47,7 @@ def _match_some(matches: Matcher, names: Iterator[str], found: set[str]) -> floa
     for name in names:
         if matches(name.encode()):
             found.add(name)
-        if (step_s := time.thread_time() - began_s) >= TURN_CPU_S:
+        if (step_s := time.thread_time() - began_s) >= STEP_CPU_S:
             return step_s
     return None
 

@@ -253,7 +253,7 @@ class Shard(ABC, Generic[Core]):
         """Forget a waiting call whose client has disconnected."""
         self._futures.pop(call, None)
 
-    def send_waiting_on(self) -> None:
+    def redirect_waiting(self) -> None:
         """Answer all waiting calls with NOT_COORDINATOR, because another broker may be the coordinator by now.
 
         The core keeps its state, in case this broker turns out to be the coordinator still.
@@ -271,7 +271,7 @@ class Shard(ABC, Generic[Core]):
             if appended.waiter is not None:
                 self._node.purgatory.cancel(appended.waiter)
         self._pending.clear()
-        self.send_waiting_on()
+        self.redirect_waiting()
         on_resign, self.on_resign = self.on_resign, None
         if on_resign is not None:
             on_resign()

@@ -26,7 +26,7 @@ class LastBatch(NamedTuple):
 
 
 class NextObject(NamedTuple):
-    stored: ArchiveObject
+    archived: ArchiveObject
     """The object that continues the copy. It covers no offsets if the copy is up to date."""
     log_start_offset: int
     last_stable_offset: int

@@ -93,5 +93,5 @@ class UnplacedRecords:
     def _set_aside(self, directory: LogDirectory, run: Run, topic_name: str) -> None:
         target = permanent_folder("redo", self._clock.wall_ms())
         self._on_set_aside()
-        folder = set_run_aside(directory.storage, directory.path, run, place=target, topic_name=topic_name)
+        folder = set_run_aside(directory.storage, directory.path, run, destination=target, topic_name=topic_name)
         logger().error("records of the redo log set aside", log=f"{topic_name}-{run.name.partition}", place=folder)

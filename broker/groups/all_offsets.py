@@ -48,7 +48,7 @@ async def list_coordinated_offsets(groups: GroupHost, _: ListAllOffsets) -> Coor
                 offsets[group.group_id] = copies
         elif group.offsets and group.state is not GroupState.DEAD:
             # A checkpoint does not store log losses, so an outdated commit in it could never be moved back (G4).
-            if any(shard.offsets.cuts.must_wait(*commit) for commit in group.offsets):
+            if any(shard.offsets.log_losses.must_wait(*commit) for commit in group.offsets):
                 reason = f"the offsets of group {group.group_id!r} are being checked, since a log was cut: try again"
                 raise RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, reason)
             offsets[group.group_id] = [GroupOffset(*one, at.offset, at.metadata) for one, at in group.offsets]

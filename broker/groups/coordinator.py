@@ -135,7 +135,7 @@ class GroupCoordinator:
         # The removal must come first in the log. Otherwise a new coordinator could find the commits already moved but
         # the members still there, and would see no reason to remove the members.
         self.leave(group_id, [(member.member_id, member.instance_id) for member in group.members], now)
-        self.offsets.cuts.restarts[group_id] += 1
+        self.offsets.log_losses.restarts[group_id] += 1
         self.offsets.move_to_losses(self.groups[group_id], losses)
 
     # ---- time

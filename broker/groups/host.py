@@ -291,13 +291,13 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         from broker.groups.shard import GroupShard  # noqa: PLC0415 - see the module's docstring
 
         shard = GroupShard(replica, self._node, self.settings)
-        shard.offsets.cuts.on_due, shard.offsets.cuts.on_move = self.on_loss_due, self.on_move
+        shard.offsets.log_losses.on_due, shard.offsets.log_losses.on_move = self.on_loss_due, self.on_move
         shard.core.context.on_note = self._rebalance_log.write
         return shard
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:
         self._topics_deleted.set()  # topics may have been deleted before this broker became the leader
-        if shard.offsets.cuts.due_topics:
+        if shard.offsets.log_losses.due_topics:
             self.on_loss_due()
         if shard.core.shares.groups:
             self.on_share_groups_loaded()
@@ -331,7 +331,7 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         for topic in filter(None, map(image.topics.get, delta.changed_partitions)):
             if topic.cut_epochs:  # it may have a new log loss, or at last a leader that can locate an earlier one
                 for shard in self._shards.values():
-                    shard.offsets.cuts.mark_due(topic.name)
+                    shard.offsets.log_losses.mark_due(topic.name)
         names = {topic.name for topic in delta.deleted_topics.values()}
         if names:
             for shard in self._shards.values():

@@ -78,14 +78,14 @@ class LogLossWatch:
             await gather(map(self._check, self._due_shards()))
 
     def _due_shards(self) -> list[GroupShard]:
-        return [shard for shard in self._groups.loaded_shards() if shard.offsets.cuts.due_topics]
+        return [shard for shard in self._groups.loaded_shards() if shard.offsets.log_losses.due_topics]
 
     async def _check(self, shard: GroupShard) -> None:
         """Find the outdated commits of one coordinator, ask the leaders for the losses, and move the commits back.
 
         A topic stays in `due_topics` until a pass finds no outdated commit in it, so that a failed attempt is repeated.
         """
-        pace, losses = Pace(), shard.offsets.cuts
+        pace, losses = Pace(), shard.offsets.log_losses
         topics, losses.due_topics = losses.due_topics, {}
         outdated: dict[str, dict[LogLoss, None]] = {}
         for topic in topics:

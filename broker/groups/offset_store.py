@@ -114,7 +114,7 @@ class OffsetStore:
         self._topic_offsets = TopicOffsets()
         self.owed_tombstones: dict[str, list[TopicPartition]] = {}
         """By group: the offsets of deleted topics that are gone from memory, but that the log still has (S17)."""
-        self.cuts = LogLosses(context.image)
+        self.log_losses = LogLosses(context.image)
 
     # ---- commits
 
@@ -158,7 +158,7 @@ class OffsetStore:
         """Return an error code for each partition of the commit, and the valid offsets as they must be stored."""
         limit, image = self._settings.offset_metadata_bytes_max, self._image()
         codes = dict.fromkeys(commit.offsets, ErrorCode.NONE)
-        accepted, stamps, has_losses = {}, dict[str, Stamp](), self.cuts.has_any(commit.offsets)
+        accepted, stamps, has_losses = {}, dict[str, Stamp](), self.log_losses.has_any(commit.offsets)
         for partition, offset in commit.offsets.items():
             if len(offset.metadata.encode()) > limit:
                 codes[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
@@ -170,7 +170,7 @@ class OffsetStore:
             else:
                 new = stamped(offset, stamp, now.wall_ms)
             if has_losses:
-                new = self.cuts.dated(group.group_id, partition, new, group.offsets.get(partition), now)
+                new = self.log_losses.dated(group.group_id, partition, new, group.offsets.get(partition), now)
             accepted[partition] = new
         return codes, accepted
 
@@ -258,8 +258,8 @@ class OffsetStore:
                 group.offsets.forget(partition)
             else:
                 group.offsets.commit(partition, offset)
-                if self.cuts.outdating(partition, offset) is not None:
-                    self.cuts.mark_due(partition.topic)
+                if self.log_losses.outdating(partition, offset) is not None:
+                    self.log_losses.mark_due(partition.topic)
         self._index_topics(group, offsets)
 
     def _index_topics(self, group: Group, changed: Iterable[TopicPartition]) -> None:
@@ -295,9 +295,9 @@ class OffsetStore:
         """
         offsets, changing = self.committed(group_id), self.changing_partitions(group_id)
         stable = {partition: offsets.get(partition) for partition in partitions if partition not in changing}
-        if not self.cuts.has_any(stable):
+        if not self.log_losses.has_any(stable):
             return stable
-        return {partition: at for partition, at in stable.items() if self.cuts.outdating(partition, at) is None}
+        return {partition: at for partition, at in stable.items() if self.log_losses.outdating(partition, at) is None}
 
     # ---- log losses (G4)
 
@@ -309,7 +309,7 @@ class OffsetStore:
         """Return the log loss that outdates the group's commit, for each partition of these topics that has one."""
         offsets = self.committed(group_id)
         losses = (
-            (partition, self.cuts.outdating(partition, offsets.get(partition)))
+            (partition, self.log_losses.outdating(partition, offsets.get(partition)))
             for partition in offsets.of_topics(topics)
         )
         return {partition: loss for partition, loss in losses if loss is not None}
@@ -323,7 +323,7 @@ class OffsetStore:
         for partition, (loss, loss_offset) in losses.items():
             committed = group.offsets.get(partition)
             assert committed is not None, partition
-            moved = self.cuts.at_most(loss_offset, group.group_id, partition, committed)
+            moved = self.log_losses.at_most(loss_offset, group.group_id, partition, committed)
             checked[partition] = moved._replace(cut_epoch=loss.leader_epoch)
         self._set_offsets(group, checked)
         # The write would undo a commit, a deletion or a transaction that is under way, because the log would have it

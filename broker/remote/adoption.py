@@ -35,7 +35,7 @@ PARTITIONS_AT_ONCE: Final = 4
 
 
 class _Adopted(NamedTuple):
-    stored: UploadedPartition
+    uploaded: UploadedPartition
     last_crc: int
     replaces: bool = False
     """Whether the adopted copy replaces the copy that the metadata names, even if that copy reaches further."""
@@ -53,7 +53,7 @@ async def adoption_of(
         adopted.update(zip(some, await steps.gather(_adopted(context, each, topic) for each in files), strict=True))
     change = AdoptPartitions(
         topic_id=topic.topic_id,
-        partitions={partition: taken.stored for partition, taken in adopted.items()},
+        partitions={partition: taken.uploaded for partition, taken in adopted.items()},
         next_producer_id=next_producer_id,
     )
     if context.image.cluster_metadata_version < METADATA_V5:
@@ -69,15 +69,15 @@ async def adoption_of(
 async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCopy) -> _Adopted:
     """Return what the metadata takes for one partition. A partition that exists is first compared with the copy."""
     key, copy = (files.topic_id, files.partition), topic.partitions[files.partition]
-    state, own = context.image.partition(*key), context.stored(key)
-    stored = _as_uploaded(topic, files.partition, copy, has_log=state is not None)
+    state, own = context.image.partition(*key), context.uploaded(key)
+    uploaded = _as_uploaded(topic, files.partition, copy, has_log=state is not None)
     if state is None or copy.manifest is None or copy.manifest == own.manifest:
-        return _Adopted(stored, copy.last_crc)
+        return _Adopted(uploaded, copy.last_crc)
     try:
         manifest = await files.read_manifest(copy.manifest)
     except (MissingFileError, DamagedFileError):
         # A lost manifest must not block the other topics. The partition's readers will report the file.
-        return _Adopted(stored, copy.last_crc)
+        return _Adopted(uploaded, copy.last_crc)
     last_crc = copy.last_crc
     if last_crc == UNKNOWN_CRC:
         last_crc = await _read_last_crc(files, manifest, is_compacted=not is_adoptable(topic))
@@ -85,14 +85,16 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
     if not has_crcs and await _has_other_batch(context, files, state.leader, copy.end_offset, last_crc):
         # The leader has another batch than the store, but this metadata version has no field for the CRC. So record a
         # leader epoch that no log has, by which the leader finds the difference all the same.
-        stored = replace(stored, last_leader_epoch=max(stored.first_leader_epoch, state.leader_epoch + EPOCH_STEP) - 1)
+        uploaded = replace(
+            uploaded, last_leader_epoch=max(uploaded.first_leader_epoch, state.leader_epoch + EPOCH_STEP) - 1
+        )
     replaces = await _is_outdated(files, topic, own, manifest)
     if not (has_crcs and is_adoptable(topic)):  # for a compacted topic the disks win, so no reader has to go back
-        return _Adopted(stored, last_crc, replaces)
+        return _Adopted(uploaded, last_crc, replaces)
     if (leader := context.image.leader_of(context.image.topics[files.topic_id], files.partition)) is None:
         # There is no leader to compare with, and this partition must not block the others. So its readers go back to
         # the offset up to which both histories are known to agree.
-        return _Adopted(stored, last_crc, replaces, own.local_start_offset if replaces else own.next_offset)
+        return _Adopted(uploaded, last_crc, replaces, own.local_start_offset if replaces else own.next_offset)
     fork_offset = await _find_fork(context, files, leader.broker_id, manifest)
     if fork_offset is not None:
         fork_offset = await _before_transactions(context, files, leader.broker_id, manifest, fork_offset)
@@ -100,7 +102,7 @@ async def _adopted(context: RemoteContext, files: PartitionFiles, topic: TopicCo
         # The leader compares only the last batch, which is equal. A CRC that differs makes it give its log up.
         last_crc ^= 1
         fork_offset = await _before_transactions(context, files, leader.broker_id, manifest, manifest.end_offset)
-    return _Adopted(stored, last_crc, replaces, fork_offset)
+    return _Adopted(uploaded, last_crc, replaces, fork_offset)
 
 
 def _as_uploaded(topic: TopicCopy, partition: int, copy: PartitionCopy, *, has_log: bool) -> UploadedPartition:
@@ -155,9 +157,9 @@ async def _find_fork(context: RemoteContext, files: PartitionFiles, leader_id: i
         if (own := answer.batch) is None:
             return offset < answer.log_start_offset
         with suppress(MissingFileError, DamagedFileError):
-            stored = await _batch_before(files, manifest, offset + 1)
-            if stored is not None and is_as_written(stored):
-                return is_same_batch(stored, CopyEnd(own.next_offset, own.leader_epoch, own.crc))
+            uploaded = await _batch_before(files, manifest, offset + 1)
+            if uploaded is not None and is_as_written(uploaded):
+                return is_same_batch(uploaded, CopyEnd(own.next_offset, own.leader_epoch, own.crc))
         return True  # the store has no batch to compare, for example because the topic was once compacted
 
     low, high = manifest.start_offset, manifest.end_offset - 1
@@ -224,7 +226,7 @@ async def _before_transactions(
     if first_offsets := set(answer.uncommitted_offsets):
         first_offsets.difference_update(await _uploaded_aborts(files, manifest, fork_offset) or ())
     # A commit below the partition's start would be out of range, and a consumer might then jump to the end.
-    start_offset = max(manifest.start_offset, context.stored((files.topic_id, files.partition)).start_offset)
+    start_offset = max(manifest.start_offset, context.uploaded((files.topic_id, files.partition)).start_offset)
     return min([fork_offset, *(max(first_offset, start_offset) for first_offset in first_offsets)])
 
 

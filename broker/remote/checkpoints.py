@@ -222,7 +222,7 @@ class Checkpoints:
             await asyncio.to_thread(store.make_folder)
         await ownership.find_newest_checkpoint()
         remote = context.image.remote
-        if ownership.newest is None and not remote.has_records and ownership.places.placement is Placement.SAME:
+        if ownership.newest is None and not remote.has_records and ownership.locations.placement is Placement.SAME:
             await self._claim(remote.checkpoint)
         elif (obstacle := ownership.obstacle) is not None:
             raise StoreError(obstacle)

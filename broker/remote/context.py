@@ -37,7 +37,7 @@ class RemoteContext:
     def now_s(self) -> float:
         return self.node.loop.time()
 
-    def stored(self, key: Key) -> UploadedPartition:
+    def uploaded(self, key: Key) -> UploadedPartition:
         return self.node.image.remote.partition(*key)
 
     async def commit(self, change: RemoteChange, *, timeout_s: float = COMMIT_TIMEOUT_S) -> None:

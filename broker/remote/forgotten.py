@@ -74,11 +74,11 @@ class ForgottenRecords:
 
     def _is_start_explained(self, log: PartitionLog) -> bool:
         """Whether the metadata accounts for all offsets before the log: they are uploaded, or they were deleted."""
-        stored = self._context.stored(log.key)
-        if log.log_start_offset <= stored.start_offset:
+        uploaded = self._context.uploaded(log.key)
+        if log.log_start_offset <= uploaded.start_offset:
             return True
         if log.config.is_tiered:
-            return stored.has_records
+            return uploaded.has_records
         # The copy of a compacted log follows the log's own retention a little later, which is no sign of a loss.
         return log.config.remote_storage_enable and self._ownership.has_token
 
@@ -135,7 +135,7 @@ class ForgottenRecords:
         elif doubt.confirmed_start != start_offset:
             files = PartitionFiles(self._ownership.store, *log.key)
             try:
-                later = await later_manifest(files, log, self._context.stored(log.key).number)
+                later = await later_manifest(files, log, self._context.uploaded(log.key).number)
             except (StoreError, RefusedError) as error:
                 doubt.failure = str(error)
                 return

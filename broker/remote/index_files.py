@@ -48,8 +48,8 @@ class IndexFiles:
     def files(self, key: Key) -> PartitionFiles:
         return PartitionFiles(self._ownership.store, *key)
 
-    async def manifest(self, key: Key, stored: UploadedPartition) -> Manifest:
-        """Return the manifest that `stored` names, which must not be None.
+    async def manifest(self, key: Key, uploaded: UploadedPartition) -> Manifest:
+        """Return the manifest that `uploaded` names, which must not be None.
 
         If it is lost, rebuild it from the objects.
         """
@@ -59,10 +59,10 @@ class IndexFiles:
                 return await self.files(key).read_manifest(name)
             except LOST_FILE as error:
                 self.doubted.add(key)
-                return await rebuild_manifest(self.files(key), stored, error, now_ms=self._wall_ms())
+                return await rebuild_manifest(self.files(key), uploaded, error, now_ms=self._wall_ms())
 
-        assert stored.manifest is not None
-        name = stored.manifest
+        assert uploaded.manifest is not None
+        name = uploaded.manifest
         return await self._get(name, read)
 
     async def page(self, key: Key, entry: Entry) -> tuple[Entry, ...]:

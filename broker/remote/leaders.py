@@ -136,7 +136,7 @@ class Leaders:
                 elif self._ownership.is_owner and led.is_current:
                     change = await self.uploads.next_manifest(led)
             if change is not None:
-                former = led.stored.manifest
+                former = led.uploaded.manifest
                 await self.commits.commit(change, is_urgent=led.wanted_offset > 0)
                 if former is not None:
                     self._index.forget(former)
@@ -149,11 +149,11 @@ class Leaders:
         finally:
             led.upload = None
             self._uploads_count, self._progress_s = self._uploads_count - 1, self._context.now_s
-        if has_gap(led, led.stored) and led.stored.has_records:
+        if has_gap(led, led.uploaded) and led.uploaded.has_records:
             # The records in the gap are certainly lost only at this point, because this cluster owns the store and the
             # upload has just searched it for them. So this is the place to advise a trim.
             advice = f"abandon them with {trim_command(led.log, led.log.log_start_offset)}"
-            self._on_failure(led, f"{gap_reason(led.log, led.stored)}; {advice}")
+            self._on_failure(led, f"{gap_reason(led.log, led.uploaded)}; {advice}")
             return
         led.failure, led.failures_count = None, 0
         if change is not None:
@@ -215,11 +215,11 @@ class Leaders:
 
         A copy that is being replaced by a fresh copy does not count, however far it reaches.
         """
-        log, stored = led.log, led.stored
+        log, uploaded = led.log, led.uploaded
         if led.upload is None:
             self._upload_if_due(led)
-        end_offset = max(stored.next_offset, 0 if stored.has_records else log.log_start_offset)
-        if end_offset < offset or (led.upload is not None and needs_fresh_copy(led, stored)):
+        end_offset = max(uploaded.next_offset, 0 if uploaded.has_records else log.log_start_offset)
+        if end_offset < offset or (led.upload is not None and needs_fresh_copy(led, uploaded)):
             return False
         if led.wanted_offset <= offset:
             led.wanted_offset = 0
@@ -267,13 +267,13 @@ class Leaders:
             if not led.is_current or (state := context.image.partition(*led.replica.key)) is None:
                 continue
             unseen = {*state.replicas} - with_same_store
-            if led.stored.has_records and led.log.config.is_tiered and led.log.config.local_retention != KEEP_ALL:
+            if led.uploaded.has_records and led.log.config.is_tiered and led.log.config.local_retention != KEEP_ALL:
                 blind |= unseen
             with suppress(RefusedError, OSError):  # the disk reports its own failures
                 change = starts.next_start(
                     led,
                     context.node.clock_check.deletion_ms(),
-                    may_free=self._ownership.is_owner and not unseen and not needs_fresh_copy(led, led.stored),
+                    may_free=self._ownership.is_owner and not unseen and not needs_fresh_copy(led, led.uploaded),
                     is_retention_due=is_full or led in unchecked,
                     is_full=is_full,
                 )

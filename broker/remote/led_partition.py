@@ -64,8 +64,8 @@ class LedPartition:
         return self.replica.log
 
     @property
-    def stored(self) -> UploadedPartition:
-        return self.context.stored(self.replica.key)
+    def uploaded(self) -> UploadedPartition:
+        return self.context.uploaded(self.replica.key)
 
     @property
     def is_current(self) -> bool:
@@ -82,7 +82,7 @@ class LedPartition:
 
     @property
     def has_lost_records(self) -> bool:
-        return self.loss is not None and self.stored.start_offset < self.loss.end_offset
+        return self.loss is not None and self.uploaded.start_offset < self.loss.end_offset
 
     def check_current(self) -> None:
         if not self.is_current:
@@ -102,7 +102,7 @@ class LedPartition:
     def measure(self) -> None:
         """Update `waiting_bytes`. Raises OSError and KAFKA_STORAGE_ERROR."""
         is_copied = not self.log.config.remote_log_copy_disable
-        self.waiting_bytes = self.bytes_from(self.stored.next_offset) if is_copied else 0
+        self.waiting_bytes = self.bytes_from(self.uploaded.next_offset) if is_copied else 0
 
     def bytes_from(self, offset: int) -> int:
         """Return the size of the log from `offset` to its end. Raises OSError and KAFKA_STORAGE_ERROR."""

@@ -43,8 +43,8 @@ async def repair_own_copies(context: RemoteContext, store: Store, checkpoint: Ch
     doubted = [
         (topic_id, partition)
         for topic_id, partitions in image.remote.topics.items()
-        for partition, stored in partitions.items()
-        if stored.has_records and stored.manifest != named.get((topic_id, partition))
+        for partition, uploaded in partitions.items()
+        if uploaded.has_records and uploaded.manifest != named.get((topic_id, partition))
     ]
     changes: list[NewManifest] = []
     for keys in steps.runs(doubted, PARTITIONS_AT_ONCE):
@@ -52,7 +52,7 @@ async def repair_own_copies(context: RemoteContext, store: Store, checkpoint: Ch
     for some in steps.runs(changes, MAX_CHANGES_PER_COMMAND):
         await context.commit(StorePartitions(changes=tuple(some)))
     # The quorum ignores a change without an error if the partition's leader epoch has changed meanwhile.
-    if any(context.stored((change.topic_id, change.partition)).number < change.number for change in changes):
+    if any(context.uploaded((change.topic_id, change.partition)).number < change.number for change in changes):
         raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, "a tiered partition has a new leader: run this again")
 
 
@@ -63,7 +63,7 @@ async def find_swept_records(context: RemoteContext, store: Store, checkpoint: C
     """
 
     async def is_swept(key: Key) -> bool:
-        own, files = context.stored(key), PartitionFiles(store, *key)
+        own, files = context.uploaded(key), PartitionFiles(store, *key)
         try:
             await files.check_presence(await files.read_manifest(own.manifest or ""), own.start_offset)
         except (MissingFileError, DamagedFileError):
@@ -75,13 +75,13 @@ async def find_swept_records(context: RemoteContext, store: Store, checkpoint: C
         (topic_id, partition)
         for topic_id, partitions in image.remote.topics.items()
         if topic_id not in kept and topic_id in image.topics
-        for partition, stored in sorted(partitions.items())
-        if stored.is_freed and stored.manifest is not None
+        for partition, uploaded in sorted(partitions.items())
+        if uploaded.is_freed and uploaded.manifest is not None
     ]
     swept: list[Key] = []
     for keys in steps.runs(doubted, PARTITIONS_AT_ONCE):
         swept += compress(keys, await steps.gather(map(is_swept, keys)))
-    return {key: context.stored(key).local_start_offset for key in swept}
+    return {key: context.uploaded(key).local_start_offset for key in swept}
 
 
 async def _repair(context: RemoteContext, store: Store, key: Key, other_name: str | None) -> NewManifest | None:
@@ -90,7 +90,7 @@ async def _repair(context: RemoteContext, store: Store, key: Key, other_name: st
     `other_name` is the partition's manifest in the other owner's checkpoint.
     """
     image, files = context.image, PartitionFiles(store, *key)
-    own, state = context.stored(key), image.partition(*key)
+    own, state = context.uploaded(key), image.partition(*key)
     if state is None or own.manifest is None or image.quorum_id is None:
         return None
     with suppress(MissingFileError, DamagedFileError):

@@ -40,7 +40,7 @@ class Ownership:
     def __init__(self, context: RemoteContext, *, on_owned: Callable[[], None]) -> None:
         self.newest: CheckpointHead | None = None
         """The head of the store's newest checkpoint at the last successful check, or None if there was none."""
-        self.places = VoterLocations(context.node)
+        self.locations = VoterLocations(context.node)
         self._context = context
         self._on_owned = on_owned
         self._store: Store | None = None
@@ -73,7 +73,7 @@ class Ownership:
     @property
     def is_owner(self) -> bool:
         """Whether this node may upload, delete in the store and free its disks."""
-        return self.has_token and self.places.placement is Placement.SAME
+        return self.has_token and self.locations.placement is Placement.SAME
 
     @property
     def has_token(self) -> bool:
@@ -87,8 +87,8 @@ class Ownership:
     async def find_newest_checkpoint(self) -> None:
         """Look for the store's newest checkpoint, which decides `is_owner` until the next check. Raises StoreError."""
         async with self._checking:
-            if self.places.placement is not Placement.SAME:
-                await self.places.check()
+            if self.locations.placement is not Placement.SAME:
+                await self.locations.check()
             try:
                 await self._read_newest()
             except StoreError as error:
@@ -124,8 +124,8 @@ class Ownership:
             if not is_used():
                 await wait_for_event(self._is_due, None)
                 continue
-            if self.places.placement is Placement.SAME:
-                await self.places.check()  # the voters of a node that stays may be replaced by copies
+            if self.locations.placement is Placement.SAME:
+                await self.locations.check()  # the voters of a node that stays may be replaced by copies
             if await self.confirm():
                 self._doubted_since_s, self._was_owner = None, True
                 backoff.reset()
@@ -182,7 +182,7 @@ class Ownership:
         # `kraft cluster confirm` helps only if the cluster has the store's token, or could claim an empty store. In any
         # other case, the advice about the store is the advice that helps.
         is_usable = self.has_token or (self.newest is None and not self._context.image.remote.has_records)
-        misplaced = self.places.obstacle(self.store.url) if is_usable else None
+        misplaced = self.locations.obstacle(self.store.url) if is_usable else None
         return misplaced or self._token_obstacle()
 
     def _token_obstacle(self) -> str:

@@ -48,7 +48,7 @@ class ProducerSnapshots:
         If it does not, ask the leader for them in the background. Raises KAFKA_STORAGE_ERROR.
         """
         log, key = replica.log, replica.key
-        are_deleted = self._context.stored(key).start_offset >= log.log_start_offset
+        are_deleted = self._context.uploaded(key).start_offset >= log.log_start_offset
         if are_deleted or self._answered.get(key) == _state_of(replica) or not lacks_producers(log):
             return True
         asked = self._asking.get(key)

@@ -56,13 +56,13 @@ class _Download:
     failure: str | None = field(default=None, init=False)
 
 
-def gap_reason(log: PartitionLog, stored: UploadedPartition) -> str:
+def gap_reason(log: PartitionLog, uploaded: UploadedPartition) -> str:
     """Return the message for the offsets between the end of the known copy and the start of the log.
 
     It does not advise a trim, because the store may still have these records if the metadata is older than the store.
     """
     return (
-        f"offsets {stored.next_offset} to {log.log_start_offset - 1} of {log.name} are neither on the leader's disk "
+        f"offsets {uploaded.next_offset} to {log.log_start_offset - 1} of {log.name} are neither on the leader's disk "
         "nor in a known manifest"
     )
 
@@ -211,12 +211,12 @@ class TieredReads:
 
     async def _download(self, source: Source, offset: int, download: _Download) -> None:
         key, index = download.log.key, self._index
-        stored = self._context.stored(key)
-        if offset >= stored.next_offset:
-            raise StoreError(gap_reason(download.log, stored))
-        if stored.manifest is None or offset < stored.start_offset:
+        uploaded = self._context.uploaded(key)
+        if offset >= uploaded.next_offset:
+            raise StoreError(gap_reason(download.log, uploaded))
+        if uploaded.manifest is None or offset < uploaded.start_offset:
             return  # deleted meanwhile, as the next read finds
-        entry, *later = (await index.objects_at(key, await index.manifest(key, stored), offset))[: AHEAD_MAX + 1]
+        entry, *later = (await index.objects_at(key, await index.manifest(key, uploaded), offset))[: AHEAD_MAX + 1]
         head = None if is_small(entry) else await index.head(key, entry)
         cost = chunks.OVERHEAD_BYTES + entry.size_bytes if head is None else cost_of(head, head.block_index(offset))
         began_s = self._context.now_s

@@ -27,14 +27,14 @@ class RemoteStorage:
     """Implements `TieredRecords`, through which replicas reach their records in the store. Used on the node's loop."""
 
     def __init__(self, context: RemoteContext) -> None:
-        self.stored_topics: set[UUID] = set()
+        self.remote_topic_ids: set[UUID] = set()
         self._context = context
         self._service: StoreService | None = None
 
     @property
     def is_used(self) -> bool:
         """Whether any topic has remote storage, or the store still has files of a topic that had it earlier."""
-        return bool(self.stored_topics) or not self._context.image.remote.is_swept
+        return bool(self.remote_topic_ids) or not self._context.image.remote.is_swept
 
     @property
     def service(self) -> StoreService:
@@ -45,10 +45,10 @@ class RemoteStorage:
         return self._service
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
-        self.stored_topics -= delta.deleted_topics.keys() | delta.changed_configs
+        self.remote_topic_ids -= delta.deleted_topics.keys() | delta.changed_configs
         for topic_id in delta.created_topics | delta.changed_configs:
             if has_remote_storage(image.topics[topic_id].configs):
-                self.stored_topics.add(topic_id)
+                self.remote_topic_ids.add(topic_id)
         if self._service is not None or self.is_used:
             self.service.on_image_change(image, delta)
 
@@ -78,7 +78,7 @@ class RemoteStorage:
 
     # ---- for replicas
 
-    def stored(self, log: PartitionLog) -> UploadedPartition:
+    def uploaded(self, log: PartitionLog) -> UploadedPartition:
         return self._context.node.image.remote.partition(log.topic_id, log.partition)
 
     def may_have_forgotten(self, log: PartitionLog, leader_epoch: int) -> bool:

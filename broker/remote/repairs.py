@@ -50,12 +50,12 @@ class Repairs:
 
         It looks for each object in the store, and stops before the first object that is missing or truncated.
         """
-        stored, key = led.stored, led.log.key
-        files, offset = self._index.files(key), max(led.log.log_start_offset, stored.start_offset)
-        if offset >= wanted_offset or not stored.has_records:
+        uploaded, key = led.uploaded, led.log.key
+        files, offset = self._index.files(key), max(led.log.log_start_offset, uploaded.start_offset)
+        if offset >= wanted_offset or not uploaded.has_records:
             return min(offset, wanted_offset)
         try:
-            async with aclosing(self._index.objects(key, await self._index.manifest(key, stored), offset)) as entries:
+            async with aclosing(self._index.objects(key, await self._index.manifest(key, uploaded), offset)) as entries:
                 async for entry in entries:
                     # Reading the last byte costs one request. A listing would have all of the partition's files.
                     await files.store.read(files.prefix + entry.name, _file_bytes(entry) - 1, _file_bytes(entry))
@@ -70,91 +70,93 @@ class Repairs:
 
         Return the change that the quorum must commit for the repair, or None if there is nothing to commit.
         """
-        stored, files = led.stored, self._index.files(led.log.key)
-        if not stored.has_records or has_gap(led, stored) or needs_fresh_copy(led, stored):
+        uploaded, files = led.uploaded, self._index.files(led.log.key)
+        if not uploaded.has_records or has_gap(led, uploaded) or needs_fresh_copy(led, uploaded):
             led.loss = None  # the uploaded manifest is about to be replaced, so its files do not matter
             return await self._uploads.next_manifest(led)
         sizes = await files.store.sizes(files.prefix)
-        entries, index_error = await self._entries(led, files, stored)
+        entries, index_error = await self._entries(led, files, uploaded)
         lost = {entry for entry in entries if sizes.get(files.prefix + entry.name, -1) < _file_bytes(entry)}
         led.check_current()
         if not led.log.config.is_tiered and (lost or index_error):
             error = index_error or _error_of(files, next(entry for entry in entries if entry in lost), sizes)
-            return await self._copy_afresh(led, stored, error)
+            return await self._copy_afresh(led, uploaded, error)
         mended: list[Entry] = []
         gone: list[Entry] = []
         for entry in entries:
-            copies = await self._upload_again(led, files, entry, stored) if entry in lost else [entry]
+            copies = await self._upload_again(led, files, entry, uploaded) if entry in lost else [entry]
             mended += copies or [entry]
             gone += [] if copies else [entry]
-            if not copies and entry.name == stored.manifest:
+            if not copies and entry.name == uploaded.manifest:
                 # The objects of these offsets are unknown, so no manifest can be written before a trim. Uploading the
                 # later offsets would only leave more unused objects at every check.
                 break
-        _check_unchanged(led, stored)
+        _check_unchanged(led, uploaded)
         if gone:
-            is_listed = gone[0].name != stored.manifest
+            is_listed = gone[0].name != uploaded.manifest
             self._note_loss(led, gone, _error_of(files, gone[0], sizes) if is_listed else index_error)
         else:
             led.loss = None
-        if (mended == entries and index_error is None) or any(entry.name == stored.manifest for entry in gone):
+        if (mended == entries and index_error is None) or any(entry.name == uploaded.manifest for entry in gone):
             return None
-        return await self._write_manifest(led, files, stored, mended)
+        return await self._write_manifest(led, files, uploaded, mended)
 
     async def _entries(
-        self, led: LedPartition, files: PartitionFiles, stored: UploadedPartition
+        self, led: LedPartition, files: PartitionFiles, uploaded: UploadedPartition
     ) -> tuple[list[Entry], StoreError | None]:
         """Return the entries of the copy's objects, and the error of a lost manifest or page, if there is one.
 
         If the objects of some offsets can't be found either, those offsets get a placeholder entry. A placeholder has
         the manifest's name, and counts as a lost object.
         """
-        assert stored.manifest is not None
-        key, start_offset, log = led.log.key, stored.start_offset, led.log
+        assert uploaded.manifest is not None
+        key, start_offset, log = led.log.key, uploaded.start_offset, led.log
         try:
-            manifest = await files.read_manifest(stored.manifest)  # not from the cache, which hides a loss
+            manifest = await files.read_manifest(uploaded.manifest)  # not from the cache, which hides a loss
             return [entry async for entry in files.objects_from(manifest, start_offset)], None
         except LOST_FILE as error:
             index_error = error
         with suppress(*LOST_FILE):
-            manifest = await self._index.manifest(key, stored)
+            manifest = await self._index.manifest(key, uploaded)
             return [entry async for entry in self._index.objects(key, manifest, start_offset)], index_error
         # Objects are lost as well. The disk can replace everything from the log's start on, so the chain of surviving
         # objects need only reach the log. `joint` is the point where the two meet.
-        candidates = await lost_index.find_candidates(files, stored.manifest, now_ms=self._now_ms)
+        candidates = await lost_index.find_candidates(files, uploaded.manifest, now_ms=self._now_ms)
         led.check_current()
         joint = CopyEnd(max(log.log_start_offset, start_offset), -1, UNKNOWN_CRC)
         if start_offset < log.log_start_offset:
             ends = sorted(CopyEnd(entry.end_offset, epoch, UNKNOWN_CRC) for entry, epoch, _ in candidates)
-            reaching = (end for end in ends if log.log_start_offset <= end.offset <= stored.end_offset)
+            reaching = (end for end in ends if log.log_start_offset <= end.offset <= uploaded.end_offset)
             joint = next((end for end in reaching if continues(log, end)), joint)
         entries = lost_index.chain(candidates, start_offset, joint.offset, joint.leader_epoch)
         known_from = entries[0].base_offset if entries else joint.offset
         before, after = (
-            [Entry(stored.manifest, base_offset, end_offset, _UNKNOWN_BYTES, -1)] if base_offset < end_offset else []
-            for base_offset, end_offset in ((start_offset, known_from), (joint.offset, stored.end_offset))
+            [Entry(uploaded.manifest, base_offset, end_offset, _UNKNOWN_BYTES, -1)] if base_offset < end_offset else []
+            for base_offset, end_offset in ((start_offset, known_from), (joint.offset, uploaded.end_offset))
         )
         return [*before, *entries, *after], index_error
 
-    async def _copy_afresh(self, led: LedPartition, stored: UploadedPartition, error: StoreError) -> NewManifest | None:
+    async def _copy_afresh(
+        self, led: LedPartition, uploaded: UploadedPartition, error: StoreError
+    ) -> NewManifest | None:
         """Replace the damaged copy of a compacted log by a new copy of the whole log, which the disk has.
 
         Uploading only the lost part would mix two states of the log's compaction.
         """
-        led.broken_manifest = stored.manifest
-        if not needs_fresh_copy(led, led.stored):
+        led.broken_manifest = uploaded.manifest
+        if not needs_fresh_copy(led, led.uploaded):
             raise StoreError(f"{error}, and no new copy can be made now")
         logger().warning("stored copy replaced", log=led.log.name, reason=str(error))
         return await self._uploads.next_manifest(led)
 
     async def _upload_again(
-        self, led: LedPartition, files: PartitionFiles, lost: Entry, stored: UploadedPartition
+        self, led: LedPartition, files: PartitionFiles, lost: Entry, uploaded: UploadedPartition
     ) -> list[Entry]:
         """Upload a lost object's records from the log again, and return the entries of the new objects.
 
         Return an empty list if some of the records have left the disk.
         """
-        offset, copies = max(lost.base_offset, stored.start_offset), []
+        offset, copies = max(lost.base_offset, uploaded.start_offset), []
         if offset < led.log.log_start_offset:
             return []
         if storable_end(led.log) < lost.end_offset or not led.continues_store():
@@ -167,7 +169,7 @@ class Repairs:
                 entry = replace(sized, base_offset=offset, end_offset=head.end_offset, newest_ms=head.newest_ms)
                 # An identical object is written under its old name, which also repairs the checkpoints that name it.
                 if entry != lost:
-                    name = self._uploads.writer().new_name(stored.number + 1, FileKind.OBJECT)
+                    name = self._uploads.writer().new_name(uploaded.number + 1, FileKind.OBJECT)
                     entry = replace(entry, name=name, stored_ms=lost.stored_ms or self._now_ms)
                 await files.store.put(files.prefix + entry.name, built.data)
             copies.append(entry)
@@ -176,21 +178,21 @@ class Repairs:
         return copies
 
     async def _write_manifest(
-        self, led: LedPartition, files: PartitionFiles, stored: UploadedPartition, entries: list[Entry]
+        self, led: LedPartition, files: PartitionFiles, uploaded: UploadedPartition, entries: list[Entry]
     ) -> NewManifest | None:
-        draft = files.empty_manifest(number=stored.number + 1, offset=stored.start_offset)
+        draft = files.empty_manifest(number=uploaded.number + 1, offset=uploaded.start_offset)
         for entry in entries:
             draft = await files.add_entry(draft, entry, self._uploads.writer())
-        _check_unchanged(led, stored)
+        _check_unchanged(led, uploaded)
         last_crc = self._context.image.remote.last_crc(*led.log.key)
         logger().warning("manifest written again", log=led.log.name)
         return await self._uploads.next_manifest(
-            led, replace(draft, last_leader_epoch=stored.last_leader_epoch, last_crc=last_crc)
+            led, replace(draft, last_leader_epoch=uploaded.last_leader_epoch, last_crc=last_crc)
         )
 
     def _note_loss(self, led: LedPartition, gone: list[Entry], error: StoreError | None) -> None:
         log = led.log
-        first_offset = max(gone[0].base_offset, led.stored.start_offset)
+        first_offset = max(gone[0].base_offset, led.uploaded.start_offset)
         end_offset = min(gone[-1].end_offset, log.log_start_offset)
         offsets = f"{'some of the ' if len(gone) > 1 else ''}offsets {first_offset} to {end_offset - 1}"
         more = f", and {len(gone) - 1} more files are lost" if len(gone) > 1 else ""
@@ -207,9 +209,9 @@ class Repairs:
         return self._context.node.clock.wall_ms()
 
 
-def _check_unchanged(led: LedPartition, stored: UploadedPartition) -> None:
+def _check_unchanged(led: LedPartition, uploaded: UploadedPartition) -> None:
     led.check_current()
-    if led.stored.number != stored.number:
+    if led.uploaded.number != uploaded.number:
         raise StoreError("the partition has got another manifest while its files were checked")
 
 

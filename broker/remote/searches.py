@@ -36,26 +36,26 @@ class TieredSearches:
     async def find_timestamp(self, log: PartitionLog, timestamp_ms: int) -> TimestampOffset | None:
         """Return the first record at or after `timestamp_ms` among the records below the log's start, or None."""
         key, end_offset = log.key, log.log_start_offset
-        stored = self._context.stored(key)
-        if stored.manifest is None:
+        uploaded = self._context.uploaded(key)
+        if uploaded.manifest is None:
             return None
         async with self._in_time(log):
-            manifest = await self._index.manifest(key, stored)
+            manifest = await self._index.manifest(key, uploaded)
             async with aclosing(
-                self._index.objects(key, manifest, stored.start_offset, since_ms=timestamp_ms)
+                self._index.objects(key, manifest, uploaded.start_offset, since_ms=timestamp_ms)
             ) as found:
                 async for entry in found:
                     if entry.base_offset >= end_offset:
                         break
                     head = await self._index.head(key, entry)
-                    for block in head.blocks[head.block_index(stored.start_offset) :]:
+                    for block in head.blocks[head.block_index(uploaded.start_offset) :]:
                         if block.newest_ms >= timestamp_ms and block.base_offset < end_offset:
-                            record = await self._find_in(log, entry, block, timestamp_ms, stored.start_offset)
+                            record = await self._find_in(log, entry, block, timestamp_ms, uploaded.start_offset)
                             if record is not None:
                                 return record if record.offset < end_offset else None
             # The record may be in the gap between the copy and the log, and None would make the reader skip it (R4).
-            if stored.next_offset < end_offset:
-                raise StoreError(gap_reason(log, stored))
+            if uploaded.next_offset < end_offset:
+                raise StoreError(gap_reason(log, uploaded))
         return None
 
     async def _find_in(
@@ -72,12 +72,12 @@ class TieredSearches:
 
     async def newest_ms(self, log: PartitionLog) -> int:
         """Return the greatest timestamp in the partition's uploaded objects from its start on, or -1 if none."""
-        stored = self._context.stored(log.key)
-        if stored.manifest is None:
+        uploaded = self._context.uploaded(log.key)
+        if uploaded.manifest is None:
             return -1
         async with self._in_time(log):
-            manifest = await self._index.manifest(log.key, stored)
-        entries = entries_from((*manifest.pages, *manifest.objects), stored.start_offset)
+            manifest = await self._index.manifest(log.key, uploaded)
+        entries = entries_from((*manifest.pages, *manifest.objects), uploaded.start_offset)
         return max((entry.newest_ms for entry in entries), default=-1)
 
     @asynccontextmanager

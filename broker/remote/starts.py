@@ -22,21 +22,21 @@ def next_start(
     This looks only at the log on the disk. When uploaded objects expire, the next manifest moves the start instead.
     `may_free` allows the log's start to pass records that the store has. `is_full` says that a disk is full.
     """
-    log, stored = led.log, led.stored
-    start_offset, local_offset, newest_ms = stored.start_offset, 0, -1
+    log, uploaded = led.log, led.uploaded
+    start_offset, local_offset, newest_ms = uploaded.start_offset, 0, -1
     if not log.config.is_tiered:
-        start_offset = log.log_start_offset if stored.has_records else start_offset
-    elif is_retention_due and earliest_offset(log, stored) >= log.log_start_offset:
+        start_offset = log.log_start_offset if uploaded.has_records else start_offset
+    elif is_retention_due and earliest_offset(log, uploaded) >= log.log_start_offset:
         end_offset = log.high_watermark
         retained = retained_offset(log, log.config.total_retention, now_ms, upper_offset=end_offset, is_full=is_full)
         start_offset = retained if retained > log.log_start_offset else start_offset
-    if log.config.is_tiered and stored.has_records and may_free:
-        retention, end_offset = log.config.local_retention, stored.end_offset
+    if log.config.is_tiered and uploaded.has_records and may_free:
+        retention, end_offset = log.config.local_retention, uploaded.end_offset
         retained = retained_offset(log, retention, now_ms, upper_offset=end_offset, is_full=is_full)
-        if max(stored.local_start_offset, stored.start_offset) < retained <= end_offset:
-            is_known = freed_newest_ms(log, stored) is not None
+        if max(uploaded.local_start_offset, uploaded.start_offset) < retained <= end_offset:
+            is_known = freed_newest_ms(log, uploaded) is not None
             local_offset, newest_ms = retained, newest_ms_below(log, retained) if is_known else UNKNOWN_NEWEST_MS
-    if start_offset <= stored.start_offset and not local_offset:
+    if start_offset <= uploaded.start_offset and not local_offset:
         return None
     return NewStart(
         topic_id=log.topic_id,
@@ -53,10 +53,10 @@ def deletable_offset(led: LedPartition, *, may_free: bool) -> int:
 
     That is the partition's committed start. With `may_free`, the committed start of the local log counts too.
     """
-    log, stored = led.log, led.stored
+    log, uploaded = led.log, led.uploaded
     if not log.config.is_tiered:
         return log.log_start_offset
-    return min(max(stored.start_offset, stored.local_start_offset if may_free else 0), log.high_watermark)
+    return min(max(uploaded.start_offset, uploaded.local_start_offset if may_free else 0), log.high_watermark)
 
 
 def follow_image(led: LedPartition, *, freeable_offset: int = 0) -> None:

@@ -47,7 +47,7 @@ LISTED_AT_ONCE: Final = 1_000
 """How many files one request to a bucket lists."""
 SMALL_STORE_REQUESTS: Final = 32
 """A store that this many requests can list is listed whole by every sweep."""
-TURN_S: Final = 20 * 3600.0
+LISTING_PERIOD_S: Final = 20 * 3600.0
 """The longest time until a partition is listed again. The rest of a day is left for a sweep that is late."""
 BARRIER_TIMEOUT_S: Final = 5.0
 
@@ -229,7 +229,7 @@ class Sweep:
             listing = await self._delete_unnamed(partition, names)
         # Each partition has its own period, so that the listings spread out although the first sweep lists all.
         share = 0.5 + (key[0].int + 389 * key[1]) % 1_000 / 2_000
-        self._listings[key] = listing._replace(next_s=self._context.now_s + share * TURN_S)
+        self._listings[key] = listing._replace(next_s=self._context.now_s + share * LISTING_PERIOD_S)
         self._listed.add(key)
 
     async def _delete_unnamed(self, partition: PartitionFiles, names: set[str]) -> Listing:

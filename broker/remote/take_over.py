@@ -258,7 +258,7 @@ class TakeOver:
         ]
         if lacking and not self._plan.is_after_rehearsal:
             raise StoreConflictError(f"the sweep would delete {', '.join(lacking[:10])}: restore these topics first")
-        await ownership.places.confirm()  # a take-over includes `kraft cluster confirm`
+        await ownership.locations.confirm()  # a take-over includes `kraft cluster confirm`
         await repair_own_copies(context, ownership.store, checkpoint)
         number = self._plan.newest_number + 1
         former_ids = dict.fromkeys((*checkpoint.former_cluster_ids, checkpoint.cluster_id))

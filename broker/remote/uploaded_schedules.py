@@ -92,7 +92,7 @@ class ScheduleCopy:
         sizes = await self._store.sizes(SCHEDULES_PREFIX)
         key = sorted(file.key for file in files)[self._previous_number % len(files)]
         try:
-            decode_export(await self._store.read(key), place=f"{key} in {self._store.url}")
+            decode_export(await self._store.read(key), label=f"{key} in {self._store.url}")
         except StoreError as error:
             logger().warning("file of schedules not reused", reason=str(error))
             sizes.pop(key, None)

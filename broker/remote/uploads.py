@@ -47,28 +47,30 @@ def storable_end(log: PartitionLog) -> int:
     return log.readable_end_offset(committed_only=True)
 
 
-def has_gap(led: LedPartition, stored: UploadedPartition) -> bool:
+def has_gap(led: LedPartition, uploaded: UploadedPartition) -> bool:
     """Return whether some offsets are neither in the known copy nor in the log, because the log begins after the copy.
 
     That can happen when the metadata is older than both the store and the log.
     """
-    return led.log.config.is_tiered and stored.next_offset < led.log.log_start_offset
+    return led.log.config.is_tiered and uploaded.next_offset < led.log.log_start_offset
 
 
 def is_manifest_due(led: LedPartition, now_ms: int) -> bool:
     """Return whether `Uploads.next_manifest` has work to do. Raises OSError and KAFKA_STORAGE_ERROR."""
-    log, stored = led.log, led.stored
-    if has_gap(led, stored) or _is_object_due(led, max(stored.next_offset, log.log_start_offset)):
+    log, uploaded = led.log, led.uploaded
+    if has_gap(led, uploaded) or _is_object_due(led, max(uploaded.next_offset, log.log_start_offset)):
         return True
-    if stored.manifest is None:
+    if uploaded.manifest is None:
         return False
     # If the cached first object is still needed, retention has nothing to delete, so the store need not be asked.
-    if led.is_retention_due and led.oldest is not None and led.oldest[0] == stored.manifest:
+    if led.is_retention_due and led.oldest is not None and led.oldest[0] == uploaded.manifest:
         oldest = led.oldest[1]
-        is_needed = oldest.end_offset > stored.start_offset and not _has_expired(led, oldest, stored.size_bytes, now_ms)
+        is_needed = oldest.end_offset > uploaded.start_offset and not _has_expired(
+            led, oldest, uploaded.size_bytes, now_ms
+        )
         led.is_retention_due = not is_needed
     is_checked = led.is_retention_due or led.wanted_offset > 0
-    return led.is_retention_due or not stored.has_records or (is_checked and needs_fresh_copy(led, stored))
+    return led.is_retention_due or not uploaded.has_records or (is_checked and needs_fresh_copy(led, uploaded))
 
 
 def _is_object_due(led: LedPartition, offset: int) -> bool:
@@ -87,7 +89,7 @@ def _is_object_due(led: LedPartition, offset: int) -> bool:
     return size_bytes - bytes_from(log, end_offset, position_of(log, end_offset)) >= objects.OBJECT_BYTES
 
 
-def needs_fresh_copy(led: LedPartition, stored: UploadedPartition) -> bool:
+def needs_fresh_copy(led: LedPartition, uploaded: UploadedPartition) -> bool:
     """Return whether the partition's copy must be replaced by a new copy of the whole log.
 
     That is possible only while the disk has all records of the partition. It is needed if the copy has another history
@@ -95,16 +97,16 @@ def needs_fresh_copy(led: LedPartition, stored: UploadedPartition) -> bool:
     the compacted log.
     """
     log = led.log
-    is_whole = not log.config.is_tiered or log.log_start_offset <= stored.start_offset
-    if not stored.has_records or stored.is_freed or not is_whole or log.config.remote_log_copy_disable:
+    is_whole = not log.config.is_tiered or log.log_start_offset <= uploaded.start_offset
+    if not uploaded.has_records or uploaded.is_freed or not is_whole or log.config.remote_log_copy_disable:
         return False
     if log.damaged_from is not None or not led.replica.knows_high_watermark:
         return False
-    if stored.manifest == led.broken_manifest or not led.continues_store():
+    if uploaded.manifest == led.broken_manifest or not led.continues_store():
         return True
     # If the cleaner has passed the copy's end, it may have removed a tombstone for a key that the copy still has.
-    is_passed = log.compaction.clean_end_offset > max(stored.end_offset, led.copied_clean_end)
-    return is_passed or (log.config.compacts and stored.size_bytes > 2 * log.size_bytes)
+    is_passed = log.compaction.clean_end_offset > max(uploaded.end_offset, led.copied_clean_end)
+    return is_passed or (log.config.compacts and uploaded.size_bytes > 2 * log.size_bytes)
 
 
 def _has_expired(led: LedPartition, entry: Entry, copy_bytes: int, now_ms: int) -> bool:
@@ -113,7 +115,7 @@ def _has_expired(led: LedPartition, entry: Entry, copy_bytes: int, now_ms: int) 
     age_ms, size_bytes = config.total_retention if config.is_tiered else KEEP_ALL
     if age_ms >= 0 and now_ms - _newest_ms(entry, config, now_ms) > age_ms:
         return True
-    return 0 <= size_bytes <= copy_bytes - entry.size_bytes + led.bytes_from(led.stored.next_offset)
+    return 0 <= size_bytes <= copy_bytes - entry.size_bytes + led.bytes_from(led.uploaded.next_offset)
 
 
 def _newest_ms(entry: Entry, config: LogConfig, now_ms: int) -> int:
@@ -182,23 +184,23 @@ class Uploads:
         Return None if nothing has changed. `mended` is a draft from a repair, to continue in place of the uploaded
         manifest. Raises StoreError, RefusedError and OSError.
         """
-        log, stored, files = led.log, led.stored, self._index.files(led.log.key)
+        log, uploaded, files = led.log, led.uploaded, self._index.files(led.log.key)
         writer = self.writer()
-        is_fresh = needs_fresh_copy(led, stored)
+        is_fresh = needs_fresh_copy(led, uploaded)
         clean_end = log.compaction.clean_end_offset
         if mended is None or is_fresh:
-            draft = before = await self._first_draft(led, files, stored, is_fresh=is_fresh)
+            draft = before = await self._first_draft(led, files, uploaded, is_fresh=is_fresh)
         else:
             draft, before = mended, None
         if not is_fresh:
-            start_offset = stored.start_offset if log.config.is_tiered else log.log_start_offset
+            start_offset = uploaded.start_offset if log.config.is_tiered else log.log_start_offset
             draft = await self._retain(led, files, await files.trim(draft, start_offset))
         if draft.end_offset >= log.log_start_offset:
             draft = await self._add_objects(led, files, draft, writer, is_fresh=is_fresh)
         has_objects = bool(draft.pages or draft.objects)
-        is_same = (draft.number, draft.end_offset) == (stored.number + 1, stored.end_offset)
-        if is_same and draft == before and not is_fresh and has_objects == (stored.manifest is not None):
-            await self._note_oldest(led, stored.manifest, draft)
+        is_same = (draft.number, draft.end_offset) == (uploaded.number + 1, uploaded.end_offset)
+        if is_same and draft == before and not is_fresh and has_objects == (uploaded.manifest is not None):
+            await self._note_oldest(led, uploaded.manifest, draft)
             return None
         name = await files.put_manifest(draft, writer) if has_objects else None
         if name is not None:
@@ -210,7 +212,7 @@ class Uploads:
             topic_id=log.topic_id,
             partition=log.partition,
             leader_epoch=led.leader_epoch,
-            expected_number=stored.number,
+            expected_number=uploaded.number,
             number=draft.number,
             manifest=name,
             start_offset=draft.start_offset,
@@ -223,15 +225,15 @@ class Uploads:
         return with_crc(change, draft.last_crc, self._context.image)
 
     async def _first_draft(
-        self, led: LedPartition, files: PartitionFiles, stored: UploadedPartition, *, is_fresh: bool
+        self, led: LedPartition, files: PartitionFiles, uploaded: UploadedPartition, *, is_fresh: bool
     ) -> Manifest:
         """Return the draft to begin with: a forgotten later manifest, the committed manifest, or an empty manifest."""
-        if not is_fresh and has_gap(led, stored) and (later := await later_manifest(files, led.log, stored.number)):
+        if not is_fresh and has_gap(led, uploaded) and (later := await later_manifest(files, led.log, uploaded.number)):
             return files.next_manifest(later)
-        if stored.manifest is not None and stored.has_records and not is_fresh:
-            return replace(await self._index.manifest(led.log.key, stored), number=stored.number + 1)
-        offset = max(led.log.log_start_offset, 0 if is_fresh else stored.next_offset)
-        return files.empty_manifest(number=stored.number + 1, offset=offset)
+        if uploaded.manifest is not None and uploaded.has_records and not is_fresh:
+            return replace(await self._index.manifest(led.log.key, uploaded), number=uploaded.number + 1)
+        offset = max(led.log.log_start_offset, 0 if is_fresh else uploaded.next_offset)
+        return files.empty_manifest(number=uploaded.number + 1, offset=offset)
 
     async def _retain(self, led: LedPartition, files: PartitionFiles, draft: Manifest) -> Manifest:
         """Return the draft without its expired objects if a check of retention is due, and else unchanged."""

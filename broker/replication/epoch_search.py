@@ -18,7 +18,7 @@ async def find_epoch_end(replica: Replica, leader_epoch: int) -> int:
     if not low < high <= replica.log.log_start_offset:
         return high
     # Right after a log loss the store has no later epoch yet, so a failing store does not keep readers waiting.
-    if replica.store.stored(replica.log).last_leader_epoch <= leader_epoch:
+    if replica.store.uploaded(replica.log).last_leader_epoch <= leader_epoch:
         return high
     while low < high:
         offset = (low + high) // 2

@@ -598,7 +598,7 @@ class Replica(ReplicaRole):
         """Whether the store may have a record at or after `timestamp_ms` that is no longer in the local log."""
         if self.awaits_store or not self.log.config.is_tiered:
             return self.awaits_store
-        newest_ms = freed_newest_ms(self.log, self.store.stored(self.log))
+        newest_ms = freed_newest_ms(self.log, self.store.uploaded(self.log))
         return newest_ms is None or newest_ms >= max(timestamp_ms, 0)
 
     async def find_timestamp(self, timestamp_ms: int, *, committed_only: bool = False) -> TimestampOffset | None:

@@ -174,9 +174,9 @@ class ReplicaRole:
     def earliest_offset(self) -> int:
         """The partition's first offset as clients see it. For a tiered topic it may be below the local log's start."""
         log = self.log
-        if self.awaits_store and (start_offset := self.store.stored(log).start_offset) < log.log_start_offset:
+        if self.awaits_store and (start_offset := self.store.uploaded(log).start_offset) < log.log_start_offset:
             return start_offset
-        return earliest_offset(log, self.store.stored(log)) if log.config.is_tiered else log.log_start_offset
+        return earliest_offset(log, self.store.uploaded(log)) if log.config.is_tiered else log.log_start_offset
 
     @property
     def store(self) -> TieredRecords:
@@ -402,10 +402,10 @@ class ReplicaRole:
         log, now_ms = self.log, self._context.clock.wall_ms()
         is_doubted = self.doubtful_epoch > (log.leader_epochs.epoch_for(max(offset, log.log_start_offset)) or 0)
         if not (may_be_committed or is_doubted) and offset >= log.high_watermark:
-            log.truncate_to(offset, place=tail_folder(now_ms))
+            log.truncate_to(offset, destination=tail_folder(now_ms))
             return
         end_offset, folder = log.log_end_offset, permanent_folder("cut", now_ms)
-        log.truncate_to(offset, place=folder)
+        log.truncate_to(offset, destination=folder)
         logger().error("records set aside", log=self.name, offset=offset, end_offset=end_offset, place=folder)
         self._context.on_set_aside()
 
@@ -424,7 +424,7 @@ class ReplicaRole:
         end_offset = log.log_end_offset
         folder = permanent_folder("cut", self._context.clock.wall_ms()) if log.log_start_offset < end_offset else None
         # If the leader's log starts later, the first fetch moves this log's start there.
-        if log.truncate_fully_and_start_at(0, place=folder) is not None:
+        if log.truncate_fully_and_start_at(0, destination=folder) is not None:
             logger().error("log set aside, to be copied again", log=self.name, end_offset=end_offset, place=folder)
             self._context.on_set_aside()
         self.must_be_copied = False
@@ -437,7 +437,7 @@ class ReplicaRole:
         """
         self._context.purgatory.fail(self.safe_key, self._context.lost_leadership_error(self.name))
         folder = tail_folder(self._context.clock.wall_ms()) if keeps_as_tail else None
-        return self.log.truncate_fully_and_start_at(offset, place=folder)
+        return self.log.truncate_fully_and_start_at(offset, destination=folder)
 
     def skip_to_leaders_start(self, offset: int, *, has_agreed: bool) -> None:
         """Empty a follower's log, because the leader's disk has none of its offsets, and start at `offset`.
@@ -448,7 +448,7 @@ class ReplicaRole:
         """
         is_before_loss = NO_EPOCH < last_record_epoch(self.log) < max(self.loss_epoch, self.doubtful_epoch)
         if self.log.config.is_tiered and is_before_loss and not has_agreed:
-            self.start_at_uploaded_end(offset, start_offset=self.store.stored(self.log).start_offset)
+            self.start_at_uploaded_end(offset, start_offset=self.store.uploaded(self.log).start_offset)
         else:
             self.truncate_fully_and_start_at(offset)
 
@@ -461,7 +461,7 @@ class ReplicaRole:
         self.abandon()
         log, end_offset = self.log, self.log.log_end_offset
         folder = permanent_folder("cut", self._context.clock.wall_ms()) if end_offset > start_offset else None
-        if log.truncate_fully_and_start_at(offset, place=folder) is not None:
+        if log.truncate_fully_and_start_at(offset, destination=folder) is not None:
             logger().error("records set aside", log=self.name, stored_to=offset, end_offset=end_offset, place=folder)
             self._context.on_set_aside()
 

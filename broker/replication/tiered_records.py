@@ -54,10 +54,10 @@ class TieredSlice(NamedTuple):
 class TieredRecords(Protocol):
     """What a replica can ask of the store.
 
-    All methods except `stored` and `may_have_forgotten` raise StoreUnavailableError if the store fails (R4).
+    All methods except `uploaded` and `may_have_forgotten` raise StoreUnavailableError if the store fails (R4).
     """
 
-    def stored(self, log: PartitionLog) -> UploadedPartition:
+    def uploaded(self, log: PartitionLog) -> UploadedPartition:
         """Return what the latest image says about this partition's records in the store."""
 
     def may_have_forgotten(self, log: PartitionLog, leader_epoch: int) -> bool:
@@ -80,27 +80,27 @@ class TieredRecords(Protocol):
         """Have the quorum move the partition's start to `offset`. Raise as `Node.admin` does."""
 
 
-def earliest_offset(log: PartitionLog, stored: UploadedPartition) -> int:
+def earliest_offset(log: PartitionLog, uploaded: UploadedPartition) -> int:
     """Return the partition's first offset as clients see it, which is in the store if the store has records."""
-    return stored.start_offset if stored.has_records else max(stored.start_offset, log.log_start_offset)
+    return uploaded.start_offset if uploaded.has_records else max(uploaded.start_offset, log.log_start_offset)
 
 
-def freed_newest_ms(log: PartitionLog, stored: UploadedPartition) -> int | None:
+def freed_newest_ms(log: PartitionLog, uploaded: UploadedPartition) -> int | None:
     """Return an upper bound for the timestamps of the records that are only in the store.
 
     The result is -1 if there are no such records, and None if no bound is known.
     """
-    if earliest_offset(log, stored) >= log.log_start_offset:
+    if earliest_offset(log, uploaded) >= log.log_start_offset:
         return -1
-    return stored.freed_newest_ms if log.log_start_offset <= stored.local_start_offset else None
+    return uploaded.freed_newest_ms if log.log_start_offset <= uploaded.local_start_offset else None
 
 
 def uploaded_end(remote: RemoteState, log: PartitionLog) -> CopyEnd:
     """Return where the metadata says that the log's copy in the store ends. Without records, its epoch is -1."""
-    stored = remote.partition(*log.key)
-    if not stored.has_records:
-        return CopyEnd(stored.next_offset, -1, UNKNOWN_CRC)
-    return CopyEnd(stored.end_offset, stored.last_leader_epoch, remote.last_crc(*log.key))
+    uploaded = remote.partition(*log.key)
+    if not uploaded.has_records:
+        return CopyEnd(uploaded.next_offset, -1, UNKNOWN_CRC)
+    return CopyEnd(uploaded.end_offset, uploaded.last_leader_epoch, remote.last_crc(*log.key))
 
 
 def is_same_batch(batch: RecordBatch, end: CopyEnd) -> bool:

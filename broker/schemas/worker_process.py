@@ -46,7 +46,7 @@ class WorkerProcess:
         """How often the process has died of a job that was too costly."""
         self._name = name
         self._process: asyncio.subprocess.Process | None = None
-        self._turns = FairLock()
+        self._fair_lock = FairLock()
         self._tasks = tasks.child()
         self._idle: asyncio.TimerHandle | None = None
 
@@ -55,7 +55,7 @@ class WorkerProcess:
 
         Raises RegistryError if the job is refused, or RefusedError if another attempt may succeed.
         """
-        await self._turns.acquire()
+        await self._fair_lock.acquire()
         running = self._tasks.start(self._exchange(job), f"{self._name} job", may_raise=(RegistryError, RefusedError))
         running.add_done_callback(self._on_done)
         # The exchange goes on if the caller is cancelled. Otherwise the next job would read this job's answer.
@@ -140,7 +140,7 @@ class WorkerProcess:
         """Release the lock, and set the timer that stops an idle process by closing its input."""
         if not task.cancelled() and self._process is not None and self._process.stdin is not None:
             self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._process.stdin.close)
-        self._turns.release()
+        self._fair_lock.release()
 
     async def _end(self, *, kills: bool) -> int | None:
         """Close the process's input, kill the process if `kills`, and return its exit status. None if there is none."""

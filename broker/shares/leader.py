@@ -394,7 +394,7 @@ class ShareLeader:
             for queue in self._groups[group_id].queues.values():
                 queue.apply_settings()
 
-    def send_waiting_on(self) -> None:
+    def redirect_waiting(self) -> None:
         """End the waits at the queues of isolated leaders (L6). The queues stay open, in case the contact returns."""
         for group in self._groups.values():
             for queue in group.queues.values():

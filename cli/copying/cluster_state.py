@@ -26,7 +26,7 @@ def read_cluster_state(client: HttpClient, *, is_whole: bool) -> Checkpoint:
         if failure.status == 403 and is_whole:
             failure.message += "; --topics needs only permissions on topics and groups"
         raise
-    return decode_checkpoint(content, place=f"the response of {client.server}")
+    return decode_checkpoint(content, label=f"the response of {client.server}")
 
 
 def keep_topics(checkpoint: Checkpoint, is_wanted: Callable[[TopicCopy], object]) -> Checkpoint:

@@ -84,7 +84,7 @@ async def read_earlier_backups(
 
 async def _read_unfinished(store: Store, number: int) -> Checkpoint | None:
     with contextlib.suppress(DamagedFileError, MissingFileError):
-        unfinished = decode_checkpoint(await store.read(UNFINISHED), place=f"{UNFINISHED} in {store.url}")
+        unfinished = decode_checkpoint(await store.read(UNFINISHED), label=f"{UNFINISHED} in {store.url}")
         return unfinished if unfinished.number == number else None
     return None
 

@@ -131,7 +131,7 @@ async def _has_records_of(client: HttpClient, store: Store, topic: TopicCopy, to
         if crcs := await _archived_crcs(store, topic, index, offset):
             routes = PartitionRoutes(client, topic_name=topic.name, topic_id=topic_id, partition=index)
             found = await routes.read_object(offset, None)
-            batches = () if found is None else iterate_batches(found.stored.batches)
+            batches = () if found is None else iterate_batches(found.archived.batches)
             return any(crcs.get(batch.base_offset) == batch.crc for batch in batches)
     return False if overlapping else None
 

@@ -109,7 +109,7 @@ class PartitionBackup:
                     if goal is None or found.is_cleaned or found.last_stable_offset < goal:
                         goal = found.last_stable_offset
                     draft = await self._extend(draft, found, goal)
-                    progress.add(found.stored.head.size_bytes)
+                    progress.add(found.archived.head.size_bytes)
                     self._note_end(found)
                     is_cleaned |= found.is_cleaned
                 # Free this object's memory before the next object arrives.
@@ -167,8 +167,8 @@ class PartitionBackup:
         if found.log_start_offset >= draft.end_offset:
             self._is_continued = False
         draft = await self._files.trim(draft, found.log_start_offset)
-        if found.stored.head.end_offset > draft.end_offset:
-            draft = await self._files.append(draft, found.stored, self._writer)
+        if found.archived.head.end_offset > draft.end_offset:
+            draft = await self._files.append(draft, found.archived, self._writer)
             self._last_crc = found.last_crc
         elif draft.end_offset < goal:
             self._count_setback("its leader returns no records")

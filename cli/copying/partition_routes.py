@@ -78,7 +78,7 @@ class PartitionRoutes:
             if failure.status in {409, 416}:
                 return None
             raise
-        stored, headers = decode_object(answer.body, place=f"the response of {self._client.server}"), answer.headers
+        stored, headers = decode_object(answer.body, label=f"the response of {self._client.server}"), answer.headers
         end_text = headers.get("high-watermark")
         found = NextObject(
             stored,

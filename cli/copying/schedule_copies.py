@@ -36,7 +36,7 @@ def with_schedules(client: HttpClient, checkpoint: Checkpoint) -> Checkpoint:
                 return checkpoint  # while a node runs an earlier release, its cluster can't have schedules
             failure.message = f"the schedules can't be read: {failure.message}"
             raise
-        part = decode_export(content, place=f"the response of {client.server}")
+        part = decode_export(content, label=f"the response of {client.server}")
         pages += (page for page in part.pages if page.topic_id in topic_ids)
         following = part.following
     return with_schedule_pages(checkpoint, pages)

@@ -36,7 +36,7 @@ class Destination(Protocol):
     @property
     def leader_id(self) -> int | None: ...
 
-    def turn(self) -> AbstractAsyncContextManager[Routes]:
+    def borrow_routes(self) -> AbstractAsyncContextManager[Routes]:
         """Wait until a client is free, and provide the partition's requests for the length of the block."""
         ...
 
@@ -159,7 +159,7 @@ class PartitionFeed:
 
     async def _resume(self, end_offset: int) -> PartitionMirror:
         """Return a new `PartitionMirror`. Raises ExpectedOffsetError unless the local log ends at `end_offset`."""
-        async with self.destination.turn() as routes:
+        async with self.destination.borrow_routes() as routes:
             # This writes nothing. It checks the log's end, and waits until the log is committed up to there.
             await routes.end_at(end_offset, end_offset)
             if not end_offset:
@@ -167,19 +167,21 @@ class PartitionFeed:
             found = await routes.read_object(end_offset - 1, None)
         if found is None or found.last_stable_offset < end_offset:
             raise Failure("its leader here is changing", ExitCode.UNAVAILABLE)
-        last = next((one for one in iterate_batches(found.stored.batches) if one.next_offset == end_offset), None)
+        last = next((one for one in iterate_batches(found.archived.batches) if one.next_offset == end_offset), None)
         fingerprint = Fingerprint.of(last) if last is not None and last.record_count else None
         return PartitionMirror(start_offset=found.log_start_offset, end_offset=end_offset, last=fingerprint)
 
     async def _read_tail(self, mirror: PartitionMirror) -> list[Fingerprint]:
         offset, tail = mirror.tail_offset, []
-        async with self.destination.turn() as routes:
+        async with self.destination.borrow_routes() as routes:
             while offset < mirror.end_offset:
                 found = await routes.read_object(offset, None)
-                if found is None or found.stored.head.end_offset <= offset:
+                if found is None or found.archived.head.end_offset <= offset:
                     raise Failure("its leader here is changing", ExitCode.UNAVAILABLE)
-                tail += [Fingerprint.of(batch) for batch in iterate_batches(found.stored.batches) if batch.record_count]
-                offset = found.stored.head.end_offset
+                tail += [
+                    Fingerprint.of(batch) for batch in iterate_batches(found.archived.batches) if batch.record_count
+                ]
+                offset = found.archived.head.end_offset
         return tail
 
     async def _write_all(self, mirror: PartitionMirror, backoff: Backoff) -> None:
@@ -198,7 +200,7 @@ class PartitionFeed:
         """Carry out the mirror's next write. Returns False if there is nothing to write."""
         if not mirror.queued_bytes and self._next_write(mirror) is None:
             return False
-        async with self.destination.turn() as routes:
+        async with self.destination.borrow_routes() as routes:
             # The write is chosen only after the wait for a client, so that it includes what was fetched meanwhile.
             write = self._next_write(mirror)
             match write:

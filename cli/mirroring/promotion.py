@@ -212,6 +212,6 @@ async def _until_copies_are_refused(partition: TargetPartition) -> None:
     with contextlib.suppress(Failure):
         while True:
             with contextlib.suppress(ExpectedOffsetError):
-                async with partition.turn() as routes:
+                async with partition.borrow_routes() as routes:
                     await routes.end_at(0, 0)  # writes nothing
             await asyncio.sleep(0.02)

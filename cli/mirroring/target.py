@@ -120,7 +120,7 @@ class TargetPartition:
         self._partition = partition
 
     @contextlib.asynccontextmanager
-    async def turn(self) -> AsyncIterator[SingleAttempts]:
+    async def borrow_routes(self) -> AsyncIterator[SingleAttempts]:
         async with self._target.client_pool(self.leader_id).client() as client:
             routes = SingleAttempts(
                 client, topic_name=self._topic_name, topic_id=self._topic_id, partition=self._partition

@@ -45,7 +45,7 @@ ATTEMPT_S: Final = 5.0
 """How long the client waits beyond a long poll's own timeout before it tries the next node."""
 STAY_S: Final = 3.0
 """How long the command stays with a node that serves some partitions but not others."""
-AHEAD_PATIENCE_S: Final = 10.0
+AHEAD_TIMEOUT_S: Final = 10.0
 COUNT_AGE_S: Final = 2.0
 """After this time, the consumer asks again how many partitions the topic has, between two polls."""
 OUT_OF_RANGE: Final = 416
@@ -405,7 +405,7 @@ class TopicConsumer:
         """Handle an "out of range" answer by moving each invalid position to the nearest offset that exists.
 
         A position that retention has deleted moves to the oldest offset. A position beyond the end first gets
-        AHEAD_PATIENCE_S to appear, because a new leader may be behind the previous leader for a moment, and reading
+        AHEAD_TIMEOUT_S to appear, because a new leader may be behind the previous leader for a moment, and reading
         from its end would print records twice. After an unclean election the offset never appears.
         """
         moved = False
@@ -428,7 +428,7 @@ class TopicConsumer:
 
     def _may_still_appear(self, partition: int) -> bool:
         since_s = self._ahead_since_s.setdefault(partition, time.monotonic())
-        return partition in self._has_read and time.monotonic() - since_s < AHEAD_PATIENCE_S
+        return partition in self._has_read and time.monotonic() - since_s < AHEAD_TIMEOUT_S
 
 
 def _why_without_offsets(entry: PartitionData) -> str:

@@ -83,7 +83,7 @@ class ClusterCheck(Generic[S]):
         """The addresses, each with its scheme, from which a node's own response has ever come."""
         self._confirmed_s: dict[_Endpoint, float] = {}
         """The learned addresses, each with the time at which it last answered as a node of this cluster."""
-        self._next_look_s = math.inf
+        self._next_check_s = math.inf
         self._checks_count = 0
         self._changing = threading.Lock()
 
@@ -93,12 +93,12 @@ class ClusterCheck(Generic[S]):
         if self.identity == UNKNOWN:  # an older node has answered
             self.identity = listed
         if _differ(listed, self.identity):
-            self._next_look_s = -math.inf  # either the list is outdated, or an older node has taken a given address
+            self._next_check_s = -math.inf  # either the list is outdated, or an older node has taken a given address
             return
         for endpoint in map(_endpoint, servers):
             if endpoint not in self._given:
                 self._confirmed_s.setdefault(endpoint, -math.inf)
-                self._next_look_s = min(self._next_look_s, monotonic() + CONFIRMED_S)
+                self._next_check_s = min(self._next_check_s, monotonic() + CONFIRMED_S)
 
     def keep_port(self, server: S, port: int) -> None:
         """Use this port from now on for a given address that had none, unless another request has found its port."""
@@ -126,7 +126,7 @@ class ClusterCheck(Generic[S]):
     async def admit(self, server: S, ask: Question[S], *, timeout_s: float, last_silence_s: float) -> None:
         """Raise NoAnswerError or QuestionThrottledError unless a request may be sent to this server."""
         now_s, endpoint = monotonic(), _endpoint(server)
-        if now_s >= self._next_look_s:
+        if now_s >= self._next_check_s:
             await self._check_given(ask)
         if self._is_confirmed(endpoint, now_s, last_silence_s):
             return
@@ -148,7 +148,7 @@ class ClusterCheck(Generic[S]):
     def admits_at_once(self, server: S, *, last_silence_s: float) -> bool:
         """Whether `admit` would allow a request to this server without asking any address."""
         now_s = monotonic()
-        return now_s < self._next_look_s and self._is_confirmed(_endpoint(server), now_s, last_silence_s)
+        return now_s < self._next_check_s and self._is_confirmed(_endpoint(server), now_s, last_silence_s)
 
     def _is_confirmed(self, endpoint: _Endpoint, now_s: float, last_silence_s: float) -> bool:
         return endpoint in self._given or self._confirmed_s.get(endpoint, -math.inf) > max(
@@ -180,7 +180,7 @@ class ClusterCheck(Generic[S]):
 
     async def _check_given(self, ask: Question[S]) -> None:
         """Ask one of the given addresses for its cluster, because the requests may all go to learned addresses."""
-        self._next_look_s = monotonic() + CONFIRMED_S
+        self._next_check_s = monotonic() + CONFIRMED_S
         servers, former = [*self._given.values()], self.identity
         server = servers[self._checks_count % len(servers)]
         self._checks_count += 1
@@ -211,7 +211,7 @@ class ClusterCheck(Generic[S]):
             self.replacement = f"{server} led to cluster {_cluster_id(former)}, and now leads to {other_cluster}"
             if not self.follows:
                 return False
-            self.identity, self._confirmed_s, self._next_look_s = found, {}, math.inf
+            self.identity, self._confirmed_s, self._next_check_s = found, {}, math.inf
             self.changes_count += 1
         self._on_change(f"{self.replacement}: switching to that cluster")
         return True

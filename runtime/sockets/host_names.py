@@ -24,7 +24,7 @@ LOOKUP_TIMEOUT_S: Final = 12.0
 """The wait for a name without a known address. With glibc's defaults, each dead name server costs 5 s."""
 LISTENER_LOOKUP_TIMEOUT_S: Final = 60.0
 """How long a listener waits for its own address. It is longer, because the node can't start without its listeners."""
-PATIENCE_S: Final = 0.1
+REFRESH_WAIT_S: Final = 0.1
 """How long callers wait for a new look-up before they use the name's last addresses. A healthy name server answers
 sooner, so an outdated address is not even tried."""
 FRESH_S: Final = 1.0
@@ -48,7 +48,7 @@ class _Name:
 
     async def addresses(self, timeout_s: float) -> tuple[str, ...]:
         lookup = self._current_lookup()
-        wait_s = self._began_s + PATIENCE_S - time.monotonic() if self._addresses else timeout_s
+        wait_s = self._began_s + REFRESH_WAIT_S - time.monotonic() if self._addresses else timeout_s
         if not lookup.done() and wait_s > 0:
             with suppress(TimeoutError):
                 await asyncio.wait_for(asyncio.wrap_future(lookup), wait_s)

@@ -57,7 +57,7 @@ def test_every_changed_or_missing_byte_is_damage():
     for at in range(len(data)):
         for broken in (data[:at], data[:at] + bytes([data[at] ^ 0x10]) + data[at + 1 :], data + data[at:]):
             with pytest.raises(DamagedFileError, match="the file is damaged"):
-                decode_object(broken, place="the file")
+                decode_object(broken, label="the file")
 
 
 def test_a_later_format_is_named(monkeypatch):
@@ -65,7 +65,7 @@ def test_a_later_format_is_named(monkeypatch):
         later.setattr(frames, "FORMAT_VERSION", 3)
         data = an_object(0, 2).data
     with pytest.raises(NewerFormatError, match="has format 3"):
-        decode_object(data, place="the file")
+        decode_object(data, label="the file")
 
 
 async def test_a_manifest_moves_full_pages_out_and_is_trimmed_within_them(store, monkeypatch):

@@ -21,7 +21,7 @@ CHECKSUM = "x-amz-checksum-sha256"
 
 
 def store_at(url, limit_s=30, **more):
-    return open_store(parse_store_url(url), patience=RetryLimits(limit_s, **more))
+    return open_store(parse_store_url(url), retry_limits=RetryLimits(limit_s, **more))
 
 
 # ---- the URL and the variables

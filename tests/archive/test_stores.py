@@ -133,7 +133,7 @@ async def test_a_refusal_is_one_line_with_its_cause_and_without_a_key(scheme, st
     async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
         url = f"s3://bucket?endpoint={scheme}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         with pytest.raises(StoreError, match=cause):
-            await open_store(parse_store_url(url), KEYS, patience=RetryLimits(0)).put("a", b"the file")
+            await open_store(parse_store_url(url), KEYS, retry_limits=RetryLimits(0)).put("a", b"the file")
 
 
 @pytest.mark.parametrize("environment", [{}, {"AWS_ACCESS_KEY_ID": "only"}, dict.fromkeys(KEYS, " ")])

@@ -12,7 +12,7 @@ from broker.errors import OutcomeUnknownError
 from broker.node import Node
 from broker.replication.replica import ACKS_ALL, Replica
 from logstore.inspection import iterate_folder, list_logs
-from logstore.set_aside import places
+from logstore.set_aside import list_destinations
 from logstore.storage import PosixStorage
 from metadata.image import Partition
 from tests.clusters import RealCluster
@@ -58,7 +58,7 @@ def set_aside(directory: Path) -> list[bytes]:
     storage = PosixStorage()
     return [
         record.value
-        for aside_folder in places(storage, str(directory))
+        for aside_folder in list_destinations(storage, str(directory))
         for log in list_logs(storage, aside_folder)
         for found in iterate_folder(storage, log.folder)
         for record in found.batch.records()

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from broker.controller.controller_session import ControllerSession
-from broker.lost_contact import CONTROLLER_UNREACHABLE_MS, TURN_MS, LostContact
+from broker.lost_contact import CONTROLLER_UNREACHABLE_MS, GUESS_PERIOD_MS, LostContact
 from tests.broker.stand_in_node import stand_in_node
 
 SESSION_MS = 3_000
@@ -14,7 +14,11 @@ BROKERS = {broker_id: SimpleNamespace(broker_id=broker_id, in_service=True) for 
 
 def named_by_broker_1(leader_id, *, serves_readers=False, is_isolated=True, linked_ids=()):
     """Return whom broker 1 names while its session lasts, just after its end, and then in each period."""
-    times_ms = [0, SESSION_MS, *(SESSION_MS + CONTROLLER_UNREACHABLE_MS + period * TURN_MS for period in range(6))]
+    times_ms = [
+        0,
+        SESSION_MS,
+        *(SESSION_MS + CONTROLLER_UNREACHABLE_MS + period * GUESS_PERIOD_MS for period in range(6)),
+    ]
     state = SimpleNamespace(leader=leader_id, replicas=(1, 3, 2), in_sync_replicas=(1, 2, 3))
     topic = SimpleNamespace(topic_id=None, partitions=[state])
     image = SimpleNamespace(brokers=BROKERS, leader_of=lambda *_: BROKERS[leader_id])

@@ -169,7 +169,7 @@ def test_records_deleted_by_retention_are_reported_and_skipped(kraft, cluster):
 
 
 def test_partitions_without_a_leader_delay_no_other_and_are_reported_at_the_end(kraft, cluster, monkeypatch):
-    monkeypatch.setattr("cli.consume.UNREADABLE_PATIENCE_S", 0.3)
+    monkeypatch.setattr("cli.consume.UNREADABLE_TIMEOUT_S", 0.3)
     fill(cluster, partitions=2, records=4)
     cluster.leaderless = {1}
     ended = kraft("consume", "a", "--from-beginning")
@@ -259,7 +259,7 @@ def test_the_consumer_waits_for_a_new_leader_that_lags_and_prints_no_record_twic
 
 
 def test_records_lost_in_an_unclean_election_are_reported_and_skipped(kraft, cluster, monkeypatch):
-    monkeypatch.setattr("cli.records.consumer.AHEAD_PATIENCE_S", 0.1)
+    monkeypatch.setattr("cli.records.consumer.AHEAD_TIMEOUT_S", 0.1)
     cluster.add_topic("a", 1)
     for i in range(3):
         cluster.add_record("a", 0, f"v{i}")

@@ -80,7 +80,7 @@ def test_produce_uses_added_partitions(away, cluster, monkeypatch, has_keys):
     ],
 )
 def test_consume_names_why_a_partition_has_no_end(kraft, cluster, monkeypatch, fields, cause):
-    monkeypatch.setattr(consume, "UNREADABLE_PATIENCE_S", 0)
+    monkeypatch.setattr(consume, "UNREADABLE_TIMEOUT_S", 0)
     cluster.add_topic("a", 1)
     entry = cluster._partition("a", 0) | {"high_watermark": None, "min_in_sync_replicas": 2} | fields
     cluster.rules.append(lambda _, target: (200, {"data": [entry]}) if target.endswith("/partitions") else None)

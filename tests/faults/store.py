@@ -18,7 +18,7 @@ def uploaded_objects(replica_folder: Path) -> Iterator[bytes]:
     name, _, topic_id = replica_folder.name.rpartition(".")
     if (topics := replica_folder.parents[2] / STORE / "topics").is_dir():
         for path in (topics / uuid_from_text(topic_id).hex / name.rpartition("-")[2]).glob("*.batches"):
-            yield bytes(decode_object(path.read_bytes(), place=str(path)).batches)
+            yield bytes(decode_object(path.read_bytes(), label=str(path)).batches)
 
 
 def make_switchable(cluster_directory: Path) -> None:

@@ -93,7 +93,7 @@ def test_s25_a_log_keeps_its_basis_until_its_last_segment_is_gone(operation):
         storage, log = as_an_earlier_release_left_it()
         storage.fail(operation, errno.EIO, after=after)
         with contextlib.suppress(OSError):
-            log.truncate_fully_and_start_at(0, place="set-aside/now-cut")
+            log.truncate_fully_and_start_at(0, destination="set-aside/now-cut")
             assert 0 == log.basis.end_offset
         log = after_a_power_failure(storage, after)
         assert log.basis.end_offset == 8 or not log.size_bytes

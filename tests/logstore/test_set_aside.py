@@ -8,7 +8,7 @@ import pytest
 
 from logstore.inspection import iterate_folder, list_logs
 from logstore.log_config import LogConfig
-from logstore.set_aside import TAILS_KEPT_MS, count_records, permanent_folder, places, tail_folder
+from logstore.set_aside import TAILS_KEPT_MS, count_records, list_destinations, permanent_folder, tail_folder
 from tests.logstore.owner import TOPIC_ID, Owner, append, batch, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import end, send
@@ -34,8 +34,8 @@ def a_log():
 def kept(storage):
     return [
         (record.offset, record.value)
-        for place in places(storage, "data")
-        for log in list_logs(storage, place)
+        for destination in list_destinations(storage, "data")
+        for log in list_logs(storage, destination)
         for found in iterate_folder(storage, log.folder)
         if found.batch is not None
         for record in found.batch.records()
@@ -45,11 +45,11 @@ def kept(storage):
 @pytest.mark.parametrize("offset", range(8))
 def test_s21_a_truncation_keeps_exactly_the_records_that_leave_the_log(offset):
     storage, _, log = a_log()
-    log.truncate_to(offset, place=permanent_folder("cut", NOW_MS))
+    log.truncate_to(offset, destination=permanent_folder("cut", NOW_MS))
     storage.crash(Random(offset))
     log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
     assert (RECORDS[:offset], RECORDS[offset:]) == (read_all(log), kept(storage))
-    assert ["data/set-aside/20270115T0800Z-cut"] == places(storage, "data")
+    assert ["data/set-aside/20270115T0800Z-cut"] == list_destinations(storage, "data")
 
 
 def test_set_aside_records_are_counted_without_markers_and_without_a_torn_end(monkeypatch):
@@ -58,7 +58,7 @@ def test_set_aside_records_are_counted_without_markers_and_without_a_torn_end(mo
     send(log, 7, b"a", b"b")
     end(log, 7, commits=True)
     append(log, [b"torn"])
-    log.truncate_to(1, place=permanent_folder("cut", NOW_MS))
+    log.truncate_to(1, destination=permanent_folder("cut", NOW_MS))
     *files, last = sorted(owner.directory.measure_set_aside()[1])
     files.append(last._replace(size_bytes=last.size_bytes - 1))
     assert 7 + 2 == sum(sum(count_records(storage, file)) for file in files)
@@ -72,7 +72,7 @@ def test_s21_no_interruption_of_a_truncation_loses_a_record(operation, offset):
         storage, _, log = a_log()
         storage.fail(operation, errno.EIO, after=after)
         with contextlib.suppress(OSError):
-            log.truncate_to(offset, place=permanent_folder("cut", NOW_MS))
+            log.truncate_to(offset, destination=permanent_folder("cut", NOW_MS))
         storage.crash(Random(after))
         log = Owner(storage).open(CONFIG).directory.logs[TOPIC_ID, 0]
         assert set(RECORDS) == {*read_all(log), *kept(storage)}
@@ -82,20 +82,20 @@ def test_s21_a_tail_that_does_not_fit_is_not_truncated():
     storage, owner, log = a_log()
     storage.capacity_bytes = 1 << 20
     with pytest.raises(RefusedError, match="no space to keep"):
-        log.truncate_to(4, place=tail_folder(NOW_MS))
+        log.truncate_to(4, destination=tail_folder(NOW_MS))
     assert (RECORDS, False) == (read_all(log), owner.directory.is_offline)
 
 
 def test_s21_retention_deletes_old_tails_and_nothing_that_is_set_aside():
     storage, owner, log = a_log()
-    log.truncate_to(7, place=tail_folder(NOW_MS))
-    log.truncate_to(6, place=tail_folder(NOW_MS))
+    log.truncate_to(7, destination=tail_folder(NOW_MS))
+    log.truncate_to(6, destination=tail_folder(NOW_MS))
     owner.directory.set_log_aside(TOPIC_ID, 0, permanent_folder("unknown", NOW_MS))
     for later_ms, left in ((TAILS_KEPT_MS, RECORDS), (TAILS_KEPT_MS + 60_000, RECORDS[:6])):
         owner.directory.run_retention(NOW_MS + later_ms)
         owner.settle()
         assert left == sorted(kept(storage))
-    assert [True] == [path.startswith("data/set-aside/") for path in places(storage, "data")]
+    assert [True] == [path.startswith("data/set-aside/") for path in list_destinations(storage, "data")]
     assert owner.directory.measure_set_aside()[0] > 6 * len(batch([b"record-00"]))
 
 

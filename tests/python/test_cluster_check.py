@@ -117,7 +117,7 @@ def test_a_client_that_uses_only_learned_addresses_looks_at_its_own_now_and_then
     session.change_node()
     addresses.clusters[1] = theirs
     write(session)
-    session._requester.cluster._next_look_s = -math.inf  # a minute later
+    session._requester.cluster._next_check_s = -math.inf  # a minute later
     write(session)
     assert [(1, ours), (2, ours), (1, theirs)] == addresses.written_to
     assert 1 == len(caplog.messages)

@@ -72,7 +72,7 @@ class Released:
         node = Node(1, self.data, 0, 0, kafka_port=int(self.client["bootstrap.servers"].rpartition(":")[2]))
         data = (TopicProduceData(name=topic, partition_data=(PartitionProduceData(index=0, records=batch),)),)
         request = ProduceRequest(acks=-1, timeout=timedelta(seconds=2), topic_data=data)
-        with contextlib.closing(KafkaRequests([node], patience_s=60)) as requests:
+        with contextlib.closing(KafkaRequests([node], step_timeout_s=60)) as requests:
             return requests.ask(Leader(topic, 0), request, lambda a: a.responses[0].partition_responses[0]).base_offset
 
     def _files(self) -> list[Path]:

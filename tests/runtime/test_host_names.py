@@ -61,13 +61,13 @@ async def test_the_last_address_serves_meanwhile_and_a_changed_one_is_found(dns,
     dns.is_open.clear()
     dns.answer = ["127.0.0.2"]
     assert ("127.0.0.1",) == await addresses_of(NAME)
-    monkeypatch.setattr(host_names, "PATIENCE_S", 20)
+    monkeypatch.setattr(host_names, "REFRESH_WAIT_S", 20)
     dns.is_open.set()
     assert ("127.0.0.2",) == await addresses_of(NAME)
 
 
 async def test_an_address_outlasts_a_failing_name_server_but_not_its_name(dns, monkeypatch):
-    monkeypatch.setattr(host_names, "PATIENCE_S", 20)
+    monkeypatch.setattr(host_names, "REFRESH_WAIT_S", 20)
     await addresses_of(NAME)
     dns.answer = socket.gaierror(socket.EAI_AGAIN, "try again")
     assert ("127.0.0.1",) == await addresses_of(NAME)

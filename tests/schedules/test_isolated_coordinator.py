@@ -38,7 +38,7 @@ async def test_a_cancel_holds_its_schedule_until_it_is_committed_even_during_a_n
         cancelling = asyncio.create_task(site.cancel("c"))
         await until(lambda: shard._pending)
         with patch.object(Replica, "is_isolated", new=True):
-            site.node.coordinators.send_waiting_on()
+            site.node.coordinators.redirect_waiting()
         await asyncio.sleep(0)
         assert timetable.held
     shard.execute(lambda *_: shard._advance())

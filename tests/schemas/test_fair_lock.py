@@ -95,13 +95,13 @@ async def test_the_coordinator_knows_the_clients_of_all_nodes_and_drops_the_work
     await api.register(name, ORDER)
     [coordinator] = (node for node in api.cluster.running_nodes if node.broker_id == api.coordinator_id)
     worker = coordinator.coordinators.schema_host.worker
-    waiting = worker._turns._users["127.0.0.1"]
+    waiting = worker._fair_lock._users["127.0.0.1"]
     body = text_of({"schema": text_of(record(("id", "long")))}).encode()
     head = f"POST /subjects/{name}/versions HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {len(body)}\r\n\r\n"
     os.kill(worker._process.pid, signal.SIGSTOP)
     try:
         staying = asyncio.create_task(api.register(name, ORDER))
-        await until(lambda: worker._turns._holder is not None)
+        await until(lambda: worker._fair_lock._holder is not None)
         writers = [(await asyncio.open_connection("127.0.0.1", node.http.port))[1] for node in api.cluster.nodes]
         for writer in writers:
             writer.write(head.encode() + body)

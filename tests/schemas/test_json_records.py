@@ -195,7 +195,7 @@ async def test_a_worker_that_ends_is_replaced(api, name, number, is_blamed):
     worker = api.cluster.running_nodes[0].schemas.converter
     os.kill(worker._process.pid, signal.SIGSTOP)
     writing = asyncio.create_task(api.write(name, json={"value": {"data": TEA}}))
-    while worker._turns._holder is None:  # noqa: ASYNC110 - nothing announces it
+    while worker._fair_lock._holder is None:  # noqa: ASYNC110 - nothing announces it
         await asyncio.sleep(0.001)
     os.kill(worker._process.pid, number)
     if is_blamed:

@@ -229,7 +229,7 @@ class SimulatedMachine:
             clock=self.clock,
             storage=lambda: self.disk,
             identify_directory=self._identify,
-            place_of=lambda _config: self.location,
+            location_of=lambda _config: self.location,
             threads=lambda _count, _name: threads,
             job_threads=lambda _count, _name: threads,
             work_queue=self.core.new_queue,

@@ -34,7 +34,7 @@ class Need(NamedTuple):
 
     operation: Operation
     resource_type: ResourceType
-    place: NamedIn = NamedIn.PATH
+    named_in: NamedIn = NamedIn.PATH
     or_on_cluster: Operation | None = None
     """An alternative right: a client that may do this operation on the cluster also meets the need."""
     or_login: bool = False
@@ -52,12 +52,12 @@ def on_cluster(operation: Operation) -> Need:
     return Need(operation, ResourceType.CLUSTER)
 
 
-def on_topic(operation: Operation, place: NamedIn = NamedIn.PATH) -> Need:
-    return Need(operation, ResourceType.TOPIC, place)
+def on_topic(operation: Operation, named_in: NamedIn = NamedIn.PATH) -> Need:
+    return Need(operation, ResourceType.TOPIC, named_in)
 
 
-def on_group(operation: Operation, place: NamedIn = NamedIn.PATH) -> Need:
-    return Need(operation, ResourceType.GROUP, place)
+def on_group(operation: Operation, named_in: NamedIn = NamedIn.PATH) -> Need:
+    return Need(operation, ResourceType.GROUP, named_in)
 
 
 READ_TOPIC: Final = (on_topic(Operation.READ),)

@@ -73,14 +73,14 @@ class Rights:
             self._unchecked_path = parameter  # access control may be switched on while the request waits
             return
         for need in self._needs:
-            if need.place is NamedIn.PATH:
+            if need.named_in is NamedIn.PATH:
                 name = PARAMETERS.get(need.resource_type)
                 self.require(need, CLUSTER_NAME if name is None else parameter(name))
-            elif need.place is NamedIn.SUBJECT:
+            elif need.named_in is NamedIn.SUBJECT:
                 self.require(need, topic_of(parameter("subject").removeprefix(DEFAULT_CONTEXT)))
-            elif need.place is NamedIn.ANY:
+            elif need.named_in is NamedIn.ANY:
                 self.require(need, "")
-        if self.identity.principal == ANONYMOUS and all(need.place is NamedIn.ANSWER for need in self._needs):
+        if self.identity.principal == ANONYMOUS and all(need.named_in is NamedIn.ANSWER for need in self._needs):
             self._check_sees_any()
 
     def check(self, resource_type: ResourceType, names: Iterable[str], *, are_named: bool = True) -> None:
@@ -89,7 +89,7 @@ class Rights:
         Pass `are_named=False` if the client did not give the names itself, so that the refusal does not reveal them.
         """
         elsewhere = (NamedIn.PATH, NamedIn.OFFSETS, NamedIn.CREATED, NamedIn.DEAD_LETTERS)
-        needs = [need for need in self._needs if need.place not in elsewhere and need.resource_type is resource_type]
+        needs = [need for need in self._needs if need.named_in not in elsewhere and need.resource_type is resource_type]
         assert needs, f"the route declares no need for a {resource_type.name} that its body names"
         for name in dict.fromkeys(names):
             for need in needs:
@@ -98,7 +98,7 @@ class Rights:
     def check_offsets(self, group_id: str, topics: Iterable[str]) -> None:
         """Refuse the request unless the client may commit offsets for this group in these topics."""
         names = {ResourceType.GROUP: [group_id], ResourceType.TOPIC: sorted(topics)}
-        needs = [need for need in self._needs if need.place is NamedIn.OFFSETS]
+        needs = [need for need in self._needs if need.named_in is NamedIn.OFFSETS]
         assert needs, "the route declares no need for offsets"
         for need in needs:
             for name in names[need.resource_type]:
@@ -106,7 +106,7 @@ class Rights:
 
     def check_creation(self, name: str) -> None:
         """Refuse the request unless the client may create the resource `name`, which the request is about to create."""
-        (need,) = (need for need in self._needs if need.place is NamedIn.CREATED)
+        (need,) = (need for need in self._needs if need.named_in is NamedIn.CREATED)
         self.require(need, name)
 
     def may_see(self, resource_type: ResourceType, name: str) -> bool:
@@ -114,7 +114,7 @@ class Rights:
         return self._authorizer.is_off or all(
             self._has(need, name, logs_refusal=False)
             for need in self._needs
-            if need.place is NamedIn.ANSWER and need.resource_type is resource_type
+            if need.named_in is NamedIn.ANSWER and need.resource_type is resource_type
         )
 
     def may(self, operation: Operation, resource_type: ResourceType, name: str) -> bool:
@@ -151,7 +151,7 @@ class Rights:
         An empty list would mislead the client, which has most likely forgotten to log in.
         """
         for need in self._needs:
-            enough = [need._replace(operation=one, place=NamedIn.ANY) for one in ALLOWED_BY[need.operation]]
+            enough = [need._replace(operation=one, named_in=NamedIn.ANY) for one in ALLOWED_BY[need.operation]]
             if self._login.challenge and not any(self._has(one, "", logs_refusal=False) for one in enough):
                 raise self._refusal(need, "")
 
@@ -170,7 +170,7 @@ class Rights:
             identity, need.or_on_cluster, ResourceType.CLUSTER, logs_refusal=False
         ):
             return True
-        if need.place is NamedIn.ANY:
+        if need.named_in is NamedIn.ANY:
             return authorizer.may_on_any(identity, need.operation, need.resource_type, logs_refusal=logs_refusal)
         return authorizer.may(identity, need.operation, need.resource_type, name, logs_refusal=logs_refusal)
 

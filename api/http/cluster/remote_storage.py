@@ -132,7 +132,7 @@ async def post_checkpoint(context: Context) -> CheckpointData:
 
     The checkpoint covers every committed record of the tiered topics, except in `stale_partitions`.
     """
-    if not context.node.remote.stored_topics:
+    if not context.node.remote.remote_topic_ids:
         raise ApiError(409, EXISTS, WITHOUT_TIERED_TOPIC)
     with audited({"change": "write a checkpoint"}):
         written = await context.node.remote.service.checkpoints.write_now()
@@ -154,7 +154,7 @@ async def post_confirmation(context: Context) -> ConfirmationData:
     # Until this confirmation, the cluster stays away from its store (R6).
     ownership = context.node.remote.service.ownership
     with audited({"change": "confirm the places of the directories"}):
-        had_moved = await ownership.places.confirm()
+        had_moved = await ownership.locations.confirm()
     ownership.check_soon()
     return ConfirmationData(had_moved=had_moved)
 

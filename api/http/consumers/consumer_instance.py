@@ -121,7 +121,7 @@ class ConsumerInstance:
         """The offsets that this instance has last committed, so that it does not commit them again."""
         self._context = context
         self._shard = context.node.groups.shard(self.group_id)
-        self._restarts_count = self._shard.offsets.cuts.restarts[self.group_id]
+        self._restarts_count = self._shard.offsets.log_losses.restarts[self.group_id]
         self._assigned: frozenset[TopicPartition] = frozenset()
         """The partitions that the client has assigned by hand, instead of subscribing."""
         self._revoked: tuple[int, dict[TopicPartition, int]] = (NO_GENERATION, {})
@@ -168,7 +168,7 @@ class ConsumerInstance:
     def is_lost(self) -> bool:
         """Whether the instance is unusable: it has ended, its coordinator has changed, or records are gone (G4)."""
         moved = self.is_over or self._shard.is_over or (self._membership is not None and self._membership.is_over)
-        has_log_loss = self._shard.offsets.cuts.restarts[self.group_id] != self._restarts_count
+        has_log_loss = self._shard.offsets.log_losses.restarts[self.group_id] != self._restarts_count
         return moved or has_log_loss or not self._shard.leads or self._is_a_topic_recreated()
 
     def _is_a_topic_recreated(self) -> bool:

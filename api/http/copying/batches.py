@@ -163,7 +163,7 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     if found is None:
         message = f"{replica.name} does not have the copy's last batch before offset {query.offset}: copy all of it"
         raise ApiError(409, OTHER_HISTORY, message)
-    return bytes(found.stored.data), {
+    return bytes(found.archived.data), {
         LOG_START_OFFSET: str(found.log_start_offset),
         LAST_STABLE_OFFSET: str(found.last_stable_offset),
         HIGH_WATERMARK: str(found.high_watermark),

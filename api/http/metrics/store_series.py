@@ -39,7 +39,7 @@ async def _of_topics(node: Node, pace: Pace) -> list[Family]:
     uploaded, waiting, named = Counter[str](), Counter[str](), named_topics(node.image)
     for led in list(node.remote.service.leaders.partitions.values()):
         if (name := led.log.topic_name) in named and led.is_current and not led.replica.is_isolated:
-            uploaded[name] += led.stored.size_bytes
+            uploaded[name] += led.uploaded.size_bytes
             waiting[name] += led.waiting_bytes
         await pace.pause_if_due()
     sizes = Family("kafka_server_brokertopicmetrics_remotelogsizebytes")

@@ -131,8 +131,8 @@ def _operation(route: Route, schemas: Schemas) -> dict[str, Any]:
 
 def needs_text(needs: Needs) -> str:
     """Return the sentences that say which rights a route with these needs requires, or "" if it requires none."""
-    required = [_required(need) for need in needs if need.place is not NamedIn.ANSWER]
-    hidden = [_hidden(need) for need in needs if need.place is NamedIn.ANSWER]
+    required = [_required(need) for need in needs if need.named_in is not NamedIn.ANSWER]
+    hidden = [_hidden(need) for need in needs if need.named_in is NamedIn.ANSWER]
     return " ".join([f"Needs {' and '.join(required)}."] * bool(required) + hidden)
 
 
@@ -149,7 +149,7 @@ def _required(need: Need) -> str:
         NamedIn.SCHEMA: "the topic of a subject that has the schema or refers to it",
         NamedIn.ANY: f"any {kind}",
     }
-    resource = resources.get(need.place, f"the {kind}")
+    resource = resources.get(need.named_in, f"the {kind}")
     return f"`{need.operation.name}` on {resource}{_or_on_cluster(need)}"
 
 

@@ -68,7 +68,7 @@ class Tails:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._waits: dict[Tail, _Wait] = {}
-        self._remote_turns = asyncio.Semaphore(REMOTE_WAITS_MAX)
+        self._remote_slots = asyncio.Semaphore(REMOTE_WAITS_MAX)
         self._recent: dict[Tail, Batches] = {}
         self._recent_bytes = 0
 
@@ -119,10 +119,10 @@ class Tails:
     async def _fetch(self, topic: Topic, tail: Tail) -> Batches:
         leader = self._context.node.image.leader_of(topic, tail.partition)
         is_remote = leader is None or leader.broker_id != self._context.node.broker_id
-        async with self._remote_turns if is_remote else nullcontext():
+        async with self._remote_slots if is_remote else nullcontext():
             wait_ms = WAIT_MS
             if is_remote:
-                wait_ms = SHORT_WAIT_MS if self._remote_turns.locked() else REMOTE_WAIT_MS
+                wait_ms = SHORT_WAIT_MS if self._remote_slots.locked() else REMOTE_WAIT_MS
             query = FetchQuery(tail.offset, None, PIECE_BYTES, 1, wait_ms, tail.isolation)
             return await fetch_batches(self._context, topic, tail.partition, query, may_forward=True)
 

@@ -162,7 +162,7 @@ def _local_state(node: Node, topic: Topic, partition: int, replica: Replica) -> 
 
 
 def _remote_state(node: Node, replica: Replica) -> StoredState:
-    log, remote = replica.log, node.remote.stored(replica.log)
+    log, remote = replica.log, node.remote.uploaded(replica.log)
     return StoredState(remote.size_bytes, remote.end_offset, log.log_start_offset, node.remote.waiting_bytes(replica))
 
 

@@ -178,7 +178,7 @@ def _waits_for_log_loss(shard: GroupShard, image: Image, offsets: GroupOffsets, 
     if topic is None or not topic.cut_epochs:
         return False
     partitions = (TopicPartition(query.name, index) for index in query.partitions)
-    return any(shard.offsets.cuts.must_wait(partition, offsets.get(partition)) for partition in partitions)
+    return any(shard.offsets.log_losses.must_wait(partition, offsets.get(partition)) for partition in partitions)
 
 
 def _topic_queries(

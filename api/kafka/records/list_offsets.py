@@ -120,7 +120,10 @@ def _uploaded_end(replica: Replica, timestamp: int) -> _FoundOffset:
 
     Return NOTHING if the store has no records of the partition.
     """
-    if not replica.log.config.remote_storage_enable or not (uploaded := replica.store.stored(replica.log)).has_records:
+    if (
+        not replica.log.config.remote_storage_enable
+        or not (uploaded := replica.store.uploaded(replica.log)).has_records
+    ):
         return NOTHING
     if timestamp == LATEST_TIERED_TIMESTAMP:
         return _FoundOffset(uploaded.end_offset - 1, -1, uploaded.last_leader_epoch)

@@ -38,11 +38,11 @@ def path_of(route: Route, names: Names) -> str:
 
 def body_of(route: Route, names: Names) -> Any:
     """The smallest body that names the topic; None if the route's needs are not about its body."""
-    if any(need.place is NamedIn.OFFSETS for need in route.needs):
+    if any(need.named_in is NamedIn.OFFSETS for need in route.needs):
         consumed = {"topic_name": names.topic, "partition_id": 0, "from": 0, "to": 1}
         offsets = {"consumer_group_id": names.group, "instance_id": names.instance, "partitions": [consumed]}
         return {"atomic": True, "entries": [{"topic_name": names.topic}], "offsets": offsets}
-    names_topics = any(need.place is NamedIn.BODY for need in route.needs)
+    names_topics = any(need.named_in is NamedIn.BODY for need in route.needs)
     return _object(inspect.type_info(route.body), names) if names_topics and route.body is not None else None
 
 

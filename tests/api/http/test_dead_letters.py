@@ -289,7 +289,7 @@ async def test_q6_a_client_that_may_only_describe_a_group_gets_no_key_and_its_ba
         queue = await failed_queue(api, "a")
 
         async def backed_up():
-            (entry,) = decode_checkpoint((await api("GET", f"{C}/topics/-/state")).body, place="the answer").groups[
+            (entry,) = decode_checkpoint((await api("GET", f"{C}/topics/-/state")).body, label="the answer").groups[
                 queue.name
             ]
             return entry

@@ -139,7 +139,7 @@ class World:
             path = f"{C}/schedules:export?shard={following[0]}&offset={following[1]}"
             if (answer := await self.api("GET", path, headers=user, node=node)).status != 200:
                 return answer
-            part = decode_export(answer.body, place=path)
+            part = decode_export(answer.body, label=path)
             names += [self.node.image.topics[page.topic_id].name for page in part.pages]
             following = part.following
         return answer._replace(body=names)
@@ -190,7 +190,7 @@ def is_refused(answer, need):
 
 def is_without(answer, need):
     """As a client without this right must find it."""
-    if need.place is not NamedIn.ANSWER:
+    if need.named_in is not NamedIn.ANSWER:
         return need.or_login or is_refused(answer, need)
     return is_let_in(answer) and shown_by(need) not in str(answer.body)
 
@@ -213,7 +213,7 @@ async def test_an_anonymous_client_is_asked_to_log_in(world, route):
 @pytest.mark.sampled(24)
 @every_route
 async def test_an_anonymous_client_finds_what_everybody_may_see(world, route):
-    if not route.needs or any(need.place is not NamedIn.ANSWER for need in route.needs):
+    if not route.needs or any(need.named_in is not NamedIn.ANSWER for need in route.needs):
         return
     await world.restore(route)
     await set_acls(world.node, *(acl_of(need, user="*") for need in route.needs))
@@ -267,7 +267,7 @@ async def test_just_the_rights_that_it_needs_are_enough(world, route, monkeypatc
         answer = await world.ask(route, ALICE, node=node)
         assert is_let_in(answer), answer
         for need in route.needs:
-            assert need.place is not NamedIn.ANSWER or shown_by(need) in str(answer.body), answer
+            assert need.named_in is not NamedIn.ANSWER or shown_by(need) in str(answer.body), answer
     assert [] == refusals
 
 
@@ -277,7 +277,7 @@ async def test_just_the_rights_that_it_needs_are_enough(world, route, monkeypatc
 async def test_each_right_that_is_denied_is_missed(world, route):
     await world.restore(route)
     conditional = NamedIn.CREATED, NamedIn.DEAD_LETTERS  # test_queues.py and test_group_configs.py have these
-    for need in (need for need in route.needs if need.place not in conditional):
+    for need in (need for need in route.needs if need.named_in not in conditional):
         await set_acls(world.node, *map(acl_of, route.needs), acl_of(need, deny))
         answer = await world.ask(route, ALICE)
         assert is_without(answer, need), (need, answer)
@@ -287,7 +287,7 @@ async def test_each_right_that_is_denied_is_missed(world, route):
 @every_route
 async def test_a_right_on_the_cluster_may_stand_for_one_on_the_resource(world, route):
     for need in route.needs:
-        if need.or_on_cluster is not None and need.place is not NamedIn.CREATED:
+        if need.or_on_cluster is not None and need.named_in is not NamedIn.CREATED:
             await world.restore(route)
             await set_acls(world.node, allow("alice", need.or_on_cluster, ResourceType.CLUSTER))
             assert not is_without(await world.ask(route, ALICE), need)
@@ -301,7 +301,7 @@ async def test_a_super_user_may_do_everything(world, route):
     answer = await world.ask(route, ROOT)
     assert is_let_in(answer) or "{instance}" in route.path, answer
     for need in route.needs:
-        assert need.place is not NamedIn.ANSWER or shown_by(need) in str(answer.body), answer
+        assert need.named_in is not NamedIn.ANSWER or shown_by(need) in str(answer.body), answer
 
 
 async def test_only_its_creator_resumes_an_instance_or_removes_its_stored_member(world):
@@ -343,5 +343,5 @@ async def test_a_transaction_hides_topics_that_the_client_may_not_describe(world
 async def test_needs_about_bodies_have_one():
     """Otherwise the matrix could not name a topic there."""
     for route in routes():
-        named_in = {need.place for need in route.needs}
+        named_in = {need.named_in for need in route.needs}
         assert route.body is not None or NamedIn.BODY not in named_in or route.path.endswith("/records"), name_of(route)

@@ -302,7 +302,7 @@ async def test_more_partitions_than_connections_to_their_leader(two_nodes, monke
     """They take turns."""
     monkeypatch.setattr(tails, "REMOTE_WAIT_MS", 50)
     api = two_nodes
-    api.cluster.apps[0][tails.TAILS]._remote_turns = asyncio.Semaphore(1)
+    api.cluster.apps[0][tails.TAILS]._remote_slots = asyncio.Semaphore(1)
     await api.replicated("t", [[2]] * 4)
     async with stream_of(api) as events:
         for step in range(3):

@@ -17,7 +17,7 @@ async def test_every_name_is_matched_off_the_loop_in_many_slices(monkeypatch):
             assert threading.current_thread() is not threading.main_thread()
             yield name
 
-    monkeypatch.setattr(patterns, "TURN_CPU_S", 0)
+    monkeypatch.setattr(patterns, "STEP_CPU_S", 0)
     assert {"a", "ä", "中"} == await matching_names(".|(a+)+c", names())
 
 

@@ -23,10 +23,10 @@ def lose_records(group: Conversation, *leader_epochs: int, forks=UNSET) -> None:
 
 def answer(group: Conversation, loss_offsets: dict[int, int]) -> list[Move]:
     """Do what the driver does with the leader's loss offsets, which are given by their leader epoch."""
-    moves, cuts = [], group.core.offsets.cuts
-    cuts.on_move = moves.append
+    moves, log_losses = [], group.core.offsets.log_losses
+    log_losses.on_move = moves.append
     known = {LogLoss(group.image.topic_ids["t"], 0, epoch): offset for epoch, offset in loss_offsets.items()}
-    cuts.learn(known, group.now)
+    log_losses.learn(known, group.now)
     for _ in known:
         group.core.move_to_losses("g", known, group.now)
         group.carry_out()
@@ -121,7 +121,7 @@ def test_g4_the_pending_offset_of_a_transaction_moves_when_it_takes_effect(commi
     answer(group, {3: 20})
     assert [T0] == list(group.core.offsets.unstable_partitions("g")), "the check must not end the transaction's claim"
     group.core.offsets.end_transaction(PRODUCER.producer_id, commits=commits)
-    assert ["t"] * commits == list(group.core.offsets.cuts.due_topics)
+    assert ["t"] * commits == list(group.core.offsets.log_losses.due_topics)
     answer(group, {3: 20})
     assert expected == group.core.offsets.stable_offsets("g", [T0])[T0].offset
 

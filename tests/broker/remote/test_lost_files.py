@@ -39,7 +39,7 @@ async def fill(site, count=COUNT, **configs):
 def objects_in(folder):
     """In the order of their offsets."""
     paths = folder.glob("topics/*/0/*.batches")
-    return sorted(paths, key=lambda path: objects.decode_head(path.read_bytes(), place="").base_offset)
+    return sorted(paths, key=lambda path: objects.decode_head(path.read_bytes(), label="").base_offset)
 
 
 def lose(path, how):

@@ -63,7 +63,7 @@ async def test_a_sample_finds_files_that_were_archived_for_lack_of_readers(kraft
 @pytest.mark.ci
 async def test_r8_an_archived_copy_stays_if_the_log_has_lost_its_records(kraft, source, bucket, backed_up):
     key = f"all/{checkpoint_key(2)}"
-    checkpoint = decode_checkpoint(bucket.files[key], place=key)
+    checkpoint = decode_checkpoint(bucket.files[key], label=key)
     (topic,) = checkpoint.topics
     other_records = tuple(replace(copy, last_crc=copy.last_crc ^ 1) for copy in topic.partitions)
     bucket.files[key] = encode_checkpoint(replace(checkpoint, topics=(replace(topic, partitions=other_records),)))

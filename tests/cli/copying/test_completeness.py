@@ -120,7 +120,7 @@ def test_release_0_2_0_is_warned_of_new_gaps_and_its_own_gaps_are_still_named():
         topics: list[OldTopic]
 
     checkpoint = checkpoint_with(0, wanted=5)
-    old, _ = decode_frame(b"KRcp", OldCheckpoint, encode_checkpoint(checkpoint), place="")
+    old, _ = decode_frame(b"KRcp", OldCheckpoint, encode_checkpoint(checkpoint), label="")
     assert [0] == old.topics[0].stale_partitions
     of_old_release = replace(checkpoint, topics=(replace(checkpoint.topics[0], gaps=()),))
     assert ["t-0 may lack records: it did not respond, or could not be copied"] == lack_lines(of_old_release)

@@ -66,7 +66,7 @@ async def test_an_item_that_is_refused_is_named_and_stops_neither_the_records_no
     path = folder / checkpoint_key(1)
     group_settings = {"bad": {"no.such.key": "1"}, "good": {TIMEOUT: "50000"}}
     checkpoint = replace(
-        decode_checkpoint(path.read_bytes(), place=""),
+        decode_checkpoint(path.read_bytes(), label=""),
         settings={"no.such.key": "1", "log.retention.ms": "999999999"},
         sections={GROUP_SETTINGS: Raw(msgpack.encode(group_settings))},
     )

@@ -90,7 +90,7 @@ def texts_in_store(store: Path) -> set[str]:
     texts = set()
     for path in store.glob("topics/*/*/*.batches"):
         with contextlib.suppress(FileNotFoundError):  # the sweep has deleted it meanwhile
-            texts.update(_texts_in_batches(bytes(decode_object(path.read_bytes(), place=str(path)).batches)))
+            texts.update(_texts_in_batches(bytes(decode_object(path.read_bytes(), label=str(path)).batches)))
     return texts
 
 

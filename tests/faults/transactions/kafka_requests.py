@@ -47,8 +47,8 @@ class Leader(NamedTuple):
 class KafkaRequests:
     """One thread's connections."""
 
-    def __init__(self, nodes: Sequence[Node], *, patience_s: float = STEP_TIMEOUT_S) -> None:
-        self._step_timeout_s = patience_s
+    def __init__(self, nodes: Sequence[Node], *, step_timeout_s: float = STEP_TIMEOUT_S) -> None:
+        self._step_timeout_s = step_timeout_s
         self._servers = itertools.cycle([(node.host, node.kafka_port) for node in nodes])
         self._sockets: dict[Address, socket.socket] = {}
         self._routes: dict[Coordinator | Leader, Address] = {}

@@ -59,7 +59,7 @@ class SimulatedDestination:
         self._routes = routes
 
     @contextlib.asynccontextmanager
-    async def turn(self) -> AsyncIterator[SimulatedRoutes]:
+    async def borrow_routes(self) -> AsyncIterator[SimulatedRoutes]:
         yield self._routes
 
 

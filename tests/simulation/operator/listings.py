@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from logstore import inspection
 from logstore.redone_storage import RedoneStorage
-from logstore.set_aside import places
+from logstore.set_aside import list_destinations
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.simulation.machine import DISK, Disk
 from tests.simulation.shadow import values_of
@@ -27,7 +27,7 @@ def all_records(disk: Disk) -> set[Record]:
 def all_logs(storage: SimulatedStorage) -> list[inspection.InspectedLog]:
     """The folders that `all_records` reads."""
     directories = storage.list_directory("")
-    directories += [path for directory in directories for path in places(storage, directory)]
+    directories += [path for directory in directories for path in list_destinations(storage, directory)]
     return [log for directory in directories for log in inspection.list_logs(storage, directory)]
 
 

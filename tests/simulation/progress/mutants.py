@@ -37,7 +37,7 @@ def a_cut_off_leader_keeps_its_transactions() -> Iterator[None]:
 
 @mutant("members and workers that wait at a cut-off node go on waiting", "L6", kind=PROGRESS)
 def a_cut_off_node_keeps_those_that_wait() -> Iterator[None]:
-    with patch.object(Coordinators, "send_waiting_on", lambda _: None):
+    with patch.object(Coordinators, "redirect_waiting", lambda _: None):
         yield
 
 

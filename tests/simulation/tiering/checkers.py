@@ -125,7 +125,7 @@ class StoreCheckers:
         copies = [(uploaded.manifest, uploaded.start_offset)] if uploaded.has_records else []
         for data in (self._content.files[name] for name in self._last_checkpoints()):
             if data not in self._checkpoints:
-                self._checkpoints[data] = decode_checkpoint(data, place="a checkpoint")
+                self._checkpoints[data] = decode_checkpoint(data, label="a checkpoint")
             copies += [
                 (topic.partitions[key[1]].manifest, topic.partitions[key[1]].start_offset)
                 for topic in self._checkpoints[data].topics
@@ -138,7 +138,7 @@ class StoreCheckers:
     def may_be_deleted(self, name: str) -> None:
         found, last = parse_key(name), self._last_checkpoints()
         if found is None:
-            checkpoints = [decode_checkpoint(self._content.files[key], place=key) for key in last]
+            checkpoints = [decode_checkpoint(self._content.files[key], label=key) for key in last]
             last += [file.key for checkpoint in checkpoints for file in schedule_files_of(checkpoint)]
         if name in (last if found is None else self._needed((found.topic_id, found.partition))):
             raise ViolationError("R3", f"{name} is deleted, although it is needed")

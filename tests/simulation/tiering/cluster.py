@@ -23,7 +23,7 @@ SMALL_SIZES: Final = (
     (chunks, "UNREAD_BYTES", 15_000),
     (sweep, "LISTED_AT_ONCE", 12),
     (sweep, "SMALL_STORE_REQUESTS", 0),
-    (sweep, "TURN_S", 4.0),
+    (sweep, "LISTING_PERIOD_S", 4.0),
 )
 """So that a run has many blocks, pages and evictions, and both ways of sweeping."""
 
