@@ -66,7 +66,7 @@ class Fitness:
         self.unreached_ids = frozenset(owner_id for _, owner_id in self._links)
         """The brokers whose replication port some other broker does not reach."""
         self.blocked_ids = _blame(self._links, len(in_service))
-        """The brokers with the impairment `BLOCKED_LINKS`. All other brokers reach each other, unless the set is empty."""
+        """The brokers with the impairment `BLOCKED_LINKS`. If there are any, all others reach each other."""
 
     @property
     def passed_over(self) -> set[int]:

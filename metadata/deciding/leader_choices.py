@@ -29,7 +29,9 @@ from wire.errors import ErrorCode, RefusedError
 OBJECTIONS: Final = {
     Impairment.FULL_DISK: "has a full disk and would refuse writes: free space there first",
     Impairment.UNREACHED: "is not reached by the other replicas, which could not copy its records: see `kraft status`",
-    Impairment.BLOCKED_LINKS: "has failing links to other brokers and would hand the partition back: see `kraft status`",
+    Impairment.BLOCKED_LINKS: (
+        "has failing links to other brokers and would hand the partition back: see `kraft status`"
+    ),
     Impairment.SLOW_DISK: "has a slow disk and would delay clients: see `kraft status`",
     Impairment.WRONG_CLOCK: "has a wrong clock and would hand the partition back: set its clock first",
 }

@@ -106,7 +106,7 @@ def test_setting_the_current_version_changes_nothing():
     world = World(brokers=1)
     assert Done(index=world.image.applied_index) == world.ask(SetMetadataVersionRequest(version=1))
     with pytest.raises(RefusedError, match=f"must be from 1 to {LATEST_METADATA_VERSION}"):
-        world.ask(SetMetadataVersionRequest(version=9))
+        world.ask(SetMetadataVersionRequest(version=LATEST_METADATA_VERSION + 1))
 
 
 # -- before the upgrade ----------------------------------------------------------------------------------------------

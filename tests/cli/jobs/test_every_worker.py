@@ -10,7 +10,7 @@ import pytest
 import pytest_asyncio
 
 from api.http.shares import acknowledge
-from broker.groups.share.state import JobOutcome
+from broker.groups.share.state import Verdict
 from broker.shares import leader as share_leader
 from broker.shares.calls import Acquisition
 from broker.shares.leader import ShareLeader
@@ -95,7 +95,7 @@ async def test_a_job_starts_only_when_its_lock_would_survive_a_new_leader(nodes,
     monkeypatch.setattr(ShareLeader, "settle_jobs", settle_slowly)
     async with worker(queue, drain=True) as process:
         await ended(process)
-    assert [(JobOutcome.RENEW, []), (JobOutcome.ACCEPT, ["begin fine 1", "done fine 1"])] == seen
+    assert [(Verdict.RENEW, []), (Verdict.ACCEPT, ["begin fine 1", "done fine 1"])] == seen
 
 
 @pytest.mark.sampled(1)

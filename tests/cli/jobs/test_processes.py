@@ -196,6 +196,7 @@ async def test_a_process_is_replaced_after_its_number_of_jobs_without_waiting_fo
         await until(lambda: len(noted("pids")) > 3)
         await queue.described(acquired_count=2, waiting_count=1)
         (tmp_path / "go").touch()
+        await said(process, "is ready for jobs")
         assert "" == await ended(process)
     assert [2, 3] == sorted(map(noted("pids").count, noted("exits")))
 
@@ -205,6 +206,7 @@ async def test_a_process_is_replaced_after_its_number_of_jobs_without_waiting_fo
 async def test_with_one_slot_a_blocking_function_runs_in_the_main_thread_also_after_a_coroutine(nodes, worker, noted):
     queue = await HttpQueue(nodes).create("a", "async", "b", "async", share_delivery_count_limit=1)
     async with worker(queue, "needs_main_thread", drain=True) as process:
+        await said(process, "is ready for jobs")
         assert "" == await ended(process)
     assert (["a", "b"], 2, 1) == (noted("done"), len(noted("loops")), len(set(noted("loops"))))
 

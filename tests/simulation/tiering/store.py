@@ -7,7 +7,7 @@ from contextvars import Context
 from random import Random
 from typing import Final
 
-from archive.store import StoreError, missing_file, truncate_file
+from archive.store import StoreError, missing_file, truncated_file
 from tests.simulation.virtual_loop import VirtualLoop
 
 QUICK_S: Final = (0.001, 0.02)
@@ -26,7 +26,7 @@ class RemoteFiles:
         if key not in self.files:
             raise missing_file(self, key)  # type: ignore[arg-type] # it needs only the URL
         if end is not None and end > len(self.files[key]):
-            raise truncate_file(self, key, end)  # type: ignore[arg-type] # the same
+            raise truncated_file(self, key, end)  # type: ignore[arg-type] # the same
         return self.files[key][start:end]
 
     async def list(self, prefix: str) -> AsyncIterator[str]:
