@@ -101,6 +101,8 @@ async def test_the_log_says_when_files_are_taken_and_once_why_they_are_not(tmp_p
     assert "is not the key of" in log[0]["reason"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_reload_reads_everything_at_once_and_repeats_what_is_wrong(tmp_path):
     links = Links(tmp_path, named("old"))
     renewal, before = CertificateRenewal(links.tls), [one.current for one in links.tls.contexts]

@@ -184,6 +184,8 @@ async def test_the_reserve_shows_no_metrics_and_no_addresses_to_a_client_without
         assert (True, {}) == (status in (401, 403), dict(cluster.nodes[0].node.image.broker_configs))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_full_node_serves_changes_of_the_limits_and_of_no_other_setting(tmp_path):
     async with RealCluster(tmp_path, http=HttpSettings(connections_max=0)) as cluster:
         (full,) = cluster.nodes

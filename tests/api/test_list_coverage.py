@@ -1,5 +1,7 @@
 """Every route and API that takes or gives a list has its way to stay short on the event loop, and a benchmark."""
 
+import pytest
+
 from api.http.protocol import list_limits
 from api.http.routes import routes
 from api.kafka.lists.list_rule import NO_LISTS
@@ -101,6 +103,8 @@ def test_each_route_that_gives_a_list_is_known():
     assert set() == giving - known, "answer with `Links.reply` if the list grows with the cluster, and name it above"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_benchmark_has_each_list():
     assert set(LIST_RULES) <= {case.key for case in kafka_cases()}
     with_body = [case for case in http_cases() if ": 16 MB of " in case.name]

@@ -76,6 +76,8 @@ def test_code_without_python_frames_is_named_by_its_callback():
     assert event["cpu_ms"] >= 50
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_loop_that_hangs_for_good_is_logged():
     statements = """
 import os

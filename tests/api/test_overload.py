@@ -111,6 +111,7 @@ async def test_a_refused_poll_does_not_move_the_position_and_a_commit_is_never_r
     assert {("t", 0): 2} == await api.committed("g")
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("path", ["/healthz", "/readyz", "/caughtupz", "/console/health.js"])
 async def test_a_probe_or_a_file_of_the_console_is_never_refused(api, path):
     assert 200 == (await late(api, "GET", path)).status
@@ -130,6 +131,8 @@ async def test_a_poll_builds_its_response_through_the_queue(api, monkeypatch):
     assert ["a" * 100_000] == await polling
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_idle_instance_expires_later_while_a_node_is_overloaded(api, monkeypatch):
     monkeypatch.setattr(instances, "OVERLOADED_PACE", -1.0)  # its idle time stands still, also on a slow machine
     monkeypatch.setattr(instances, "SWEEP_S", 0.05)
@@ -141,6 +144,8 @@ async def test_an_idle_instance_expires_later_while_a_node_is_overloaded(api, mo
     assert 200 == (await client("GET", "/assignments")).status
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_requests_of_a_kafka_connection_wait_in_their_order(api):
     topic_id, queue = node_of(api).image.topic("t").topic_id, node_of(api).work_queue
     client = await RawClient.connect(api.cluster.members[1].listener.port)
@@ -158,6 +163,8 @@ async def test_the_requests_of_a_kafka_connection_wait_in_their_order(api):
     assert list(map(str, range(30))) == await api.values()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_forwarded_writes_wait_but_replication_does_not(tmp_path):
     async with group_cluster(tmp_path) as api:
         await api.replicated("t", [[1, 2]])
@@ -195,6 +202,8 @@ async def test_searches_beyond_the_limit_are_refused_until_one_has_reached_the_e
         response.close()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_all_nodes_report_an_overload_and_it_moves_no_leadership(tmp_path):
     async with group_cluster(tmp_path) as api:
         busy, other = node_of(api, 1), node_of(api, 2)

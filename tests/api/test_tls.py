@@ -205,6 +205,8 @@ def test_a_node_whose_certificate_another_authority_signed_stays_outside_and_the
     assert 200 == two.ask("GET", f"{TOPICS}/without-two")[0]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_certificate_of_another_node_is_refused(cluster: SecureCluster) -> None:
     one = cluster.nodes[0]
     other = cluster.authority.certify("node-2")
@@ -305,6 +307,8 @@ def test_a_passphrase_is_refused_and_never_asked_for(settings: Settings, tmp_pat
     assert "without a passphrase" in settings.refusal(**{f"{link}.ssl.key": secret})
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_peer_certificate_of_another_node_is_refused_with_the_names_it_has(
     settings: Settings, authority: Authority
 ) -> None:
@@ -352,6 +356,8 @@ def test_certificates_can_stand_in_the_configuration_itself(
     assert "PRIVATE" not in message
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_certificate_without_the_nodes_name_serves_clients_that_log_in(
     settings: Settings, authority: Authority
 ) -> None:

@@ -110,6 +110,8 @@ def test_only_one_module_makes_contexts():
     assert [PROJECT / "runtime/tls/contexts.py"] == [file for file in files if makes.search(file.read_text())]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_refused_client_gets_an_alert_and_the_log_has_each_reason_once_a_minute(tmp_path, monkeypatch):
     files = Kind([issue("node-1", ROOT, NAMES)], [ROOT]).write(tmp_path)
     expired = REFUSED["an expired one"][0].write(tmp_path / "client")

@@ -151,6 +151,7 @@ async def test_a_bucket_with_object_lock_gets_checksums_also_after_another_refus
     assert await store.create("file", b"x")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("answer", [(400, "InvalidArgument"), (501, "NotImplemented"), (403, "SignatureDoesNotMatch")])
 async def test_a_server_that_refuses_checksums_gets_no_more(bucket, answer):
     bucket.rule = lambda request: refusal(*answer) if CHECKSUM in request.headers else None
@@ -171,6 +172,8 @@ async def test_a_missing_right_is_named_at_once(bucket):
     assert 4 == len(bucket.requests)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r4_a_panic_of_the_library_is_a_failure_of_the_store(bucket):
     # The library panics when the answer to a deletion names a key that it has not sent.
     unsent = "<Error><Key>other</Key><Code>Odd</Code><Message>odd</Message></Error>"
@@ -217,6 +220,7 @@ async def test_a_request_that_stalls_is_repeated(bucket, monkeypatch):
 # ---- the end of a process
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("ending", "code"), [("sys.exit(4)", 4), ("1 / 0", 1)])
 def test_a_process_that_has_used_the_library_ends_without_finalizing(ending, code):
     program = f"""

@@ -104,6 +104,8 @@ def held_by(node: Node, topic_id: uuid.UUID) -> list[int]:
     return [index for index, partition in enumerate(partitions) if node.broker_id in partition.replicas]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_any_node_accepts_an_admin_call_and_answers_once_it_has_applied_the_change(tmp_path: Path) -> None:
     cluster = RealCluster(tmp_path, 3)
     async with cluster.running(1) as one, cluster.running(2) as two, cluster.running(3) as three:
@@ -206,6 +208,8 @@ async def test_s10_a_restart_after_a_disk_error_serves_the_stored_records(
         assert b"a" == (await values(await leader_on(await ready(node), topic_id)))[0]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_l2_a_partition_that_lost_its_last_directory_waits_for_an_unclean_election(alone: RealCluster) -> None:
     async with alone.running() as node:
         topic_id = await create(await ready(node), "pay")

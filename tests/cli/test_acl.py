@@ -55,6 +55,8 @@ async def kraft(tmp_path, monkeypatch, capfd):
             yield Cluster(cluster.nodes[0], capfd)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_consumers_rights_from_grant_to_revoke(kraft):
     granted = ["bob may read topic orders.", "bob may read group billing."]
     assert granted == await kraft.says("acl", "grant", "bob", "read", "orders", "-g", "billing")
@@ -100,6 +102,7 @@ async def test_revoking_all_on_a_topic_takes_every_operation(kraft):
     assert ["Removed: alice may read topic orders.", "Removed: alice may write topic orders."] == removed
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
@@ -117,6 +120,8 @@ async def test_words_without_a_meaning_are_refused(kraft, words, reason):
     assert [] == await kraft.says("acl", "list")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_from_open_to_closed(kraft):
     """Under `report` an operator sees what is missing, and cannot switch off their own access."""
     assert "Access control is off" in (await kraft.says("acl", "enforce"))[0]
@@ -135,6 +140,8 @@ async def test_from_open_to_closed(kraft):
     assert AccessControl.OFF is authorizer.control
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_kafka_acls_prints_what_kafkas_tool_does(kraft):
     """The expected text is that of Kafka 4.3.1."""
 
@@ -206,6 +213,8 @@ async def test_a_name_with_colons_means_that_user(kraft):
     assert "counts as the name of one user" in (await kraft("acl", "grant", "user:bob", "write", "orders")).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_stored_acl_without_a_type_gives_no_right_and_is_named_until_it_is_revoked(kraft):
     stored = [new_acl(ACCOUNT, "write", Resource("TOPIC", name), host="*", denies=False) for name in "ab"]
     with Client(kraft.address) as client:

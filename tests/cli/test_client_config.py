@@ -55,6 +55,8 @@ def test_a_cluster_that_asks_for_a_login_gets_the_applications(kraft, cluster, d
     assert 6 == kraft("client-config", "--for", "python").code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_listener_is_chosen_by_its_name(kraft, describe):
     describe(OPEN | {"is_for_replication": True}, SECURE)
     assert "SASL_SSL" in kraft("client-config", "--for", "java", "--user", "alice").out
@@ -63,6 +65,8 @@ def test_a_listener_is_chosen_by_its_name(kraft, describe):
     assert (3, "kraft: --listener none: the cluster has PLAINTEXT, SASL_SSL\n") == (ended.code, ended.err)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_file_with_the_password_is_private(kraft, describe, away):
     describe(SECURE)
     (away / "secret").write_text("wonderland")
@@ -73,6 +77,8 @@ def test_a_file_with_the_password_is_private(kraft, describe, away):
     assert 0o600 == stat.S_IMODE((away / "client.properties").stat().st_mode)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_listener_that_needs_certificates_is_named(kraft, describe):
     describe(OPEN | {"name": "SSL", "security_protocol": "SSL", "needs_certificate": True})
     assert "Clients of SSL authenticate with mTLS" in kraft("client-config", "--for", "java").err

@@ -59,6 +59,7 @@ def test_status_reminds_of_the_last_step(kraft, cluster, version):
     assert "metadata" not in kraft("status", "-b", cluster.address).out
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("voters", "moves"), [(0, "off"), (3, "off"), (0, "balance"), (3, "repair")])
 def test_an_upgrade_advises_only_the_repairs_that_are_off(kraft, cluster, version, voters, moves):
     keeping = {"wanted_voters": voters, "replica_moves": moves}

@@ -28,6 +28,7 @@ def offered(away, cluster, monkeypatch):
     return call
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("line", "expected"),
     [

@@ -25,6 +25,7 @@ def test_from_the_beginning_prints_existing_records_and_ends(kraft, cluster):
     assert "" == ended.err
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("span", "expected"),
     [
@@ -258,6 +259,8 @@ def test_the_consumer_waits_for_a_new_leader_that_lags_and_prints_no_record_twic
     assert "offset 3 does not exist yet; retrying" in ended.err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_records_lost_in_an_unclean_election_are_reported_and_skipped(kraft, cluster, monkeypatch):
     monkeypatch.setattr("cli.records.consumer.AHEAD_TIMEOUT_S", 0.1)
     cluster.add_topic("a", 1)

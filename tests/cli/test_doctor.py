@@ -66,6 +66,8 @@ def test_another_process_on_a_port_is_named(kraft, node_file):
         assert f"(pid {os.getpid()})" in problem
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_files_that_the_service_can_not_write_are_found(kraft, node_file, away):
     (away / "node/metadata").mkdir(parents=True)

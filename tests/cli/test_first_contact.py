@@ -67,6 +67,8 @@ def test_the_help_has_one_line_for_each_command_before_the_options(kraft, monkey
     assert (True, True) == (text.isascii(), "./kraft-data" in text), "no line ends inside a name"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_help_imports_no_command():
     program = "import sys; from cli.main import run; run(['help']); print(*sys.modules, file=sys.stderr)"
     imported = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stderr
@@ -82,6 +84,8 @@ def test_the_doctor_mentions_an_uncompiled_installation_as_no_problem(away, clus
     assert [] == json.loads(capfd.readouterr().out)["notices"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_down_in_another_folder_names_the_folder_and_stops_nothing(kraft, cluster, away, fake_nodes, monkeypatch):
     folder = away / "my project"
     started = json.loads(kraft("up", "--any-port", "--data-dir", str(folder), "--format", "json").out)

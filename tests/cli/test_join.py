@@ -66,6 +66,7 @@ def test_a_new_node_gets_the_settings_of_a_controller_and_the_store(kraft, clust
     assert [True, is_taken, False] == [f"{key}={value}" in written for key, value in stated.items()]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("name", "text"),
     [

@@ -56,6 +56,8 @@ def test_three_nodes_are_created_started_stopped_and_purged(kraft, away):
     assert not (away / "kraft-data").exists()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_node_whose_pid_file_cannot_be_written_is_not_left_running(kraft, monkeypatch):
     up(kraft)
     kraft("down")
@@ -100,6 +102,8 @@ def test_a_cluster_without_a_kafka_listener_gets_one(kraft, away):
         ]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_folder_is_the_same_cluster_by_any_path(kraft, away):
     (away / "beside").mkdir()
     (away / "link").symlink_to(away)
@@ -114,6 +118,8 @@ def test_a_folder_is_the_same_cluster_by_any_path(kraft, away):
     )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_settings_are_written_as_plain_numbers(kraft, away):
     up(kraft, "--set", "log.retention.ms=7d", "--set", "log.segment.bytes=64MiB")
     lines = (away / "kraft-data" / "node-1" / "server.properties").read_text().splitlines()
@@ -180,6 +186,8 @@ def test_nodes_are_added_and_removed_with_the_login_of_the_operator(kraft, monke
         assert 0 == ended.code, ended.err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_nodes_are_added_only_to_an_existing_cluster(kraft):
     assert 3 == kraft("up", "--add", "1").code
     up(kraft)
@@ -308,6 +316,8 @@ def test_a_node_that_ends_later_does_not_stop_the_others(kraft, away):
     assert [True, False, False] == [node_process.running_pid(node) is None for node in cluster.nodes]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_nodes_that_never_get_ready_are_reported_with_their_reasons(kraft):
     for timeout_s in ("0.5", "2", "8", "30"):
         ended = kraft("up", "--any-port", "--timeout", timeout_s, "--set", "broker.rack=slow")
@@ -317,6 +327,8 @@ def test_nodes_that_never_get_ready_are_reported_with_their_reasons(kraft):
     assert "node 1 waits: the metadata is not caught up" in ended.err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_node_that_does_not_stop_is_killed_and_reported(kraft):
     found = up(kraft, "--set", "broker.rack=stubborn")
     ended = kraft("down", "--timeout", "2", "--format", "json")
@@ -326,6 +338,8 @@ def test_a_node_that_does_not_stop_is_killed_and_reported(kraft):
     assert node_process.process_identity(pids(found)[0]) is None
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_pid_that_another_process_has_now_is_never_signalled(kraft, away):
     up(kraft)
     node = read_cluster(away / "kraft-data").nodes[0]
@@ -343,6 +357,8 @@ def test_a_pid_that_another_process_has_now_is_never_signalled(kraft, away):
         other.communicate(b"\n")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_up_prints_the_listener_that_the_file_has_now(kraft, away):
     old = up(kraft)["nodes"][0]["kafka"]
     kraft("down")
@@ -419,6 +435,8 @@ def test_status_lists_troubled_partitions_the_worst_first(kraft, answering):
     assert [True, True, True, False] == [node["is_local"] for node in document["nodes"]]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_status_lists_the_nodes_of_a_cluster_that_does_not_answer(kraft, cluster, answering):
     up(kraft)
     unavailable = {"error_code": 50003, "message": "no leader yet"}
@@ -461,6 +479,8 @@ def test_a_voter_is_not_removed_before_the_upgrade(kraft, answering):
     assert 2 == kraft("down", "--remove").code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_purge_deletes_only_a_cluster_and_only_after_a_confirmation(kraft, away):
     (away / "other").mkdir()
     (away / "other" / "thesis.txt").touch()
@@ -543,6 +563,8 @@ def test_a_voter_that_lost_its_folder_is_not_formatted_silently(kraft, away):
     assert not (folder / "meta.properties").exists()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_damaged_cluster_file_is_reported(kraft, away):
     up(kraft)
     kraft("down")

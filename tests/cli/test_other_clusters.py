@@ -119,6 +119,8 @@ async def test_n1_no_client_of_a_command_goes_on_with_a_twin_when_the_tunnel_bre
         assert ["far-jobs"] == await topics_of(client) == await topics_of(made_from_servers)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_n1_a_worker_that_begins_after_the_tunnel_has_broken_skips_the_twin(twins, client):
     far, _, tunnel = twins
     await asyncio.to_thread(add_nodes, Invocation(), client)
@@ -131,6 +133,8 @@ async def test_n1_a_worker_that_begins_after_the_tunnel_has_broken_skips_the_twi
         await session.runtime.close()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_n1_the_async_client_skips_a_twin_and_follows_only_its_own_address(twins, monkeypatch, caplog):
     far, near, tunnel = twins
     advertised = {1: settings.Server("http", "127.0.0.1", port_of(near))}
@@ -148,6 +152,8 @@ async def test_n1_the_async_client_skips_a_twin_and_follows_only_its_own_address
     assert 1 == caplog.text.count("now leads to another cluster with the same id")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_command_follows_its_own_address_and_says_so_unless_it_must_not(twins, client, capfd):
     _, near, tunnel = twins
     assert ["far-jobs"] == await topics_of(client)
@@ -165,6 +171,8 @@ async def test_the_doctor_does_not_examine_a_twin_and_says_so(client):
     assert any("node 1 was not checked" in str(one) and "formed separately" in str(one) for one in findings)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_top_shows_no_numbers_of_a_twin_and_begins_again_when_it_follows(twins):
     _, near, tunnel = twins
     invocation = Invocation(bootstrap_servers=f"127.0.0.1:{tunnel.port}")

@@ -23,6 +23,8 @@ def document(**fields) -> bytes:
     return json.dumps(fields).encode()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(st.lists(st.tuples(CONTENT, CONTENT, HEADERS, TIMES, st.integers(0, 99)), min_size=1, max_size=5))
 def test_a_printed_record_is_parsed_to_the_same_record(records):
     lines = []
@@ -145,6 +147,7 @@ def test_a_delimiter_is_found_across_pieces_of_input(pieces, delimiter):
     assert [text for text in expected[-1:] if text] == cutter.finish()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("stdin", "said", "options", "values"),
     [

@@ -40,6 +40,7 @@ def growing(cluster, monkeypatch):
     cluster.rules.append(grow)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("options", "printed"),
     [

@@ -37,6 +37,8 @@ def test_the_first_users_exist_beside_the_administrator(cluster):
     assert {b"admin", b"first"} <= set(cluster.run("user", "list", "-q").split())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_commands_log_in_by_themselves_and_writes_are_on_three_nodes(cluster):
     cluster.run("topic", "create", "pay", "-p", "3", "-c", "min.insync.replicas=3")
     cluster.run("produce", "pay", "hello")
@@ -45,6 +47,8 @@ def test_commands_log_in_by_themselves_and_writes_are_on_three_nodes(cluster):
     assert (True, ["ready"] * 3) == (status["healthy"], [node["state"] for node in status["nodes"]])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_client_without_a_login_learns_and_changes_nothing(cluster):
     cluster.run("topic", "create", "hidden")
     authority = cluster.folder / "kraft-data" / "security" / "ca.pem"

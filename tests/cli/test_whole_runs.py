@@ -125,6 +125,7 @@ def fetches_of_batches(cluster):
     return sum(method == "GET" and "/records?" in target for method, target in cluster.requests)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("span", "expected"), [("start", range(1000)), ("150:777", range(150, 777))])
 def test_a_backlog_is_fetched_as_batches(kraft, backlog, span, expected):
     ended = kraft("consume", "a", "-o", span, "--format", "ndjson")
@@ -145,6 +146,8 @@ def test_damage_in_a_backlog_is_reported_and_skipped(kraft, backlog):
     assert 1 == ended.err.count("offsets 400 to 499 are damaged on its disk, continuing at 500")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_lost_leader_does_not_delay_the_backlog_of_another(kraft, backlog, monkeypatch):
     monkeypatch.setattr("cli.consume.UNREADABLE_PAUSE_S", 0)
 

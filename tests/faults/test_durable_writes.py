@@ -112,6 +112,7 @@ def test_the_faults_of_writes_and_of_syncs_both_hit_a_durable_write(node: Path, 
     assert expected == (run(calls, node, body), calls.failures - before)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("write", ["by_thread", "by_kernel"])
 def test_a_write_that_has_ended_stays_and_one_in_flight_keeps_any_of_its_blocks(node: Path, write: str):
     calls = FailingCalls(node)
@@ -122,6 +123,8 @@ def test_a_write_that_has_ended_stays_and_one_in_flight_keeps_any_of_its_blocks(
     assert any(len(set(content[-PAGE_BYTES::SECTOR_BYTES])) == 2 for content in found), "a block may be torn too"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_failed_write_may_be_lost_after_a_restart_but_takes_no_later_write_with_it(node: Path):
     calls = FailingCalls(node)
     run(calls, node, f"by_kernel(b'k' * {PAGE_BYTES}, {2 * PAGE_BYTES}, False)")
@@ -143,6 +146,8 @@ by_kernel(b"u" * {PAGE_BYTES}, 3 * {PAGE_BYTES}, False)
 """
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_holes_appear_only_in_unsynced_pages_that_the_redo_log_has(node: Path):
     calls = FailingCalls(node)
     (node / "data/pay-0.id/0.log").touch()

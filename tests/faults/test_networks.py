@@ -145,6 +145,8 @@ def packets(test: Callable[..., None]) -> Callable[..., None] | None:
     return pytest.mark.parametrize("wire", ["namespaces"], indirect=True)(test) if "namespaces" in SITES else None
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_blocked_port_holds_its_own_connections_and_no_others(wire: Wire):
     wire.network.block_port([(HERE, THERE)], "listeners", rejects=False)
     wire.say(b"a")
@@ -156,6 +158,8 @@ def test_a_blocked_port_holds_its_own_connections_and_no_others(wire: Wire):
     assert b"b" == wire.receive()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_bytes_arrive_over_a_link_without_faults(wire: Wire):
     wire.say(b"hello")
     assert b"hello" == wire.receive()
@@ -173,12 +177,16 @@ def test_a_blocked_direction_is_silent_and_delivers_the_held_bytes_when_healed(w
     assert b"during" == wire.receive()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_blocked_links_between_other_nodes_do_not_affect_a_connection(wire: Wire):
     wire.network.block([(HERE, ELSEWHERE), (ELSEWHERE, THERE), (THERE, ELSEWHERE)])
     wire.say(b"hello")
     assert b"hello" == wire.receive()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_reset_ends_the_connections_of_the_link(wire: Wire):
     wire.say(b"before")
     assert b"before" == wire.receive()
@@ -213,6 +221,8 @@ def test_a_rejecting_node_refuses_connections_to_its_peer_port_until_it_is_heale
         assert 0 == error_number()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_connection_survives_a_reset_of_the_other_direction(wire: Wire):
     """A connection belongs to who opened it."""
     wire.network.reset([(THERE, HERE)])
@@ -220,6 +230,8 @@ def test_a_connection_survives_a_reset_of_the_other_direction(wire: Wire):
     assert b"still" == wire.receive()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_slow_link_is_slow_until_it_is_whole(wire: Wire):
     text = bytes(16384)
     wire.say(text)
@@ -234,6 +246,8 @@ def test_a_slow_link_is_slow_until_it_is_whole(wire: Wire):
     assert b"quick" == wire.receive()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_link_carries_so_many_bytes_a_second(wire: Wire):
     text = bytes(20_000)
     wire.network.slow(0.0, 50_000)
@@ -243,6 +257,8 @@ def test_a_link_carries_so_many_bytes_a_second(wire: Wire):
     assert time.monotonic() - began_s > 0.3
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_packets_that_are_lost_come_when_they_are_sent_again(wire: Wire):
     wire.network.lose(1.0)
     wire.say(b"lost")
@@ -251,6 +267,8 @@ def test_packets_that_are_lost_come_when_they_are_sent_again(wire: Wire):
     assert b"lost" == wire.receive()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_faults_come_together_and_go_together(wire: Wire):
     wire.network.slow(0.05)
     wire.network.block([(THERE, HERE)])

@@ -31,6 +31,8 @@ def timed(work: Callable[[], object]) -> float:
     return time.monotonic() - began_s
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_topics_are_created_while_the_quorums_leader_stands_still(form: Form):
     """S16: what its successor committed is there when it comes back, and it steps down."""
     cluster = form(3)

@@ -135,6 +135,7 @@ for number in range(20):
 """
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(8))
 def test_a_power_failure_leaves_a_prefix_of_the_unsynced_data(node: Path, seed: int):
     calls = FailingCalls(node)

@@ -79,6 +79,8 @@ def test_the_next_leader_knows_how_long_the_last_one_was_silent():
             assert -0.05 <= silent_s - (cluster.now - died) <= 2 * heartbeat_s, f"seed {seed}"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_isolated_leader_is_followed_no_more_before_anybody_else_leads():
     for seed in range(10):
         with simulated(3, seed=seed) as cluster:
@@ -91,6 +93,8 @@ def test_an_isolated_leader_is_followed_no_more_before_anybody_else_leads():
             assert not cluster.core(old).is_followed, f"seed {seed}"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_isolated_voter_returns_without_deposing_the_leader():
     with simulated(3, seed=1) as cluster:
         leader = cluster.leader()
@@ -105,6 +109,7 @@ def test_an_isolated_voter_returns_without_deposing_the_leader():
         assert leader == cluster.core(away).leader_id
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("deaf_way", ["cannot receive", "cannot send"])
 def test_a_voter_with_a_link_in_one_direction_does_not_cause_elections(deaf_way):
     with simulated(3, seed=2) as cluster:
@@ -117,6 +122,8 @@ def test_a_voter_with_a_link_in_one_direction_does_not_cause_elections(deaf_way)
         assert (leader, term) == (cluster.leader(), cluster.core(leader).term)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_voter_without_a_link_to_the_leader_alone_does_not_churn():
     """It has a link to another voter with a leader, which must refuse its pre-vote."""
     with simulated(3, seed=3) as cluster:
@@ -395,6 +402,7 @@ def test_a_false_sign_at_one_voter_deposes_no_leader():
         assert (leader, term) == (cluster.leader(), cluster.core(leader).term)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_mutual", [False, True])
 def test_links_that_reject_again_and_again_depose_each_leader_once_at_most(is_mutual):
     with simulated(3) as cluster:

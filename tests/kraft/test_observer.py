@@ -81,6 +81,8 @@ async def test_an_observer_keeps_up_while_voters_compact(start_cluster):
         assert cluster.machines[cluster.id_of(leader)].commands == observed
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_observer_follows_the_leader_and_falls_over_to_another_voter(start_cluster):
     cluster = await start_cluster(voters=3, observers=1)
     leader = await cluster.leader()

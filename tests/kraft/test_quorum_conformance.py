@@ -46,6 +46,7 @@ async def test_a_proposal_is_answered_when_it_is_applied_here_and_reaches_all_in
     assert 1 == len({tuple(machine.indexes) for machine in cluster.machines.values() if not machine.restores})
 
 
+@pytest.mark.sampled(1)
 @every_size
 async def test_proposals_made_at_once_are_committed_in_the_order_of_their_calls(cluster):
     leader = await cluster.leader()
@@ -54,6 +55,7 @@ async def test_proposals_made_at_once_are_committed_in_the_order_of_their_calls(
     assert [b"%d" % n for n in range(500)] == cluster.machines[cluster.id_of(leader)].commands
 
 
+@pytest.mark.sampled(1)
 @every_size
 async def test_only_the_leader_takes_proposals_and_the_others_name_it(cluster):
     leader = await cluster.leader()
@@ -82,6 +84,7 @@ async def test_barriers_made_at_once_all_pass(cluster):
     assert max(indexes) <= leader.last_applied
 
 
+@pytest.mark.sampled(1)
 @without_five
 async def test_a_command_too_long_is_refused_with_the_limit(cluster):
     leader = await cluster.leader()
@@ -90,6 +93,7 @@ async def test_a_command_too_long_is_refused_with_the_limit(cluster):
     assert 1 == await leader.propose(bytes(512 * 1024), timeout_s=30)
 
 
+@pytest.mark.sampled(1)
 @without_five
 async def test_waiting_for_an_index_ends_with_it_or_with_the_time(cluster):
     leader = await cluster.leader()
@@ -125,6 +129,7 @@ async def test_a_wait_ends_after_what_the_state_machine_has_posted_to_the_loop(c
     assert [b"command"] == posted
 
 
+@pytest.mark.sampled(1)
 @without_five
 async def test_a_cancelled_caller_does_not_affect_others(cluster):
     leader = await cluster.leader()
@@ -140,6 +145,7 @@ async def test_a_cancelled_caller_does_not_affect_others(cluster):
     assert len(commands) == len(set(commands)), "nothing is applied twice"
 
 
+@pytest.mark.sampled(1)
 @every_size
 async def test_status_describes_the_quorum(cluster):
     leader = await cluster.leader()
@@ -155,6 +161,7 @@ async def test_status_describes_the_quorum(cluster):
     await until(lambda: all(status.leader_id == other.status().leader_id for other in cluster.others(leader)))
 
 
+@pytest.mark.sampled(1)
 @every_size
 async def test_requests_reach_the_handler_of_any_node_and_of_this_one(cluster):
     for node_id, member in cluster.members.items():
@@ -169,6 +176,7 @@ async def test_requests_reach_the_handler_of_any_node_and_of_this_one(cluster):
         assert b"%d asked %d: hi" % (asker, node_id) == await leader.request(node_id, b"hi", timeout_s=30)
 
 
+@pytest.mark.sampled(1)
 @without_five
 async def test_a_failed_request_has_a_reason(cluster):
     await cluster.leader()
@@ -238,6 +246,8 @@ async def test_another_voter_takes_over_from_a_stopped_leader_and_nothing_is_los
         assert sorted(terms) == terms
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @where_a_majority_is_left
 async def test_without_a_majority_a_proposal_ends_as_unknown_and_not_later_than_its_time(cluster):
     leader = await cluster.leader()

@@ -109,6 +109,7 @@ async def test_a_node_loop_blocked_for_longer_than_voters_wait_causes_no_electio
     assert leader.is_leader
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("code", [errno.EIO, errno.ENOSPC])
 async def test_a_disk_that_fails_stops_the_member_and_another_leads(start_cluster, monkeypatch, code):
     """S16: what was not synced is never acknowledged, and a failed sync is never tried again."""
@@ -211,6 +212,8 @@ async def test_a_damaged_journal_is_an_error_at_start(tmp_path):
     await broken.stop()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_metadata_survives_a_restart_of_all(start_cluster, tmp_path):
     cluster = await start_cluster(voters=3)
     leader = await cluster.leader()

@@ -211,6 +211,7 @@ def five():
         yield cluster
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("invariant", SCHEDULES)
 def test_each_invariant_of_voter_changes_holds_in_its_schedule(five, invariant):
     SCHEDULES[invariant][0](five)

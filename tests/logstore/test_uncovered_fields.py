@@ -183,6 +183,7 @@ def test_s6_a_flipped_leader_epoch_is_repaired_before_a_follower_copies_it(numbe
         assert ([number], None) == (repaired, leader.damaged_from)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("number", range(9))
 def test_no_leader_epoch_that_flipped_beyond_the_recovery_point_stops_a_follower(number):
     for bit in (0, 1, 2, 17, 31):

@@ -43,6 +43,8 @@ def test_every_request_survives_its_bytes(envelope):
     assert envelope == codec.decode_request(codec.encode_request(envelope))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @quick
 @given(values_of(AdminAnswer))
 def test_every_answer_survives_its_bytes(answer):
@@ -80,6 +82,8 @@ def test_no_bytes_get_past_the_codec_as_anything_but_a_value_or_a_refusal(data):
             decode(data)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @quick
 @given(values_of(Proposal), st.integers(1, 10**6), st.integers(0, 255))
 def test_a_flipped_byte_gives_another_value_or_a_refusal(proposal, position, byte):

@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -106,6 +107,8 @@ def test_machines_with_as_many_brokers_each_share_the_replicas_evenly(machines, 
     assert 1 == len({held[broker] for broker in locations})
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(st.data())
 def test_nodes_that_all_share_one_machine_are_placed_as_if_each_had_its_own(data):
     brokers = data.draw(st.lists(st.integers(0, 99), min_size=1, max_size=9, unique=True))
@@ -119,6 +122,8 @@ def test_nodes_that_all_share_one_machine_are_placed_as_if_each_had_its_own(data
     assert spread(brokers, locations=apart(brokers), **facts) == spread(brokers, locations=together, **facts)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(located_brokers(), st.data())
 def test_absent_brokers_get_replicas_only_if_the_others_are_too_few(locations, data):
     present = data.draw(st.lists(st.sampled_from(list(locations)), min_size=1, unique=True))

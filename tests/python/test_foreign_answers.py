@@ -75,6 +75,7 @@ def test_a_proxys_failure_is_a_lost_answer(balancer, failure):
         balancer.request(READ, failure)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("failure", [page(404), page(404, b'{"message": "no route"}'), UNTRUSTED])
 def test_a_proxy_may_restart_once_its_address_has_worked(balancer, failure):
     with pytest.raises(Refused) as at_first:

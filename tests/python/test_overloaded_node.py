@@ -47,6 +47,7 @@ def test_the_pause_after_a_429_has_jitter_and_leaves_time_for_the_retry(timeout_
     assert 1 <= min(pauses_s) < (1 + longest_s) / 2 < max(pauses_s) <= longest_s
 
 
+@pytest.mark.sampled(1)
 def test_a_client_writes_reads_and_works_once_despite_refusals(connect, overloaded, topic):
     kraft, jobs = connect(overloaded.address), []
     kraft.send(topic, "a", partition=0)

@@ -135,6 +135,7 @@ def test_a_send_is_written_once_over_lost_answers_and_refusals(connect, proxy, t
     assert ([], ["a", "b"]) == (proxy.losses, values(kraft.read(topic)))
 
 
+@pytest.mark.sampled(1)
 def test_after_an_unknown_outcome_the_next_record_is_not_taken_for_a_repetition(connect, proxy, topic):
     kraft = connect(proxy.address, timeout_s=2)
     kraft.send(topic, "a")
@@ -235,6 +236,7 @@ def test_a_batch_is_written_once_or_not_at_all(connect, proxy, topic, kraft_clus
     assert [None] == [record.value for record in kraft.read(other)]
 
 
+@pytest.mark.sampled(1)
 def test_a_node_encodes_and_decodes_by_the_topics_schema(kraft, topic):
     kraft.api.register_schema(f"{topic}-value", {"schema": json.dumps(ORDER_SCHEMA)})
     kraft.send(topic, Order(1), schema=True)

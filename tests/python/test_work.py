@@ -194,6 +194,7 @@ def test_a_thread_learns_of_its_time_limit_and_fails_although_it_returns(kraft_c
     assert "it ran longer than the time limit of 0.1 s" == letter["reason"]
 
 
+@pytest.mark.sampled(1)
 def test_with_a_backlog_the_renewal_before_a_job_costs_no_request(connect, proxy, topic, monkeypatch):
     monkeypatch.setattr(job_locks, "ACCEPT_WAIT_S", 60)  # a slow machine must not change the count
     kraft = connect(proxy.address)
@@ -346,6 +347,7 @@ def test_each_argument_in_seconds_takes_a_timedelta(connect, kraft_cluster, topi
         Retry(delay_s=timedelta(days=1))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("copies_record", [True, False])
 def test_a_traceback_is_sent_only_for_a_dead_letter_that_takes_it(connect, proxy, topic, copies_record):
     kraft, settings = connect(proxy.address), {"errors_deadletterqueue_copy_record_enable": str(copies_record).lower()}

@@ -30,6 +30,8 @@ def on_macos(*arguments, cwd=PROJECT, **variables):
     return ended.stdout
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_process_knows_its_limits_its_addresses_and_other_processes():
     program = """
         import os, resource, subprocess
@@ -69,6 +71,8 @@ def test_only_a_file_system_without_the_full_sync_gets_the_weaker_one(monkeypatc
     assert [7] * falls_back == weaker
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_no_other_module_syncs_or_asks_for_the_system_by_itself():
     """`os.fsync` alone is not durable on macOS, and the imitation can't change `sys.platform`."""
     packages = ("api", "archive", "broker", "cli", "kraft", "kraft_bundle", "logstore", "runtime")

@@ -83,6 +83,8 @@ async def test_the_allowance_shrinks_while_work_causes_long_iterations(core):
     assert 1 <= len(core.done) - before <= 4
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize(("shares", "ratio"), [(1.0, 10), (URGENT_SHARES, 80)])
 async def test_kinds_get_cpu_time_by_their_shares_and_not_by_their_requests(core, shares, ratio):
     cheap = WRITES._replace(shares=shares)
@@ -144,6 +146,8 @@ async def test_a_client_that_closes_at_once_keeps_its_request(core):
     assert [WRITES] == core.labels()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_few_requests_of_a_kind_are_half_done_at_a_time(core):
     steps, half_done = Counter(), []
 

@@ -22,6 +22,8 @@ def due_ms(receipt):
     return round(dt.datetime.fromisoformat(receipt["due"]).timestamp() * 1000)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_record_is_written_at_its_time_with_its_key_and_headers(site):
     await site.create("keyed", partitions=5)
     began_ms, headers = site.node.clock.wall_ms(), [{"name": "h", "value": "eA=="}, {"name": "__schedule.missed"}]
@@ -47,6 +49,8 @@ async def test_a_repeated_cancel_spares_even_the_first_schedule_of_a_cluster(sit
     assert 1 == len(await site.pending())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_id_replaces_and_a_cancel_says_whether_it_came_in_time(site):
     assert not (await site.schedule("first", id="a/b ü", delay_s=HOUR_S))["is_replacement"]
     assert (await site.schedule("second", id="a/b ü", at="2000-01-01T00:00:00Z"))["is_replacement"]
@@ -136,6 +140,8 @@ async def test_a_full_coordinator_refuses_new_schedules_but_not_replacements(sit
     assert (await site.schedule(id="a", delay_s=HOUR_S))["is_replacement"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_record_that_is_refused_at_its_time_stays_and_holds_up_no_other(site):
     await site.schedule("keyless", id="keyless", delay_s=HOUR_S)
     await site.schedule("x" * 2_000, id="large", key=text("k"), delay_s=HOUR_S)

@@ -169,6 +169,8 @@ async def stored_local_times(site):
     return [one.due_local for part in parts for page in part.pages for one in unpack_schedules(page.packed)]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_local_time_is_stored_only_with_metadata_version_8(story, install, monkeypatch):
     with monkeypatch.context() as earlier:
         earlier.setattr(local_times, "METADATA_V8", LATEST_METADATA_VERSION + 1)

@@ -81,6 +81,8 @@ async def test_a_checkpoint_reads_and_uploads_only_the_schedules_near_a_change(s
     assert 1 <= len(before.keys() - files_in(folder / "schedules").keys()) <= 3
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_d5_a_schedule_that_changes_while_it_is_read_stays_in_the_checkpoint(stored, folder, monkeypatch):
     export = ScheduleClient.export
 

@@ -7,6 +7,8 @@ import pytest
 from tests.schedules.sites import HOUR_S
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_schedule_is_created_listed_described_and_cancelled(site, kraft):
     assert "No schedules yet" in (await kraft(site, "schedule", "list")).err
     made = await kraft(
@@ -41,6 +43,8 @@ async def test_a_time_that_is_missing_or_unclear_is_a_usage_error(kraft, options
     assert words in (await kraft(None, "schedule", "create", "t", "v", *options, code=2)).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_produce_schedules_its_records_and_names_the_line_that_is_refused(site, kraft, tmp_path, monkeypatch):
     monkeypatch.setattr("cli.records.later_producer.SCHEDULES_MAX", 2)
     await site.configure(max_message_bytes="1000")
@@ -55,6 +59,8 @@ async def test_produce_schedules_its_records_and_names_the_line_that_is_refused(
     assert "v" == (await site.records())[-1]["headers"]["h"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_produce_warns_once_that_the_records_of_a_key_have_no_order(site, kraft, tmp_path):
     (tmp_path / "a").write_text("1")
     for options, warnings_count in ((("-fa", "-fa"), 0), (("-fa", "-kk"), 0), (("-fa", "-fa", "-fa", "-kk"), 1)):

@@ -62,6 +62,8 @@ async def test_json_is_written_read_and_searched_by_the_latest_schema(api, name,
         assert (count, [expected][:count]) == (len(values), values[:1]), search
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_each_way_to_name_a_schema_makes_the_bytes_of_a_serializer(api, name):
     schema_id = await topic_with(api, name, ORDER)
     await api.register(f"{name}-value", ORDER_WITH_NOTE)
@@ -81,6 +83,7 @@ async def test_each_way_to_name_a_schema_makes_the_bytes_of_a_serializer(api, na
     assert [stored] * 4 + [None, stored] == [one["value"] and one["value"]["data"] for one in found]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("value", "status", "reason"),
     [
@@ -109,6 +112,8 @@ async def test_a_payload_larger_than_its_json_is_still_split_into_batches(api, n
     assert [] == (await api("POST", f"{C}/topics/{name}/records:batch", json={"entries": entries})).body["failures"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_v2_writes_and_reads_the_json_of_avro(api, name):
     await api.ready(name, 1)
     kind, value = "application/vnd.kafka.avro.v2+json", TEA | {"note": {"string": "hot"}}
@@ -217,6 +222,7 @@ async def produce(api, topic, *values, compression=Compression.NONE, headers=(),
         client.close()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("compression", [Compression.NONE, Compression.GZIP])
 async def test_a_topic_that_validates_names_each_record_without_its_schema(api, name, compression):
     good = prefix_of(await topic_with(api, name, ORDER, **VALIDATES)) + b"any payload"
@@ -255,6 +261,7 @@ async def test_a_header_that_names_a_schema_counts_instead_of_the_first_bytes(ap
         assert passes == (not (await produce(api, name, value, headers=[(header, named)])).error_code), (header, named)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("node", [1, 2], ids=["leader", "other"])
 async def test_no_route_passes_garbage(api, name, node):
     prefix = prefix_of(await topic_with(api, name, ORDER, **VALIDATES, schema_validation_payload="true"))

@@ -80,6 +80,8 @@ async def look_up(api, subject, text, kind="AVRO", query="", **more):
     return answer.body.get("version") or answer.body["error_code"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @on_shared_nodes
 async def test_a_print_finds_the_version_and_registers_no_other(api, name):
     written, printed = AVRO["a name on an array"]
@@ -91,6 +93,8 @@ async def test_a_print_finds_the_version_and_registers_no_other(api, name):
     assert [40403, 1] == [await look_up(api, name, printed, query=query) for query in ("", "?deleted=true")]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @on_shared_nodes
 async def test_clients_that_search_at_once_share_the_work_on_the_versions(api, name, monkeypatch):
     versions_count = clients_count = 20

@@ -68,6 +68,8 @@ async def test_known_ids_are_served_while_the_coordinator_moves_and_the_next_one
         assert [1, 2] == await api.ok("GET", "/subjects/s/versions", node=other)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_write_that_outlives_its_request_counts_for_the_next_one(tmp_path, monkeypatch):
     async with registry_cluster(tmp_path) as api:
         await api.register("s", record())
@@ -147,6 +149,7 @@ def any_changes(registry, chance):
     return decisions.set_level(registry, subject, chance.choice([None, Level.FULL]))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(5))
 def test_the_compacted_log_gives_the_same_registry_in_any_order(seed):
     chance, registry, log, named = random.Random(seed), Registry(), {}, {}

@@ -46,6 +46,8 @@ async def test_a_subject_follows_the_topic_before_its_last_hyphen():
     assert ["a", "a-b", "a", *subjects[3:]] == list(map(topic_of, subjects))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_user_who_may_read_a_version_may_read_what_it_refers_to_and_no_more(api):
     for path in (f"/schemas/ids/{SHARED}", "/subjects/shared/versions/1", f"{C}/topics/own/schemas/{OWN}"):
         await api.ok("GET", path, headers=ALICE)

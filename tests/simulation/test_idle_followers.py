@@ -102,6 +102,8 @@ def test_an_idle_follower_asks_every_five_seconds_once_no_older_node_can_lead(cl
     play(cluster, story)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_write_is_committed_at_once_and_followers_learn_that_as_soon_as_busy_ones(cluster):
     async def story(idle: Idle) -> None:
         await idle.write(ACKS_ALL)

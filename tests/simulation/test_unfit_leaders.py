@@ -260,6 +260,8 @@ def test_a_follower_that_gets_no_large_packets_leaves_and_its_leader_stays():
     play(story)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_followers_whose_records_arrive_slowly_move_no_leader_although_their_probes_drown(monkeypatch):
     async def drown(*_, **__) -> None:
         probes.append(None)

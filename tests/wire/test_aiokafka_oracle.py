@@ -66,6 +66,8 @@ def test_more_records_than_two_varint_bytes_can_count():
     assert records == read_by_us(build_batch(records, compression=Compression.ZSTD))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_fields_of_several_mebibytes():
     big = bytes(range(256)) * 20_000
     records = [(big, None, [], 1), (None, big, [], 2), (b"k", b"v", [("h", big)], 3)]

@@ -39,6 +39,7 @@ OTHERS = {
 }
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", OTHERS)
 @given(
     data=st.one_of(st.binary(max_size=300), st.integers(0, 300_000).map(lambda size: b"0123456789abc" * (size // 13)))
@@ -99,6 +100,7 @@ def test_a_xerial_block_length_is_compared_with_the_bytes_that_are_there(length)
         decompress(Compression.SNAPPY, framed)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("codec", REAL_CODECS)
 @given(noise=st.binary(max_size=200), length=st.integers(0, 400))
 def test_noise_and_truncated_streams_are_refusals(codec, noise, length):

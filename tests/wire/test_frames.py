@@ -30,6 +30,8 @@ def put(frames: Frames, data: bytes, *, at_once: int = MIB) -> list[memoryview]:
     return found
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(seed=st.integers(0, (1 << 64) - 1))
 @settings(max_examples=40, deadline=None)
 def test_frames_are_as_sent_and_do_not_change_while_a_view_exists(seed: int) -> None:

@@ -163,6 +163,8 @@ async def test_batches_side_by_side_can_be_read_after_their_answers_and_use_few_
     assert 2 * AT_ONCE > sum(name.startswith("__http.node.1.") for name in names)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.usefixtures("waits_for_older")
 async def test_the_answer_waits_for_an_older_transaction_but_not_for_a_long_one(api, out, monkeypatch):
     older = await api.open(out, "older")
@@ -318,6 +320,8 @@ async def test_a_range_may_skip_markers_and_aborted_or_deleted_records_but_no_ot
     assert 200 == (await api.atomic(offsets=consumed(source, 5, 6))).status
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_only_the_owner_of_a_partition_commits_it_and_not_beside_automatic_commits(api, source):
     await api.instance(source, "auto", settings={"auto.commit.enable": True})
     assert 400 == (await api.atomic(offsets=consumed(source, 0, 1, "auto"))).status

@@ -22,6 +22,8 @@ def is_aborting():
     return any(task.get_name() == "abort atomic batch" for task in asyncio.all_tasks())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_restart_aborts_what_the_node_left_and_keeps_receipts(tmp_path):
     async with transaction_cluster(tmp_path, size=1) as api:
         await api.ready("t", 1)
@@ -78,6 +80,8 @@ async def test_a_single_node_needs_no_kafka_listener(tmp_path, monkeypatch):
         assert ["a"] == await api.values("t")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_writers_and_instances_belong_to_their_users(tmp_path):
     async with transaction_cluster(tmp_path, size=1, settings=CLOSED) as api:
         node = api.cluster.running_nodes[0]

@@ -26,6 +26,8 @@ def failure(answer):
     return answer.status, answer.body["error_code"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_next_owner_begins_after_the_release_and_at_the_last_commit(api):
     first = await member(api, rebalance_timeout_ms=60_000)
     await first.values(6)
@@ -44,6 +46,8 @@ async def test_the_next_owner_begins_after_the_release_and_at_the_last_commit(ap
     assert ["0:1", "0:2", "1:1", "1:2"] == sorted(await first.values(2) + await second.values(2))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_instance_that_does_not_release_in_time_is_deleted_and_cannot_commit(api):
     first = await member(api, rebalance_timeout_ms=1_000)
     await first.values(6)
@@ -62,6 +66,7 @@ async def test_latest_is_committed_before_a_record_is_delivered_and_release_goes
     assert ["new"] == await first.values(1)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "settings", [{"rebalance.timeout.ms": 999}, {"rebalance.timeout.ms": 1000, "auto.commit.enable": True}]
 )

@@ -332,6 +332,8 @@ class TestConsume:
         assert (422, 42207) == (failed.status, failed.body["error_code"]), "nothing at all could be given"
         assert failed.body["partition_id"] in (1, 2)
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_nothing_said_means_from_now_on(self, api):
         await self.fill(api)
         answer = await api("POST", self.PATH)
@@ -360,6 +362,8 @@ class TestConsume:
         answer = await asyncio.wait_for(waiting, 30)
         assert [0, 1, 0] == [len(data["records"]) for data in answer.body["partition_data_list"]]
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_bytes_have_a_bound_and_the_rest_comes_with_the_next_pull(self, api):
         await api.topic(partitions=40)
         octets = {"Content-Type": "application/octet-stream"}
@@ -377,6 +381,7 @@ class TestConsume:
             pulls += 1
         assert pulls <= 10
 
+    @pytest.mark.sampled(2)
     @pytest.mark.parametrize(
         ("body", "status", "word"),
         [

@@ -28,6 +28,8 @@ CLOSED_ROUTES = [route for route in routes() if not route.is_open]
 WRITES = [route for route in routes() if route.is_write]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_foreign_page_changes_nothing(api):
     """Each header alone is enough: old browsers send no `Sec-Fetch-Site`, and a GET has no `Origin`."""
     for route in WRITES:

@@ -392,6 +392,8 @@ async def test_what_was_given_out_is_committed_by_itself_once_it_is_done(api, mo
     assert 4 == (await api.committed("g"))["t", 0], "its client said that it is done"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_group_of_something_else_is_not_joined(api):
     """Kafka Connect's workers form a group too, which HTTP consumers cannot join."""
     await api.commit("g", {("t", 0): 0})

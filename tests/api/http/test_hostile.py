@@ -121,6 +121,7 @@ BAD_MSGPACK = [
 ]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("body", BAD_MSGPACK)
 async def test_a_refusal_of_bad_msgpack_names_the_mistake(api, body):
     await api.topic()

@@ -73,6 +73,7 @@ async def led_by_two(two_nodes: Api) -> Api:
     return two_nodes
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("form", BODIES)
 async def test_what_is_sent_twice_is_stored_once_and_answered_with_the_same_offsets(led_by_two, form):
     """Here by a node that is not the leader, too: the ids travel in the batch."""

@@ -140,6 +140,7 @@ async def test_long_polls_sleep_through_aborted_and_open_transactions(api, topic
         assert ("wanted" in str(answer.body), "aborted" in str(answer.body)) == (True, False)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("commits", "offsets"), [(True, [1]), (False, [0, 1])])
 async def test_an_instance_starts_when_a_pending_offset_is_decided(api, topic, commits, offsets):
     await api.produce(topic, 0, "a", "b")

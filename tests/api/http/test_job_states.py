@@ -161,6 +161,8 @@ async def test_the_commands_show_it(queue, words, expected):
     assert expected.format(queue.name) in " ".join((await process.communicate())[0].decode().split())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_dead_letter_has_the_end_of_the_traceback_of_its_last_delivery_only(nodes, monkeypatch):
     monkeypatch.setattr(tracebacks, "KEPT_MAX", 2)
     queue = await HttpQueue(nodes).create(*"abcde", share_delivery_count_limit=2, share_retry_delays_ms=0)

@@ -114,6 +114,7 @@ async def test_the_writes_of_several_users_are_one_batch_and_need_no_request_bet
     ]
 
 
+@pytest.mark.sampled(2)
 @THROUGH
 @pytest.mark.parametrize("with_too_large", [False, True])
 async def test_good_invalid_too_large_forbidden_and_throttled_records_each_get_what_they_would_get_alone(
@@ -139,6 +140,7 @@ async def test_good_invalid_too_large_forbidden_and_throttled_records_each_get_w
         assert [joined[index]] == await together(nodes, node, [sent[index]])
 
 
+@pytest.mark.sampled(1)
 @THROUGH
 async def test_offsets_follow_the_order_of_each_connection(nodes, topic, node):
     await led_topic(nodes, topic)

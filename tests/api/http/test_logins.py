@@ -168,6 +168,7 @@ async def test_other_changes_of_users_and_acls_disturb_no_poll(closed):
     assert (200, 200) == (written.status, (await poll).status)
 
 
+@pytest.mark.sampled(1)
 @ENDS
 async def test_a_stream_ends_with_the_right_and_with_the_user(closed, end, status):
     async with RawConnection(closed.cluster.listeners[0].port) as connection:
@@ -184,6 +185,7 @@ async def test_a_stream_ends_with_the_right_and_with_the_user(closed, end, statu
             assert b"" == await connection.read_chunk()
 
 
+@pytest.mark.sampled(2)
 @ENDS
 @pytest.mark.parametrize("node", [1, 2])
 async def test_a_stream_of_records_ends_with_the_right_and_with_the_user(closed, end, status, node):

@@ -54,6 +54,7 @@ async def test_lines_are_the_same_wherever_they_are_split(monkeypatch, size):
     assert documents == list(map(bytes, found))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("encoding", ["identity", "gzip"])
 @pytest.mark.parametrize("size", [1, 1500])
 async def test_a_list_that_is_sent_in_chunks_is_the_same(api, monkeypatch, encoding, size):
@@ -65,6 +66,8 @@ async def test_a_list_that_is_sent_in_chunks_is_the_same(api, monkeypatch, encod
     assert (whole.body, "chunked") == (chunked.body, chunked.headers["Transfer-Encoding"])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_large_batch_is_read_in_several_answers(api, monkeypatch):
     monkeypatch.setattr(batch_records, "ANSWER_WEIGHT_MAX", 100)
     await api.topic()
@@ -78,6 +81,7 @@ async def test_a_large_batch_is_read_in_several_answers(api, monkeypatch):
     assert (values, True) == (read, answers > 3)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("position", [0, 1, 2])
 async def test_a_record_with_too_many_headers_is_named_and_its_neighbours_are_read(api, position):
     await api.topic()

@@ -13,6 +13,8 @@ def article(markdown):
     return render("operate/page.md", markdown).partition("<article>\n")[2].partition("</article>")[0].strip()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_each_runbook_opens_without_a_login_and_has_its_heading(api):
     api.cluster.apply_acls("alice")
     for condition in Condition:
@@ -23,6 +25,7 @@ async def test_each_runbook_opens_without_a_login_and_has_its_heading(api):
         assert not anchor or f' id="{anchor}">' in page.body.decode(), condition
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("page", ["README.md", "start/concepts.md", "operate/monitoring.md"])
 async def test_the_links_and_images_of_a_page_work_below_the_path_of_a_proxy(api, page):
     html = (await api("GET", f"/console/manual/{page}")).body.decode()

@@ -40,6 +40,7 @@ async def filled(api, megabytes: int) -> None:
         assert 200 == (await api("POST", f"{RECORDS}", data=b"x" * 1_000_000, headers=OCTETS)).status
 
 
+@pytest.mark.sampled(1)
 async def test_a_client_that_leaves_during_a_large_answer_causes_no_warning(api, cluster, listener, tls, caplog):
     await filled(api, 3)
     with contextlib.ExitStack() as stack:
@@ -95,6 +96,8 @@ class TestFullOfAnswers:
             assert 200 == (await api("POST", RECORDS, data=b"y" * 1_000_000, headers=OCTETS)).status
         await until(lambda: not account.answer_bytes)
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_a_client_that_takes_nothing_makes_way(self, api, cluster, monkeypatch):
         monkeypatch.setattr(sending, "PRESSED_DEADLINE_S", 0.5)
         await filled(api, 4)

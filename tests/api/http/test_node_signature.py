@@ -70,6 +70,7 @@ async def test_only_a_request_that_says_so_has_the_rights_of_a_node(closed):
     assert ["", "User%3AANONYMOUS"] == principals
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", NODE_HEADERS)
 async def test_a_client_cannot_send_the_headers_of_nodes(closed, name):
     for user in ("alice", "root"):
@@ -111,6 +112,8 @@ async def test_a_signature_fits_one_request_only(closed, sent, monkeypatch, chan
     assert (400, NODE_ONLY) == (answer.status, answer.body["error_code"])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_restart_of_the_receiver_makes_old_signatures_worthless(closed, sent, monkeypatch):
     assert 200 == (await write_elsewhere(closed)).status
     node, method, path, headers = sent[0]

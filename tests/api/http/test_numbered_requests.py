@@ -103,6 +103,8 @@ async def test_wrong_numbers_and_settings_are_refused(api, member, monkeypatch):
 # ---- a new coordinator
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_instance_resumes_after_a_restart_without_a_rebalance_and_still_leads(api, member):
     assert [0, 1] == await member.offsets(2)
     await api.cluster.members[1].stop()
@@ -131,6 +133,8 @@ async def test_a_late_resumption_does_not_move_the_positions(api, member):
     assert [0] == await member.offsets(1)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_rebalance_waits_for_a_member_that_has_not_resumed_yet(api, member):
     await member.offsets(2)
     await reload_coordinator(api, "g")
@@ -142,6 +146,8 @@ async def test_a_rebalance_waits_for_a_member_that_has_not_resumed_yet(api, memb
     assert "2" == (await second.values(1))[0]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_member_leaves_without_resuming_and_cannot_take_over_from_its_namesake(api, member):
     await reload_coordinator(api, "g")
     await member.delete()

@@ -108,6 +108,8 @@ async def test_delayed_jobs_survive_the_upgrade_a_restart_and_a_checkpoint(api, 
     assert [(offset, None) for offset in range(1, 240, 2)] == await delayed_jobs(queue)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_leader_sends_its_whole_state_to_a_coordinator_that_has_lost_writes(api):
     queue = await HttpQueue(api).create()
     await fail_every_other_job(queue, 40)
@@ -165,6 +167,8 @@ async def rejected_jobs(api, count):
     return queue
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_old_dead_letters_are_read_in_steps(api, watch_calls, monkeypatch):
     queue = await rejected_jobs(api, 20)
     assert 200 == (await api("POST", f"{queue.path}/dead-letters:retry", json={"discard": True})).status
@@ -175,6 +179,8 @@ async def test_old_dead_letters_are_read_in_steps(api, watch_calls, monkeypatch)
     assert [1] * 20 == list(pages.values())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cleared(api, monkeypatch):
     monkeypatch.setattr(letter_book, "RANGES_MAX", 2)
     queue = await rejected_jobs(api, 5)
@@ -189,6 +195,8 @@ async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cl
     await queue.described(dead_count=2)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_metrics_count_the_queues_that_they_leave_out(api, monkeypatch):
     monkeypatch.setattr(share_series, "SERIES_MAX", 1)
     for _ in range(3):
@@ -200,6 +208,8 @@ async def test_the_metrics_count_the_queues_that_they_leave_out(api, monkeypatch
     assert "kraft_share_group_topics_omitted 2" in lines
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_operator_can_read_the_updates_in_the_offsets_topic(api):
     queue = await HttpQueue(api).create()
     for count in 40, 2:

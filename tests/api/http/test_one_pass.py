@@ -190,6 +190,7 @@ async def test_one_pass_and_full_parsing_agree_on_odd_records(compare, odd):
             await compare([fetched(data, start, 3)], "auto", (max_records, NO_LIMIT, 10_000))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("is_compiled", [False, True])
 @pytest.mark.parametrize(("batches_count", "count", "value_bytes"), [(1, 5000, 100), (2000, 1, 100), (1, 30, 100_000)])
 async def test_other_requests_run_while_a_large_answer_is_built(

@@ -81,6 +81,8 @@ def parts_of(schema, location):
         yield from parts_of(one, location)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_every_array_has_one_schema_for_its_items(document):
     """Generators of clients do not understand tuples."""
     arrays = {location: schema for location, schema in schemas_in(document) if schema.get("type") == "array"}

@@ -114,6 +114,8 @@ async def test_q9_the_order_can_be_switched_on_and_off_while_jobs_are_locked(nod
     assert ["a4"] == values(await queue.acquire(**WAIT))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_q9_a_long_line_is_read_in_steps_and_a_job_behind_it_is_found(nodes, monkeypatch):
     queue = await ordered(nodes, *["a"] * 9_000, "b", share_partition_max_record_locks=10_000)
     steps, wait_for_own_iteration = [], ShareContext.wait_for_own_iteration
@@ -130,6 +132,8 @@ async def test_q9_a_long_line_is_read_in_steps_and_a_job_behind_it_is_found(node
         reopen(queue)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_request_without_a_timeout_gets_the_job_of_a_new_leader_that_still_reads_keys(nodes):
     queue = await HttpQueue(nodes).create(partitions=3, share_order="key")
     await queue.produce_keyed(*["a"] * 1_900)
@@ -173,6 +177,8 @@ async def test_health_and_a_metric_show_blocked_jobs_that_fill_the_limit(nodes, 
     await until(lambda: not warnings())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_adding_partitions_warns_only_if_an_ordered_queue_reads_the_topic(nodes, kraft):
     queue = await ordered(nodes, "a1")
     await queue.acquire(**WAIT)
@@ -185,6 +191,8 @@ async def test_adding_partitions_warns_only_if_an_ordered_queue_reads_the_topic(
 # ---- urgent topics
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("rate", ["", "40/s"])
 async def test_urgent_jobs_at_any_leader_go_before_other_jobs(nodes, rate):
     bulk, urgent = [await HttpQueue(nodes).create(partitions=3) for _ in range(2)]
@@ -240,6 +248,8 @@ async def test_q5_run_now_ends_one_delay_and_a_second_copy_does_not_end_the_next
     await queue.described(delayed_count=2)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_cancelled_job_frees_its_key_and_is_a_dead_letter_that_names_the_operator(nodes):
     queue = await ordered(nodes, "a1", "a2", "a3")
     await queue.acknowledge("release", await queue.acquire(**WAIT), delay_ms=HOUR_MS, reason="no stock")
@@ -257,6 +267,8 @@ async def test_a_cancelled_job_frees_its_key_and_is_a_dead_letter_that_names_the
     assert [("a1", 1)] == deliveries(await queue.acquire(**WAIT))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_refused_cancel_says_why_and_changes_nothing(nodes):
     queue = await HttpQueue(nodes).create("running", "done", "dead", "delayed", "new")
     _, done, dead, delayed = await queue.acquire(4, **WAIT)

@@ -106,6 +106,8 @@ async def test_unkeyed_records_of_a_request_stay_together_and_the_next_request_m
     assert [0, 1, 2, 0, 1, 2] == seen
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_batch_of_ten_thousand_is_written_and_answered_in_order(api):
     await api.topic()
     entries = [{"id": f"e{i}", "value": {"type": "STRING", "data": f"v{i}"}} for i in range(10_000)]
@@ -148,6 +150,7 @@ async def test_entries_fail_alone(api):
     assert [b"x"] == [record.value for record in api.cluster.records("t", 0)]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("node", [1, 2])
 @pytest.mark.parametrize("partition", [0, None])
 async def test_a_record_that_the_topic_does_not_take_fails_alone(two_nodes, node, partition):

@@ -48,6 +48,8 @@ async def test_the_api_document_names_the_prefix_as_its_server(api):
     assert [{"url": "/"}] == (await api("GET", "/openapi.json")).body["servers"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_instance_has_the_public_url_whichever_node_is_asked(tmp_path):
     default_port = {"Host": "node:1", "X-Forwarded-Port": "80"}
     async with group_cluster(tmp_path, replicas=1) as api:

@@ -98,6 +98,8 @@ async def test_a_waiting_worker_gets_the_job_of_a_partition_that_is_added_meanwh
     assert [("a", 1)] == deliveries(await asyncio.wait_for(waiting, 30))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_job_waits_between_tries_and_ends_whole_in_the_dead_letters(nodes):
     queue = await HttpQueue(nodes).create(share_retry_delays_ms="150", share_delivery_count_limit=3)
     await append(queue, build_batch([(b"k", b"bad", [("own", b"1")], 5), (None, b"next", (), 6)]))
@@ -144,6 +146,8 @@ async def test_one_slow_job_holds_up_no_other_unless_there_is_one_lock(nodes):
     await queue.described(lag=4, delayed_count=1, waiting_count=3)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_copy_waits_for_its_topic_and_ignores_its_limits(nodes, monkeypatch):
     monkeypatch.setattr(queue_module, "COPY_PAUSE_S", 0.02)
     queue = HttpQueue(nodes)
@@ -177,6 +181,8 @@ async def test_only_committed_records_are_jobs_and_markers_leave_no_lag(nodes):
     await queue.described(lag=0, expired_count=0)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_compacted_jobs_are_counted_and_leave_no_lag(nodes):
     settings = {"cleanup_policy": "compact", "segment_bytes": "100", "min_cleanable_dirty_ratio": "0"}
     queue = await HttpQueue(nodes).create(topic=settings, **NO_DELAYS)
@@ -220,6 +226,8 @@ async def test_jobs_that_retention_deletes_are_counted_and_reported(nodes):
     assert [1] == [one["lag"] for one in (await nodes("GET", f"{C}/consumer-lags?topic={queue.name}")).body["data"]]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_reset_or_deletion_waits_for_workers_and_voids_their_receipts(nodes, monkeypatch):
     queue = await HttpQueue(nodes).create(*"abc")
     reset = {"topics": [queue.name], "offset": 1}
@@ -281,6 +289,8 @@ async def test_a_former_leader_gives_out_nothing_and_changes_nothing(nodes):
     assert [("a", 1), ("b", 1)] == deliveries(await queue.acquire())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_after_a_recovery_records_at_the_offsets_of_lost_ones_are_jobs(nodes):
     """Q2: the state is from before a recovery that has lost offsets 2 and 3, and a later leader has written them."""
     queue = await HttpQueue(nodes).create(*"ab", replicas=2)

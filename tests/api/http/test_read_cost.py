@@ -99,6 +99,8 @@ async def test_the_partitions_of_a_pull_share_its_limit(api, batches_read, max_r
     assert max_records == len(records) <= len(batches_read) <= batches_max
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_consumer_instance_reads_few_batches(api, batches_read):
     path = await api.instance("singles", subscribes=True)
     assert [0, 1, 2] == list(await api.poll(path, max_records=3))

@@ -25,6 +25,8 @@ async def recreate(api):
     await api.produce("t", 0, "new 0", "new 1", "new 2")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_no_request_of_the_instance_works_and_a_new_one_of_its_name_gets_every_record(api):
     old = await Client(api, nodes=(1,)).make(["t"], name="i")
     await old.values(2)

@@ -79,6 +79,8 @@ BODIES = st.one_of(
 )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(BODIES)
 def test_the_quick_look_at_records_is_exact(case):
     """It misses nothing, and leaves no large body to the slow search without need."""

@@ -283,6 +283,7 @@ async def test_data_is_not_given_up_by_accident(api):
     assert [2] == [success["leader_id"] for success in done.body["successes"]], done.body
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("body", "word"),
     [

@@ -319,6 +319,7 @@ async def test_only_its_creator_resumes_an_instance_or_removes_its_stored_member
     await world.api("DELETE", f"{C}/consumer-groups/resumed", headers=ROOT)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     "route", [one for one in routes() if "{instance}" in one.path and not one.path.endswith("/resume")], ids=name_of
 )

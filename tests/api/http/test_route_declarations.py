@@ -106,6 +106,7 @@ def test_no_two_routes_are_ambiguous():
     assert [] == [(one.path, other.path) for one, other in pairs_of_one_method() if is_ambiguous(one.path, other.path)]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("order", [list, reversed])
 async def test_a_literal_wins_over_a_parameter_in_any_order_of_the_routes(order):
     app = web.Application()

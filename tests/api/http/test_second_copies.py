@@ -75,6 +75,8 @@ async def test_every_write_declares_what_a_second_copy_does():
     assert [] == [route.name for route in routes() if route.is_write != (route.second_copy is not None)]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_p5_a_forwarded_poll_is_sent_once(nodes):
     poll = await reader_of(nodes, name := await group_at_2(nodes))
     async with broken_link(nodes, nodes.coordinator(name), "/records") as other:
@@ -134,6 +136,7 @@ async def test_p4_all_dead_letters_are_those_that_wait_at_the_start(nodes, kraft
     assert [1] == [letter["offset"] for letter in (await nodes("GET", f"{queue.path}/dead-letters")).body["letters"]]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("fault", [Fault.CLOSED, Fault.LATE])
 async def test_p4_a_deletion_spares_a_new_topic_of_the_same_name(nodes, kraft, fault):
     name = (await HttpQueue(nodes).create()).name

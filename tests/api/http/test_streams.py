@@ -68,6 +68,8 @@ async def test_a_stream_begins_where_it_is_asked_to(api, query, values):
     assert ({"event": "start", "id": str(3 - len(values))}, "3", "finished") == (start, end["id"], end["reason"])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_stream_resumes_exactly_where_it_was_interrupted_in_all_partitions(two_nodes):
     """At every event, at any node: no record is lost, none comes twice."""
     api = two_nodes
@@ -201,6 +203,8 @@ async def test_a_search_ends_soon_after_its_reader_has_left(api, monkeypatch):
     assert len(searched) <= seen + 1 < 300
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_other_work_comes_between_while_a_search_looks_at_records_that_nearly_match(api, monkeypatch):
     await api.topic()
     await send(api, *[b'{"a":"needle"}'] * 5000)
@@ -287,6 +291,8 @@ async def test_a_slow_reader_is_waited_for(api, monkeypatch):
         assert 100 == len(await events.values(100))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_stopping_node_does_not_wait_for_a_client_that_reads_nothing(api):
     await api.topic()
     for _ in range(40):
@@ -298,6 +304,8 @@ async def test_a_stopping_node_does_not_wait_for_a_client_that_reads_nothing(api
             await api.cluster.listeners[0].drain(60)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_more_partitions_than_connections_to_their_leader(two_nodes, monkeypatch):
     """They take turns."""
     monkeypatch.setattr(tails, "REMOTE_WAIT_MS", 50)

@@ -55,6 +55,8 @@ async def test_q8_a_paused_queue_lets_its_jobs_finish_and_hands_out_none_until_i
     assert [("b", 2), ("c", 1)] == deliveries(await waiting)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_every_node_shows_a_pause(nodes):
     queue = await HttpQueue(nodes).create("a", "b", topic={"retention.ms": "7200000"})
     await queue.acquire(1, timeout=30_000)
@@ -119,6 +121,8 @@ async def test_q8_the_limit_counts_over_all_nodes_and_partitions_and_each_partit
     assert {1} == {record["delivery_count"] for record in records}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_q7_with_no_permit_left_verdicts_are_stored_and_waiting_jobs_use_no_delivery(nodes):
     queue = await HttpQueue(nodes).create(partitions=3, share_rate_limit="1/h")
     await queue.acquire()
@@ -134,6 +138,7 @@ async def test_q7_with_no_permit_left_verdicts_are_stored_and_waiting_jobs_use_n
     assert [("b", 1)] == deliveries(await waiting)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("waits", [False, True])
 async def test_q8_markers_and_aborted_records_use_up_no_permit(nodes, waits):
     queue = await HttpQueue(nodes).create(share_rate_limit="1/h")

@@ -106,6 +106,8 @@ async def test_pages_have_each_id_of_all_coordinators_once(api, transactions, kr
     assert whole[:20] == [row["transactional_id"] for row in rows]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_any_id_is_described_and_aborted_and_stays_text(transactions, kraft):
     for name in ODD:
         await transactions.begin(name, "t")
@@ -149,6 +151,8 @@ async def test_every_node_names_the_command_that_ends_an_orphan(api, transaction
     assert 0 == scraped.sum("kafka_cluster_partition_laststableoffsetlag") == scraped.sum("kraft_transactions_open")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [3])
 async def test_a_node_that_is_away_is_named_and_nothing_is_aborted_in_doubt(api, transactions, kraft):
     away = next(node.broker_id for node in api.cluster.running_nodes[1:] if not node.quorum.is_leader)

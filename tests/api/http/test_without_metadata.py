@@ -14,6 +14,8 @@ from tests.clusters import RealCluster
 CLUSTER = "/v3/clusters/-"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_node_without_metadata_serves_only_what_an_operator_needs(tmp_path: Path):
     cluster = RealCluster(tmp_path, 3, http=HttpSettings())
     try:
@@ -38,6 +40,8 @@ async def test_a_node_without_metadata_serves_only_what_an_operator_needs(tmp_pa
         await cluster.__aexit__()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_node_that_has_not_registered_does_not_say_that_a_topic_is_missing(tmp_path: Path):
     async with RealCluster(tmp_path, 3, http=HttpSettings()) as cluster:
         await cluster.create("t")

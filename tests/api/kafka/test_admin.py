@@ -306,6 +306,7 @@ async def test_settings_of_one_resource_change_together_or_not_at_all(cluster, c
     assert {} == dict(cluster.nodes[0].node.image.topic("t").configs)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", versions(ApiKey.ALTER_CONFIGS))
 async def test_a_request_that_replaces_all_settings_resets_what_is_not_named(cluster, client, version):
     await cluster.create("t", retention_ms="5", segment_bytes="1000000")
@@ -331,6 +332,7 @@ async def test_what_has_settings_is_listed_by_kind(cluster, client):
 # -- the cluster, its partitions and its disks -----------------------------------------------------------------------
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", versions(ApiKey.DESCRIBE_CLUSTER))
 async def test_the_cluster_is_described_with_the_endpoints_of_the_clients_listener(cluster, version):
     through = await RawClient.connect(cluster.nodes[0].clients.port)

@@ -87,6 +87,8 @@ async def test_librdkafka_administers_three_nodes(three: RealCluster, client_at)
     await until(lambda: all(not one.node.image.topics for one in three.nodes))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_kafka_python_administers(cluster: RealCluster):
     def run() -> None:
         admin = kafka.admin.KafkaAdminClient(bootstrap_servers=cluster.bootstrap)

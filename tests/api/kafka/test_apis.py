@@ -30,6 +30,8 @@ UNKNOWN_ID = uuid4()
 # -- Produce and Fetch in every version ------------------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_every_version_of_produce_and_fetch_does_the_same(cluster, client):
     topic = await cluster.create("t")
     for offset, version in enumerate(range(3, 14)):
@@ -45,6 +47,7 @@ async def test_every_version_of_produce_and_fetch_does_the_same(cluster, client)
         assert (0 if version >= 5 else -1) == data.log_start_offset
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", [0, 1, 2])
 async def test_the_first_versions_of_produce_are_refused_in_their_own_words(cluster, client, version):
     await cluster.create("t")
@@ -142,6 +145,7 @@ async def test_every_idempotent_producer_has_an_id_of_its_own(client, version):
     assert 3 == len({one.producer_id for one in given})
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("asked", "code"),
     [
@@ -257,6 +261,7 @@ async def test_offsets_by_time_and_of_both_ends_in_every_version(cluster, client
     assert unsupported == await ask(-7)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("asked", "code"),
     [
@@ -282,6 +287,7 @@ async def test_offsets_of_an_empty_partition_and_of_one_asked_for_twice(cluster,
 # -- OffsetForLeaderEpoch --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", API[ApiKey.OFFSET_FOR_LEADER_EPOCH].versions)
 async def test_where_an_epoch_ended(cluster, client, version):
     topic = await cluster.create("t")
@@ -389,6 +395,8 @@ async def test_each_listener_returns_its_own_endpoints(cluster):
 # -- more than one broker --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_broker_that_does_not_lead_says_who_does_and_where(three):
     """KIP-951."""
     topic = await three.create("t", replicas=3)

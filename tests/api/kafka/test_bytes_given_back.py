@@ -104,6 +104,8 @@ class TestBehindALongPoll:
     def settings(self):
         return KafkaSettings(frame_deadline_s=2.0)
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_a_request_that_cannot_be_read_on_holds_nothing_and_is_not_late(self, cluster, client):
         """Its client is not at fault: the node reads no further before the fetches are answered."""
         topic = await cluster.create("t")

@@ -107,6 +107,8 @@ class TestDeadlines:
         assert b"" == await reading
         assert 1.0 < time.monotonic() - began_s < 20
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_an_idle_connection_is_closed_and_one_that_waits_is_not(self, cluster, client):
         topic = await cluster.create("t")
         waiting = await RawClient.connect(cluster.nodes[0].listener.port)
@@ -152,6 +154,8 @@ async def test_a_stopping_listener_answers_waiting_clients_and_closes(cluster, c
     idle.close()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_connection_that_goes_away_leaves_nothing_behind(three: RealCluster):
     """Long polls and writes that wait for their followers end with their connection."""
     topic = await three.create("t", replicas=3)
@@ -197,6 +201,8 @@ async def test_one_request_brings_a_batch_for_each_of_many_partitions(cluster, c
     await until(lambda: not cluster.context.bytes_in_flight.held_bytes)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_large_batch_is_written_as_it_came(cluster, client):
     topic = await cluster.create("t", max_message_bytes=str(8 << 20))
     records = batch(bytes(range(256)) * 16_000, b"x")

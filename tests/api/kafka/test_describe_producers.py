@@ -1,5 +1,7 @@
 """An operator sees which idempotent producers a partition remembers (`kafka-transactions describe-producers`)."""
 
+import pytest
+
 from tests.api.kafka.messages import NOW_MS, produce, produced
 from tests.api.kafka.raw_client import RawClient
 from wire.errors import ErrorCode
@@ -40,6 +42,8 @@ async def test_a_partition_names_its_idempotent_producers(cluster, client):
     )
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_followers_know_the_producers(three):
     topic = await three.create("t", replicas=3)
     client = await RawClient.connect(three.leader(topic).clients.port)

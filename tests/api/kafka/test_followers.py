@@ -73,6 +73,8 @@ async def test_a_follower_from_outside_the_cluster_is_refused_as_a_whole_and_not
     clients.close()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_broker_that_holds_no_replica_is_refused_by_the_partition(three: RealCluster):
     topic = await three.create("t", replicas=2)
     leader = three.leader(topic)
@@ -85,6 +87,8 @@ async def test_a_broker_that_holds_no_replica_is_refused_by_the_partition(three:
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER == fetched(await client.ask(ApiKey.FETCH, asked)).error_code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_follower_of_another_epoch_is_refused(led: Led):
     """S7."""
     client = await RawClient.connect(led.leader.listener.port)
@@ -120,6 +124,8 @@ async def test_without_followers_a_write_is_in_doubt_and_only_a_follower_reads_i
     assert (code != ErrorCode.NOT_ENOUGH_REPLICAS) == ([b"v"] == values(data))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_followers_fetch_in_sessions(led: Led):
     await until(lambda: len(led.leader.context.sessions) == 2)
     assert all(session.follower for session in led.leader.context.sessions._sessions.values())

@@ -136,6 +136,7 @@ async def test_commit(cluster, client, version):
     )  # fmt: skip
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("version", "code"), [(8, ErrorCode.ILLEGAL_GENERATION), (9, ErrorCode.GROUP_ID_NOT_FOUND)])
 async def test_a_commit_for_an_unknown_group(cluster, client, version, code):
     await cluster.create("t")

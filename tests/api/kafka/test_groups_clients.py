@@ -66,6 +66,8 @@ def take(consumer: confluent_kafka.Consumer, count: int, timeout_s: float = 60) 
     return found
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_librdkafka_resumes_where_its_group_committed(cluster: RealCluster):
     await cluster.create("t", 2)
     await produce(cluster, "t", 2, 10)
@@ -167,6 +169,8 @@ async def test_librdkafka_shares_as_members_join_leave_and_die(cluster: RealClus
     await in_thread(live)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_static_member_that_restarts_takes_its_partitions_up_again(cluster: RealCluster):
     await cluster.create("t", 4)
 

@@ -127,6 +127,7 @@ async def test_trailing_bytes_are_ignored(cluster, client):
     assert cluster.cluster_id == answer.cluster_id
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("rest", [b"x", batch(b"v")[:-1]], ids=["one byte", "half a batch"])
 async def test_an_incomplete_batch_after_a_whole_one_is_ignored(cluster, client, rest):
     """Kafka does so."""

@@ -71,6 +71,8 @@ async def test_each_response_has_the_partitions_of_its_own_request_in_their_orde
         assert before + len(indexes) == watchers(cluster)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_kept_set_gives_the_responses_of_a_new_set(cluster, client, monkeypatch):
     """The requests differ in order, offsets and limits, repeat partitions, and leave records unread."""
     topic, chance = await cluster.create("t", partitions=4), random.Random(1)
@@ -141,6 +143,7 @@ async def test_the_leader_epoch_is_checked_in_each_request(cluster, client):
     assert ErrorCode.UNKNOWN_LEADER_EPOCH == fetched(answer).error_code
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("change", ["ACL", "login", "guarded topic"])
 async def test_a_permission_that_ends_between_two_fetches_refuses_the_second(closed, change):
     node = closed.nodes[0].node

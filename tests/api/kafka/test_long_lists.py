@@ -37,6 +37,8 @@ def produce(partitions):
     return ProduceRequest(None, -1, 30_000, [TopicProduceData("t", partition_data=data)])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.usefixtures("topic")
 async def test_a_long_produce_is_answered_as_one_and_keeps_its_position_among_others(client):
     for partitions in ([0], [*range(1, 3000), 0], [0]):
@@ -99,6 +101,7 @@ async def test_above_the_limit_of_its_api_a_request_gets_an_error(client):
     assert ErrorCode.INVALID_REQUEST == answer.error_code
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("names", [["g"] * (long_messages.ENTRIES_MAX + 1), ["g" * 40_000]], ids=["many", "long"])
 async def test_above_the_limit_of_all_requests_the_connection_closes_after_earlier_answers(cluster, names):
     client = await RawClient.connect(cluster.nodes[0].listener.port)

@@ -36,6 +36,7 @@ async def test_answers_that_clients_have_read_do_not_count(cluster, listener, tl
     await until(lambda: not cluster.context.bytes_in_flight.held_bytes)
 
 
+@pytest.mark.sampled(1)
 async def test_a_consumer_that_leaves_during_a_large_answer_causes_no_warning(cluster, listener, tls, caplog):
     """asyncio logs every write to a socket that has failed, from the fifth on."""
     topic = await filled(cluster, batches=2)
@@ -182,6 +183,8 @@ class TestPressedBySlowReaders:
         reader = await RawClient.connect(port)
         assert 900_000 < len(fetched(await reader.ask(ApiKey.FETCH, fetch(topic.topic_id))).records)
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_an_unread_answer_makes_way_for_requests(self, cluster, monkeypatch):
         """Its own further requests wait behind the answers that it does not take."""
         monkeypatch.setattr(connection, "PRESSED_DEADLINE_S", 0.5)
@@ -220,6 +223,8 @@ async def test_records_that_wait_for_their_acks_are_in_the_log_only(cluster, cli
     assert list(range(5)) == [produced(await client.answer()).base_offset for _ in range(5)]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_large_request_counts_until_it_is_checked_and_appended(cluster, client, monkeypatch):
     topic = await cluster.create("t", max_message_bytes=str(16 * MIB))
     requests = cluster.context.bytes_in_flight.requests

@@ -81,6 +81,7 @@ def test_a_result_with_more_than_offsets_and_records_is_not_plain():
     assert {"fetched", "refused"} == {field.name for field in fields(FetchResult)}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("isolation_level", [0, 1])
 async def test_a_node_sends_and_counts_the_same_with_either_encoder(cluster, client, monkeypatch, isolation_level):
     topic = await cluster.create("t")

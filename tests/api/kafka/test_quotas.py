@@ -267,6 +267,8 @@ async def test_quotas_are_set_found_and_removed_in_every_version(cluster, client
         assert [(both, {"producer_byte_rate": 7})] == await described(client)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_each_entity_is_refused_for_itself_and_says_why(cluster, client):
     entries = [
         altered({"user": "ann"}, producer_byte_rate=1),

@@ -271,6 +271,7 @@ async def outcomes(client: RawClient, requests: list[ProduceRequest]) -> list[in
     return [ErrorCode(one.error_code).name if one.error_code else one.base_offset for one in answers]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("acks", [1, -1])
 async def test_requests_that_arrive_together_are_one_write_and_each_counts(cluster, client, monkeypatch, acks):
     topic = await cluster.create("t")

@@ -100,6 +100,8 @@ async def test_a_fetch_session_reads_what_was_written_on_its_connection(cluster,
     assert [b"v"] == values(fetched(found))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_committed_offset_is_the_last_that_was_committed(cluster, client):
     await cluster.create("t")
     await coordinator(client, "g")

@@ -34,6 +34,7 @@ async def test_an_unknown_producer_goes_on_with_the_batches_that_it_repeats(clus
     assert [b"5", b"6", b"7"] == await written(client)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("first", [0, 5])
 async def test_s1_a_batch_does_not_overtake_one_that_another_broker_has_refused(cluster, client, first):
     await cluster.create("t")
@@ -53,6 +54,8 @@ async def test_s1_an_invited_batch_does_not_overtake_one_that_the_disk_refuses(c
     assert [b"0", b"1"] == await written(client)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_librdkafka_lives_through_the_re_creation_of_its_topic(cluster, client):
     await cluster.create("t")
     settings = {"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "batch.num.messages": 2}
@@ -99,6 +102,8 @@ async def test_s17_librdkafka_finds_the_leader_of_a_recreated_topic(three):
     assert [None, None] == errors
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s17_librdkafka_reads_a_recreated_topic_from_its_start(cluster, client):
     """The new log is longer than the consumer's position, so only the leader epoch shows that it is another log."""
     consumer = confluent_kafka.Consumer(

@@ -199,6 +199,7 @@ async def test_only_who_may_describe_configs_sees_those_of_a_new_topic(cluster):
     assert shown.configs
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", [7, 9])
 async def test_offsets_of_all_topics_are_those_of_topics_that_the_client_may_describe(cluster, version):
     node = cluster.nodes[0].node
@@ -231,6 +232,8 @@ async def test_a_user_who_may_write_to_any_topic_may_be_an_idempotent_producer(c
     assert 0 == (await alice.ask(ApiKey.INIT_PRODUCER_ID, request)).error_code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_followers_copy_what_clients_may_not_read(tmp_path):
     async with RealCluster(tmp_path, size=3, settings=CLOSED) as cluster:
         topic = await cluster.create("orders", replicas=3, min_insync_replicas="3")

@@ -60,6 +60,7 @@ async def disk(old, monkeypatch):
     slow.answers.set()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("options", [{"max_wait_ms": 0}, {"max_wait_ms": 20_000, "min_bytes": 0}])
 async def test_a_write_is_answered_while_a_consumer_waits_for_the_disk(cluster, client, old, disk, options):
     live = await cluster.create("live")
@@ -73,6 +74,8 @@ async def test_a_write_is_answered_while_a_consumer_waits_for_the_disk(cluster, 
     assert 0 == disk.loop_reads
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_loop_reads_what_a_thread_could_not_load(client, old, disk):
     disk.keeps_pages = False
     disk.answers.set()

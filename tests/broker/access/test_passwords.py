@@ -83,6 +83,8 @@ async def test_a_remembered_password_ends_with_its_credential(passwords, users):
     assert not await passwords.check("alice", "secret", address="10.0.0.1")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_one_address_cannot_keep_out_others(passwords):
     guesses = [
         asyncio.ensure_future(passwords.check("alice", f"guess {number}", address="10.0.0.1"))
@@ -102,6 +104,7 @@ async def test_clients_with_the_same_password_share_one_check(passwords, checks)
     assert ["secret"] == checks
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("mechanism", ScramMechanism)
 def test_an_unknown_user_has_a_credential_like_the_others(mechanism):
     many = {f"user-{n}": credentials_of("secret", salt=bytes([n]), iterations=8192) for n in range(3)}

@@ -130,6 +130,8 @@ async def test_a_call_that_a_broker_does_not_read_holds_back_the_next_which_is_n
     assert [b"first", LARGE[:10], b"patient"] == pair.begun
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_replies_that_are_not_read_count_as_held_bytes_until_they_are_gone(pair):
     await pair.call(b"first")
     pair.opened[0].pause_reading()

@@ -133,6 +133,8 @@ def test_every_suite_of_a_node_can_be_named(files):
     assert {one["name"] for one in server_context().get_ciphers()} == {one["name"] for one in listener.get_ciphers()}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_older_brokers_can_replicate_until_the_upgrade(files):
     tls, _ = node_tls(files, "listener.name.ssl.ssl.enabled.protocols=TLSv1.2")
     image = SimpleNamespace(cluster_metadata_version=3, topics={})

@@ -41,6 +41,8 @@ class Quorum:
         return ProducerIds(self.node)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_concurrent_callers_share_one_request_and_get_an_id_each():
     quorum = Quorum()
     ids = quorum.ids()

@@ -35,6 +35,8 @@ async def records(replica):
     return found
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_cleaners_checkpoints_are_prepared_in_steps(tmp_path: Path, monkeypatch):
     """Otherwise the indexes of all logs would be written in one iteration of the loop."""
     prepared = []
@@ -51,6 +53,8 @@ async def test_the_cleaners_checkpoints_are_prepared_in_steps(tmp_path: Path, mo
         assert [2, 1] == prepared[:2]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_node_compacts_a_log_and_reads_it_after_a_restart(tmp_path: Path):
     cluster = RealCluster(tmp_path)
     configs = {"cleanup_policy": "compact", "segment_bytes": "1000", "min_cleanable_dirty_ratio": "0.1"}
@@ -108,6 +112,8 @@ async def test_a_record_without_a_key_is_refused_and_nothing_is_written(tmp_path
         assert 0 == await put(replica, b"", b"an empty key is one")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_log_that_cannot_be_parsed_does_not_stop_the_cleaning_of_others(tmp_path: Path):
     async with RealCluster(tmp_path).running(1, *SOON) as node:
         configs = {"segment_bytes": "1000", "min_cleanable_dirty_ratio": "0.1"}
@@ -155,6 +161,8 @@ async def test_a_stop_during_a_cleaning_loses_no_record(tmp_path: Path):
         await until(lambda: not list(Path(replica.log.folder).glob("*.cleaned")))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_round_searches_and_checkpoints_the_logs_once_however_many_it_cleans(tmp_path: Path, monkeypatch):
     async with running_site(tmp_path, settings=["log.cleaner.backoff.ms=86400000"]) as site:
         await create(site.node, "latest", 20, cleanup_policy="compact", segment_bytes="1000")

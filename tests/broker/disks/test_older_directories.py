@@ -72,6 +72,8 @@ async def test_s21_no_retention_applies_to_a_topic_that_the_metadata_does_not_ha
         assert (-1, -1) == (config.retention_ms, config.retention_bytes)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s22_an_older_log_directory_leads_only_after_an_unclean_election(tmp_path: Path) -> None:
     alone = RealCluster(tmp_path, 1)
     topic_id = await with_older(alone, "data")

@@ -190,6 +190,8 @@ def test_a_static_member_that_is_away_holds_up_no_other(group):
     assert "t2 t3" == Consumer(group, "b").step()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_the_assignment_follows_subscriptions_and_topics(group, a):
     assert ("", "u0 u1") == (a.step(subscribed_topic_names=["u", "v"]), a.step(""))
     group.image = image_with(2, u=3, v=1)

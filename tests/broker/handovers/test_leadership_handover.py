@@ -60,6 +60,8 @@ async def test_a_node_accepts_writes_again_if_the_controller_refuses_the_handove
         assert leader == three.state(topic_id).leader
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_no_write_is_accepted_between_an_election_and_the_old_leaders_resignation(tmp_path: Path) -> None:
     """A node that hands over thousands of partitions resigns in slices of a few milliseconds."""
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:

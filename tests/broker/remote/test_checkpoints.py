@@ -20,6 +20,8 @@ def kinds_in(folder):
     return sorted(name.rpartition(".")[2] if "." in name else "checkpoint" for name in files_in(folder))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_checkpoint_now_needs_a_tiered_topic(tmp_path, folder, kraft):
     async with tiered_site(tmp_path / "site", folder, settings=["log.remote.storage.enable=false"]) as site:
         await site.create("plain")
@@ -37,6 +39,8 @@ async def test_a_checkpoint_now_needs_a_tiered_topic(tmp_path, folder, kraft):
         assert not folder.exists()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r5_a_checkpoint_waits_for_a_transaction_or_names_it_and_holds_the_groups_back(
     site, folder, kraft, monkeypatch
 ):
@@ -61,6 +65,8 @@ async def test_r5_a_checkpoint_waits_for_a_transaction_or_names_it_and_holds_the
     assert (7, 2) == await end_and_offset(folder)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r3_a_writer_that_was_overtaken_leaves_its_successors_token_alone(site, kraft, monkeypatch):
     await site.create()
     await site.checkpoint()
@@ -89,6 +95,8 @@ async def end_and_offset(folder):
     return checkpoint.topics[0].partitions[0].end_offset, checkpoint.groups["g"][0].offset
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_checkpoint_records_topics_that_are_no_longer_copied_or_still_being_restored(site, folder, kraft):
     await site.create()
     await site.fill(2)
@@ -106,6 +114,8 @@ async def test_a_checkpoint_records_topics_that_are_no_longer_copied_or_still_be
     assert "t-0 lacks up to 3" in (await kraft(site, "restore", folder, "--topics", "t", "--prefix", "x")).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_checkpoints_come_by_themselves_and_an_idle_partition_makes_no_request(tmp_path, folder, monkeypatch):
     settings = ["remote.checkpoint.interval.ms=100", "log.retention.check.interval.ms=100"]
     async with tiered_site(tmp_path / "site", folder, settings=settings) as site:
@@ -125,6 +135,8 @@ async def test_checkpoints_come_by_themselves_and_an_idle_partition_makes_no_req
         assert [] == [key for verb, key in keys if verb != "list" and key.startswith("topics/")]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r3_the_sweep_deletes_what_the_last_two_checkpoints_do_not_name(site, folder, kraft):
     await site.create(**TIERED)
     await site.fill(90)
@@ -147,6 +159,8 @@ async def test_r3_the_sweep_deletes_what_the_last_two_checkpoints_do_not_name(si
     assert ["checkpoint"] * 2 == kinds_in(folder)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r3_the_sweep_deletes_nothing_of_a_partition_whose_manifest_is_damaged(site, folder):
     await site.create(**TIERED)
     await site.fill(30)
@@ -162,6 +176,8 @@ async def test_r3_the_sweep_deletes_nothing_of_a_partition_whose_manifest_is_dam
     assert {} == files_in(folder / "topics")  # no checkpoint has the deleted topic any more
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_switching_off_deletes_the_records_in_the_store_and_ends_the_checkpoints(tmp_path, folder):
     async with tiered_site(tmp_path / "site", folder, settings=["remote.checkpoint.interval.ms=100"]) as site:
         await site.create(**TIERED)
@@ -200,6 +216,8 @@ async def test_a_compacted_topic_stays_whole_and_its_copy_follows_the_cleaner(tm
             assert (await site.read())[2][-4:] == (await other.read())[2][-4:]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r5_a_fresh_copy_has_the_records_for_which_the_cleaner_removed_others_meanwhile(site, monkeypatch):
     await site.create(cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
     await site.http("PUT", "/broker-configs/log.cleaner.backoff.ms", json={"value": "15"})

@@ -197,6 +197,8 @@ async def test_r4_readers_wait_for_records_that_older_metadata_has_forgotten(sit
     assert served == await site.read()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_h3_health_advises_no_trim_of_records_that_a_take_over_brings_back(site):
     await site.create(**TIERED)
     await site.fill(2)

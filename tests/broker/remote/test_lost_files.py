@@ -150,6 +150,8 @@ async def test_an_object_that_a_reader_finds_truncated_is_in_health_and_checkpoi
     assert written[2][8:] == (await site.read())[2]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r1_the_rest_of_a_lost_object_stays_on_the_disk_and_outlives_the_advised_trim(site, folder, kraft):
     await site.create(**KEPT, remote_log_copy_disable="true")
     await site.fill(COUNT)
@@ -263,6 +265,8 @@ async def test_a_slow_store_frees_the_disk_later_and_delays_no_trim(site, kraft,
     assert written[2][3:] == (await site.read())[2]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_health_says_why_a_disk_is_not_freed(site, monkeypatch):
     await fill(site, 20)
     read = FolderStore.read

@@ -37,6 +37,8 @@ async def write_history(site):
     await site.fill(30)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_readers_get_the_same_records_from_the_store_as_from_the_disk(tmp_path, store_url):
     async with tiered_site(tmp_path / "site", store_url) as site:
         await site.create(segment_bytes="3000")
@@ -58,6 +60,8 @@ async def test_readers_get_the_same_records_from_the_store_as_from_the_disk(tmp_
         assert [22, 23] == [record["offset"] for record in limited["records"]]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_offsets_sizes_and_lags_cover_the_store(site, kraft):
     await site.create(**TIERED)
     assert [0, 0, -1, -1] == [(await site.offset(timestamp)).offset for timestamp in (-2, -4, -5, -6)]

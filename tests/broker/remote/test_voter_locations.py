@@ -57,6 +57,8 @@ async def test_r6_a_copy_serves_but_leaves_the_store_alone_until_it_is_confirmed
     assert "needed no confirmation" in (await kraft(site, "cluster", "confirm")).out
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r6_a_copy_does_not_claim_an_empty_store_either(site, folder):
     await site.create()
     await site.checkpoint()

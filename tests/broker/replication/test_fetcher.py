@@ -221,6 +221,8 @@ async def test_a_wiped_follower_starts_at_the_leaders_log_start(tmp_path: Path) 
         assert [b"7", b"8", b"9"] == values_of(follower)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_follower_adopts_many_starts_in_steps_and_with_few_checkpoints(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr("broker.replication.fetcher.STARTS_AT_ONCE", 4)
     async with brokers(tmp_path, 2, max_wait_ms=20) as (one, two):
@@ -364,6 +366,8 @@ async def test_s7_a_follower_of_another_leader_epoch_gets_no_records(tmp_path: P
         await until(lambda: follower.log.log_end_offset == 1)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_throttled_replica_keeps_its_rate_and_delays_no_other(tmp_path: Path) -> None:
     async with brokers(tmp_path, 2, partition_max_bytes=1024) as (one, two):
         adding = state_of((1, 2), in_sync_replicas=(1,), adding_replicas=(2,))
@@ -501,6 +505,8 @@ async def test_l1_a_follower_with_space_again_continues_without_an_answer_for_it
         await writing
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s19_a_replica_that_cannot_be_read_does_not_stop_the_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -64,6 +64,8 @@ async def test_every_node_names_a_partition_whose_disk_never_ends_a_sync(tmp_pat
         await until(lambda: all(member.node.health().healthy for member in cluster.nodes))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_groups_whose_topic_cannot_be_created_make_the_cluster_not_well(tmp_path, short_minute):
     async with RealCluster(tmp_path, settings=["offsets.topic.replication.factor=3"]) as cluster:
         node = cluster.nodes[0].node

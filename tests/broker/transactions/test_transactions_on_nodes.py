@@ -142,6 +142,8 @@ async def test_a_transaction_on_three_leaders_outlives_its_coordinator(tmp_path)
         assert [[b"committed"]] * 3 == [writer.visible(partition) for partition in range(3)]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_offsets_are_pending_until_the_marker_also_after_a_restart(writer):
     await writer.commit_offset(3)
     assert (None, True) == await writer.offset()
@@ -263,6 +265,7 @@ async def test_no_batch_overtakes_one_that_was_not_verified(writer, monkeypatch,
     assert [b"a", b"b"] == writer.visible()
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("first", [0, 7])
 async def test_t1_no_batch_overtakes_a_refused_one_that_the_leader_had_no_room_to_remember(writer, monkeypatch, first):
     writer.replica().log.known_producers().accept_unknown_producers()

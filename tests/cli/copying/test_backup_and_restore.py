@@ -162,6 +162,8 @@ async def test_users_rights_quotas_and_settings_return_and_access_control_comes_
     assert 3 == len(page["records"])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_backup_of_some_topics_needs_only_rights_on_them_and_names_one_that_is_missing(
     kraft, source, folder, tmp_path
 ):

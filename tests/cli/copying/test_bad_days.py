@@ -40,6 +40,8 @@ async def test_a_backup_that_was_interrupted_restores_nothing_and_goes_on(
     assert not (folder / "unfinished").exists()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_full_store_ends_a_backup_and_keeps_the_earlier_one(kraft, source, folder, small_objects, monkeypatch):
     await source.create("t")
     await source.fill(10)
@@ -120,6 +122,8 @@ async def test_a_backup_does_not_build_on_files_that_are_gone_or_truncated(kraft
     await kraft(None, "restore", folder, "--dry-run")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_store_of_another_owner_or_a_later_format_is_left_alone(kraft, source, folder, monkeypatch):
     await source.create("t")
     await source.fill(1)
@@ -236,6 +240,8 @@ async def test_an_older_metadata_version_is_named(kraft, source, folder, monkeyp
     assert "needs metadata version 4" in (await source.http("POST", "/topics", json=creation, status=400))["message"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_wrong_arguments_are_refused_at_once(kraft, source, folder):
     for arguments, code, message in [
         (("backup", "gs://bucket"), 2, "at gs:// is not supported"),

@@ -180,6 +180,8 @@ async def test_a_restore_names_topics_that_only_earlier_checkpoints_have_and_its
     assert ["-", r"only orders\.eu", "gone: orders.all, orders.us, other; new: orders.all"] == notes
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_earlier_checkpoint_that_cannot_be_read_stops_no_restore(kraft, source, folder):
     await source.create("t")
     await source.fill(3)

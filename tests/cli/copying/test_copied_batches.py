@@ -21,6 +21,8 @@ async def offsets(site):
     return start, end, [record["offset"] for record in found]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r5_batches_keep_offsets_and_times_whatever_the_topic_says_and_a_repeat_writes_nothing(source):
     await source.create(
         "t", mirror_source="x", max_message_bytes="10", message_timestamp_type="LogAppendTime", cleanup_policy="compact"

@@ -88,6 +88,8 @@ async def test_r8_after_a_whole_restore_the_named_command_lets_the_backups_go_on
     await kraft(source, *monitoring, code=4)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_restore_into_the_cluster_itself_needs_no_take_over(kraft, source, folder):
     await source.create("t")
     await kraft(source, "backup", folder)
@@ -165,6 +167,8 @@ async def test_r8_a_copy_that_backs_up_to_the_same_url_pushes_out_no_last_checkp
     await check_all(kraft, folder)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r8_a_recovered_cluster_is_the_same_cluster(kraft, source, folder):
     await source.create("t")
     await source.fill(2)
@@ -218,6 +222,8 @@ async def test_r8_a_cluster_that_has_lost_its_majority_goes_on_with_its_backups(
         assert late == await site.read("late")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_backup_of_an_older_release_goes_on_after_recoveries(kraft, source, folder):
     await source.create("t")
     await source.fill(2)

@@ -131,6 +131,8 @@ async def test_only_complete_checkpoints_of_the_same_topics_count_and_a_pattern_
     assert [6, 7] == numbers_in(folder)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_check_of_the_age_counts_only_complete_checkpoints_of_the_same_topics(kraft, source, folder):
     await source.create("t")
     await kraft(source, "backup", folder, "--topics", "t")
@@ -166,6 +168,8 @@ async def test_r7_a_deletion_that_is_refused_or_interrupted_is_reported_and_the_
     assert ["", ".batches", ".manifest"] == sorted(path.suffix for path in files_in(folder))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r7_nothing_is_deleted_beside_an_unreadable_checkpoint_or_in_a_clusters_store(kraft, source, folder):
     await source.create("t")
     for _ in range(2):
@@ -190,6 +194,8 @@ async def test_r7_a_new_checkpoint_that_has_lost_a_file_replaces_no_older_one(kr
     assert (1, [1, 2]) == (command.result(), numbers_in(folder))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r7_a_slow_backup_gets_no_checkpoint_under_a_number_that_keep_has_freed(
     kraft, source, folder, monkeypatch
 ):
@@ -202,6 +208,8 @@ async def test_r7_a_slow_backup_gets_no_checkpoint_under_a_number_that_keep_has_
     await check_all(kraft, folder)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r7_keep_leaves_the_new_files_of_a_backup_that_began_after_its_checkpoint(
     kraft, source, folder, monkeypatch
 ):
@@ -218,6 +226,8 @@ async def test_r7_keep_leaves_the_new_files_of_a_backup_that_began_after_its_che
     await check_all(kraft, folder)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r7_keep_deletes_no_file_if_a_listed_checkpoint_has_been_replaced_since(
     kraft, source, folder, monkeypatch
 ):
@@ -246,6 +256,8 @@ async def test_r7_keep_deletes_no_file_if_a_listed_checkpoint_has_been_replaced_
     await check_all(kraft, folder)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r7_a_restore_whose_checkpoint_is_deleted_fails_and_says_so(
     kraft, source, target, folder, monkeypatch, capfd
 ):

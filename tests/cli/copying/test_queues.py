@@ -50,6 +50,8 @@ async def test_a_restored_queue_is_still_paused_and_limited(source, target, kraf
     assert [(4, 1)] == list(await acquire(target, timeout=30_000))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_restore_of_some_topics_prints_the_settings_that_it_leaves_out(source, target, kraft, folder):
     await source.create("t")
     await source.write(records(*[b"job"] * 6))
@@ -66,6 +68,8 @@ async def test_a_restore_of_some_topics_prints_the_settings_that_it_leaves_out(s
     assert "group config" not in (await kraft(target, "restore", folder, "--topics", "t", "--prefix", "old-")).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_restore_says_that_a_backup_of_some_topics_has_no_settings_of_queues(source, target, kraft, folder):
     await source.create("t")
     await source.write(records(b"job"))
@@ -133,6 +137,8 @@ async def test_a_repeat_restores_the_queue_that_had_a_worker(source, kraft, fold
     assert [(4, 1), (5, 1)] == list(await acquire(source))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_repeat_sets_no_offset_in_another_topic_of_the_same_name(source, kraft, folder, monkeypatch):
     await finish_jobs_and_lose_topic(source, kraft, folder)
     monkeypatch.setattr("broker.groups.share.group.HTTP_IDLE_MS", 0)

@@ -132,6 +132,8 @@ async def test_two_signals_within_a_moment_let_the_job_finish(nodes, tmp_path):
     assert ["job"] == lines(tmp_path / "done")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_no_request_waits_for_an_advertised_address_that_does_not_answer(nodes):
     client = HttpClient([Server("http", "127.0.0.1", nodes.cluster.nodes[0].http.port)])
     with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -92,6 +92,8 @@ async def test_m4_an_offset_that_a_second_mirror_has_read_later_is_no_rewind(mir
     assert ("", 2) == ((await mirror("-q")).err, len(readings))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_m4_a_cluster_that_does_not_mark_its_own_offsets_says_so(mirror, source, target, monkeypatch):
     monkeypatch.setattr(target_module, "read_version", lambda _: {"version": 4})
     await source.create("t")

@@ -85,6 +85,8 @@ async def test_m1_m3_committed_records_keep_their_offsets_and_lose_their_produce
     assert 13 == (await target.offsets())["g", "t", 0][0]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_settings_in_force_are_followed_and_those_about_the_sources_disks_are_named(mirror, source, target):
     await source.http("PUT", "/broker-configs/log.retention.ms", json={"value": str(30 * DAY_MS)})
     await source.create("t", max_message_bytes="5000", segment_bytes="100000", flush_messages="9")
@@ -103,6 +105,8 @@ async def test_settings_in_force_are_followed_and_those_about_the_sources_disks_
     assert await source.read(partition=2) == await target.read(partition=2)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_patterns_match_whole_names_and_a_mirror_shows_as_one(mirror, kraft, source, target):
     for name in ("t", "t2"):
         await source.create(name)
@@ -196,6 +200,8 @@ async def test_the_start_follows_and_a_loss_to_retention_is_named(mirror, source
     assert "deleted" not in (await mirror()).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_records_of_a_remote_tier_come_although_the_source_cancels_a_read_after_the_fetchs_wait(
     mirror, source, target, monkeypatch
 ):
@@ -223,6 +229,8 @@ async def test_records_of_a_remote_tier_come_although_the_source_cancels_a_read_
         assert ([50, 100], {200}) == (waits_ms[:2], set(waits_ms[2:]))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_acls_are_added_and_their_users_named(mirror, source, target):
     acls = {
         allow("alice", Operation.READ, ResourceType.TOPIC, "orders-", pattern_type=PatternType.PREFIXED),
@@ -363,6 +371,8 @@ async def test_m2_promotion_waits_for_a_quiet_source_and_ends_the_copy(
     assert "t-0 ends at offset 5, at the source at 9" in (await promote("t", code=4)).err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_lost_source_is_promoted_by_force_and_a_restore_never(mirror, promote, kraft, source, target):
     await source.create("t")
     await source.fill(3)

@@ -123,6 +123,8 @@ async def test_m5_topics_and_groups_get_what_is_in_force_and_the_brokers_differe
         assert "confluent.value.schema.validation" not in target.node.image.topic("t").configs
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_m5_settings_that_the_user_may_not_give_a_group_are_named_also_with_quiet(
     mirror, source, target, tmp_path
 ):

@@ -64,6 +64,7 @@ def test_advice_that_outlasts_its_command_is_reported(treat):
     assert (False, ["kraft cluster upgrade"]) == (is_well, [advice.command for advice in evidence.advice])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("reason", [MAJORITY, "see `kraft transaction list --hanging`"])
 def test_advice_is_not_run_if_its_condition_does_not_hold_or_it_only_shows(treat, reason):
     node = SickNode(reason, ())

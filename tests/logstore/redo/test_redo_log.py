@@ -141,6 +141,8 @@ def test_a_deleted_folder_that_a_power_failure_brings_back_is_whole():
     assert (TOPIC_ID, 0) not in owner.directory.logs or [b"first", b"second"] == values(owner)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_start_syncs_the_deletion_of_a_killed_node_before_it_empties_the_ring():
     for changes in range(20):
         storage, owner, (log, *_) = using_the_ring(storage=FragileStorage())
@@ -210,6 +212,7 @@ def test_nothing_is_written_for_the_ring_without_appends_or_before_the_metadata_
     assert IDENTITY.replace(b"version=1", b"version=2") == storage.file("data/meta.properties").durable
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("disk_bytes", "is_in_place", "appends", "is_used"),
     [(8 << 30, True, 0, True), (8 << 30, True, -1, False), (1 << 30, True, 0, False), (8 << 30, False, 0, False)],

@@ -82,7 +82,7 @@ def drop_packets(cluster, node_id):
 @pytest.mark.parametrize(
     ("lose", "is_used"),
     [
-        pytest.param(drop_packets, True, id="cut off"),
+        pytest.param(drop_packets, True, id="cut off", marks=[pytest.mark.long, pytest.mark.ci]),
         pytest.param(
             drop_packets, False, id="cut off before any internal topic", marks=[pytest.mark.long, pytest.mark.ci]
         ),

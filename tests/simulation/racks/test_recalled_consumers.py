@@ -137,6 +137,8 @@ async def test_the_leader_forgets_the_consumers_a_minute_after_follower_reads_ar
     assert epoch == await lose(zones, NEAR)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_an_internal_topic_keeps_its_epoch(zones, monkeypatch):
     monkeypatch.setattr(rack_reader, "is_internal", lambda topic: topic.name == TOPIC)

@@ -42,6 +42,8 @@ def set_follower_reads(value):
 # ---- the leader's choice
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_the_leader_names_the_follower_in_the_consumers_rack_and_serves_all_others(zones):
     racks = ["rack-2", "rack-3", "rack-1", "elsewhere", ""]
@@ -65,6 +67,8 @@ async def test_a_consumer_that_comes_back_is_served_and_is_sent_away_again_after
     assert [] == await consumer.fetch(LEADER, END)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario("replica.lag.time.max.ms=1000")
 async def test_a_follower_that_is_out_of_sync_is_not_named_and_does_not_serve(zones):
     """KAFKA-14372. The follower still has the consumer's offset, and a live session."""
@@ -114,6 +118,8 @@ async def test_a_follower_is_named_only_once_it_serves(zones, event):
 # ---- what a follower serves
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario(nodes_count=4)
 async def test_a_follower_serves_only_its_own_rack_and_every_other_node_names_the_leader(zones):
     assert WRITTEN == await zones.fetch(NEAR, 0) == await zones.fetch(NEAR, 0, version=11)
@@ -138,6 +144,8 @@ async def test_s31_a_follower_serves_nothing_beyond_its_high_watermark(zones, ha
     assert [b"uncommitted"] == await asyncio.wait_for(waiting, 0.5 + PROMPT_S), "KAFKA-14334"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_s31_a_lagging_follower_makes_no_consumer_reset_its_position(zones):
     """Redpanda 16146. The consumer has read more at the leader than the follower knows to be committed."""
@@ -184,6 +192,8 @@ async def test_l6_a_follower_that_loses_contact_redirects_its_waiting_consumers(
     assert LEADER == await zones.fetch(NEAR, 0)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_a_waiting_consumer_follows_the_leadership(zones):
     waiting = await Consumer(zones, has_session=True).begin_wait(NEAR, END)

@@ -71,6 +71,8 @@ async def test_t1_a_follower_holds_back_open_transactions_and_hides_aborted_ones
     assert {NEAR} == {*consumer.served_by}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_a_follower_with_records_that_the_next_leader_lacks_never_serves_them(zones):
     consumer = Consumer(zones, has_session=True).start()
@@ -127,6 +129,8 @@ async def test_consumers_follow_a_reassignment_out_of_one_rack_and_into_another(
     assert ([NEAR] * 3 + [LEADER], [LEADER] * 3 + [SPARE]) == (leaving.served_by, arriving.served_by)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_trimmed_records_are_gone_at_the_follower_and_only_the_leader_says_so(zones):
     await zones.trim(2)
@@ -146,6 +150,8 @@ async def test_a_consumer_passes_the_holes_of_a_compacted_follower(zones):
     assert (b"newest", {NEAR}) == (consumer.seen[0], {*consumer.served_by})
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_s18_a_changed_byte_on_the_follower_reaches_no_consumer_and_is_repaired(zones):
     log = zones.replica(NEAR).log

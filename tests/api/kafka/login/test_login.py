@@ -113,6 +113,7 @@ async def test_a_message_without_a_handshake_gets_no_further(connect):
     assert await is_closed(client)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("password", ["secret", "wrong"])
 async def test_old_clients_send_bare_tokens_after_the_handshake(connect, password):
     client = await connect()
@@ -135,6 +136,8 @@ async def test_requests_behind_the_last_message_of_a_login_are_answered(connect)
     assert [ErrorCode.NONE] * 22 == [(await client.answer()).error_code for _ in range(22)]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_requests_in_front_of_an_invalid_one_are_handled_once(cluster, connect, monkeypatch):
     """Although they came with more bytes than one read takes, before the login was complete."""
     node, listener = cluster.nodes[0].node, cluster.nodes[0].clients
@@ -259,6 +262,7 @@ class TestSessions:
             assert 60_000 == (await log_in(client, "alice", "secret", mechanism)).session_lifetime_ms
             assert ErrorCode.NONE == (await client.ask(ApiKey.DESCRIBE_CLUSTER, DescribeClusterRequest())).error_code
 
+    @pytest.mark.sampled(1)
     @pytest.mark.parametrize(("user", "password"), [("bob", "hidden"), ("alice", "wrong")])
     async def test_another_user_or_a_wrong_password_ends_the_connection(self, cluster, connect, user, password):
         client = await connect()

@@ -53,6 +53,8 @@ async def describe(admin, *names):
     }
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_user_logs_in_with_the_password_that_the_client_has_salted(admin, connect):
     assert {"carol": ErrorCode.NONE} == await alter(admin, new("carol", iterations=8192))
     assert ErrorCode.NONE == (await log_in(await connect(), "carol", "new", "SCRAM-SHA-512")).error_code
@@ -61,6 +63,8 @@ async def test_a_user_logs_in_with_the_password_that_the_client_has_salted(admin
     assert ErrorCode.SASL_AUTHENTICATION_FAILED == wrong.error_code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_names_with_commas_and_equals_signs_can_log_in(admin, connect):
     names = ["a,b=c", "a b", "Grüße", "a:b"]
     assert dict.fromkeys(names, ErrorCode.NONE) == await alter(admin, *map(new, names))
@@ -68,6 +72,8 @@ async def test_names_with_commas_and_equals_signs_can_log_in(admin, connect):
         assert ErrorCode.NONE == (await log_in(await connect(), name, "new", "SCRAM-SHA-512")).error_code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_one_mechanism_changes_alone_and_the_last_one_takes_the_user_along(admin):
     assert {"bob": ErrorCode.NONE} == await alter(admin, new("bob", iterations=5000))
     assert {"bob": {SCRAM_SHA_256: 4096, SCRAM_SHA_512: 5000}} == await describe(admin, "bob")

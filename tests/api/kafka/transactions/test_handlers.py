@@ -52,6 +52,7 @@ async def codes_of_a_transaction(steps: Steps) -> set[str]:
     return {answer.removeprefix("0 ") for answer in answers}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("announces", [True, False])
 async def test_a_transaction_that_is_sent_without_waiting_takes_effect_in_its_order(cluster, client, announces):
     steps = await prepared(client)
@@ -158,6 +159,8 @@ async def test_a_forbidden_topic_is_neither_added_nor_shown(tmp_path):
         assert "0 ok" == await alice.marker()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_another_broker_sends_clients_to_the_coordinator_and_the_leader(tmp_path):
     async with RealCluster(tmp_path, size=3, settings=KRAFT_SETTINGS) as cluster:
         topic = await cluster.create("t", replicas=3)
