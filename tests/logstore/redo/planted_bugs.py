@@ -178,7 +178,7 @@ def entries_that_may_be_void_are_dropped():
 
 @bug
 def entries_that_may_be_void_are_replayed():
-    return patch.object(replay._Folder, "has", replay._Folder.place)
+    return patch.object(replay._Folder, "has", replay._Folder.add_patch)
 
 
 # ---- a deletion holds
