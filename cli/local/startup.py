@@ -34,6 +34,7 @@ PORT_TAKEN: Final = os.strerror(errno.EADDRINUSE).lower()
 """The system's message for a port that is in use.
 
 It is looked for in the log of a node that has ended, because the node's exit code is the same for many failures.
+asyncio writes it in lower case, and `socket` does not.
 """
 
 
@@ -160,7 +161,7 @@ def _ended_failure(ended: Mapping[LocalNode, str]) -> Failure:
         f"node {node.node_id} did not start: {cause} (its log: {display_path(node.log_file)})"
         for node, cause in ended.items()
     ]
-    kind = PortTakenFailure if any(PORT_TAKEN in cause for cause in ended.values()) else Failure
+    kind = PortTakenFailure if any(PORT_TAKEN in cause.lower() for cause in ended.values()) else Failure
     return kind("\nkraft: ".join(lines))
 
 

@@ -49,7 +49,7 @@ if mode_name == "dies":
     sys.exit(1)
 if mode_name == "late" and not Path("started").exists():
     Path("started").touch()
-    sys.stderr.write("kraft node: can't open the HTTP listener: address already in use\n")
+    sys.stderr.write("kraft node: can't open the HTTP listener: Address already in use\n")
     sys.exit(1)
 if mode_name == "quiet":
     sys.exit(3)
