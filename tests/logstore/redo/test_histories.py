@@ -50,7 +50,7 @@ def test_no_rough_history_loses_a_record_or_leaves_one_unacknowledged(seeds):
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.suite("mutants")
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", BUGS)
 def test_the_histories_find_a_planted_bug(name):
