@@ -39,7 +39,8 @@ async def test_a_connection_whose_check_fails_is_closed_and_the_others_are_still
 
     def check_progress(connection, _now_s):
         checked.append(connection)
-        if connection is checked[0]:
+        # aiohttp lists a closed connection for a few more iterations, in which the real check does nothing.
+        if connection is checked[0] and connection.transport is not None:
             raise ValueError
 
     monkeypatch.setattr("runtime.background.timer.RETRY_S", 0.01)
