@@ -93,6 +93,8 @@ def is_deleted(api):
     return "g" not in api.shard.groups and (KEY, None) in [(one.key, one.value) for one in last.records()]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_over_http(api):
     async def fields(path, *names):
         body = (await api("GET", f"{GROUPS}{path}")).body
@@ -111,6 +113,8 @@ async def test_over_http(api):
     assert is_deleted(api)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_over_kafka(api):
     async def listed(*types):
         return (await api.kafka.ask(ApiKey.LIST_GROUPS, ListGroupsRequest(types_filter=list(types)))).groups

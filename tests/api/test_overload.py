@@ -101,6 +101,8 @@ async def test_the_bodies_of_waiting_requests_count_as_memory(api):
     assert (200, 0) == ((await asking).status, in_flight.held_bytes)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_refused_poll_does_not_move_the_position_and_a_commit_is_never_refused(api):
     await api.produce("t", 0, "a", "b")
     client = await Client(api, nodes=(1,)).make(["t"])
@@ -121,6 +123,8 @@ def test_the_urgent_routes_exist():
     assert {route.name for route in STAGES[-1]()} >= URGENT_ROUTES
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_poll_builds_its_response_through_the_queue(api, monkeypatch):
     monkeypatch.setattr(answer_records, "QUEUED_FROM_BYTES", -1)
     await api.produce("t", 0, "a" * 100_000)
@@ -181,6 +185,8 @@ async def test_forwarded_writes_wait_but_replication_does_not(tmp_path):
             assert 1 == (await forwarded).body["offset"], "the follower has fetched it while the queue stood still"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_searches_beyond_the_limit_are_refused_until_one_has_reached_the_end(api, monkeypatch):
     await api.produce("t", 0, "needle")
     monkeypatch.setattr(search, "LATE_S", 0.05)
@@ -219,6 +225,8 @@ async def test_all_nodes_report_an_overload_and_it_moves_no_leadership(tmp_path)
         assert 200 == (await api("GET", "/readyz")).status
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_waiting_bodies_leave_memory_for_urgent_requests(api):
     in_flight = api.cluster.members[1].http._app[CONTEXT].in_flight
     client = await Client(api, nodes=(1,)).make(["t"])
@@ -230,6 +238,8 @@ async def test_waiting_bodies_leave_memory_for_urgent_requests(api):
     in_flight.change(-held_bytes)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_last_writes_of_a_tls_producer_that_closes_at_once_are_kept(api, tmp_path):
     at, node = Listener("ANY", "127.0.0.1", 0, tls=True), node_of(api)
     listener = KafkaListener(api.cluster.context, at, is_replication=False, tls=server_tls(tmp_path))
@@ -264,6 +274,8 @@ async def test_a_long_kafka_response_is_built_through_the_queue(api, monkeypatch
     client.close()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_job_whose_worker_leaves_while_its_response_waits_is_given_back(api, monkeypatch):
     await api.produce("t", 0, "job")
     has_locked, may_continue = asyncio.Event(), asyncio.Event()

@@ -94,6 +94,8 @@ def test_a_client_that_never_begins_its_handshake_holds_a_connection_no_longer_t
 # -- Kafka -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_brokers_copy_from_each_other_and_clients_with_a_certificate_read_it(cluster: SecureCluster) -> None:
     one, two, _ = cluster.nodes
     topic = {"topic_name": "copied", "partitions_count": 1, "replication_factor": 3}

@@ -27,6 +27,7 @@ def store_at(url, limit_s=30, **more):
 # ---- the URL and the variables
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"])
 async def test_the_url_wins_and_a_variable_counts_where_it_is_silent(bucket, monkeypatch, variable):
     async with running_bucket() as other:
@@ -117,6 +118,8 @@ async def test_a_creation_whose_answer_is_lost_has_succeeded(bucket):
     assert [True, False] == [await store.create("file", data) for data in (b"first", b"second")]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_listing_goes_on_after_a_failure_and_has_each_key_once(bucket):
     keys = [f"topics/{number:04}" for number in range(2500)]
     bucket.files = {f"all/{key}": b"" for key in keys}

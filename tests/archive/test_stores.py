@@ -113,6 +113,7 @@ async def test_a_server_that_is_down_is_named():
             await store.read("a")
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("scheme", "status", "body", "cause"),
     [

@@ -35,6 +35,8 @@ def alone(tmp_path: Path) -> RealCluster:
     return RealCluster(tmp_path)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_acknowledged_records_and_topics_survive_a_restart(alone: RealCluster) -> None:
     async with alone.running() as node:
         topic_id = await create(await ready(node), "pay")
@@ -133,6 +135,8 @@ async def test_a_changed_topic_setting_applies_to_open_logs(alone: RealCluster) 
         assert ErrorCode.MESSAGE_TOO_LARGE == refused.value.code
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s3_a_partition_whose_directory_was_lost_has_no_leader(alone: RealCluster) -> None:
     two_disks = f"log.dirs={alone.directories.folder / 'disk-a'},{alone.directories.folder / 'disk-b'}"
     async with alone.running(1, two_disks) as node:
@@ -159,6 +163,8 @@ async def test_an_image_that_comes_after_the_logs_are_closed_takes_no_directory_
     assert [False] == [state.is_offline for state in node.directory_states()]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_node_reports_its_health_while_it_opens_a_damaged_log(alone: RealCluster, monkeypatch) -> None:
     async with alone.running() as node:
         await send(await leader_on(node, await create(await ready(node), "pay")), b"a")
@@ -185,6 +191,8 @@ async def test_a_node_reports_its_health_while_it_opens_a_damaged_log(alone: Rea
         await opening.stop()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s10_a_restart_after_a_disk_error_serves_the_stored_records(
     alone: RealCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -71,6 +71,8 @@ async def test_a_consumers_rights_from_grant_to_revoke(kraft):
     assert 2 == len(await kraft.says("acl", "list")), "heading and group"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_what_denies_is_named(kraft):
     await kraft.says("acl", "grant", "*", "read,write", "orders-*")
     await kraft.says("acl", "grant", "dave", "write", "orders-eu", "--deny", "--host", "10.0.0.9")
@@ -80,6 +82,8 @@ async def test_what_denies_is_named(kraft):
     assert (1, "since dave may not write topic orders-eu from 10.0.0.9\n") == (ended.code, ended.out.split(", ")[1])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_revoke_says_what_remains(kraft):
     await kraft.says("acl", "grant", "alice", "write", "orders")
     await kraft.says("acl", "grant", "*", "write", "orders")
@@ -87,6 +91,8 @@ async def test_revoke_says_what_remains(kraft):
     assert "alice may still write topic orders, since every user may write topic orders.\n" == ended.err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_all_rights_of_a_user_go_at_once_after_a_question(kraft):
     await kraft.says("acl", "grant", "alice", "write", "orders")
     await kraft.says("acl", "grant", "alice", "read", "news", "--host", "10.0.0.9")
@@ -96,6 +102,8 @@ async def test_all_rights_of_a_user_go_at_once_after_a_question(kraft):
     assert [] == await kraft.says("acl", "list", "alice")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_revoking_all_on_a_topic_takes_every_operation(kraft):
     await kraft.says("acl", "grant", "alice", "write,read", "orders", "news")
     removed = await kraft.says("acl", "revoke", "alice", "all", "orders")

@@ -53,6 +53,7 @@ def test_offsets_set_the_start_and_the_end(kraft, cluster, span, expected):
     assert (0, expected) == (ended.code, ended.out.split())
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize(
     ("span", "code", "reason"),
     [
@@ -108,6 +109,8 @@ def test_without_options_new_records_are_printed(kraft, cluster):
     assert ["new"] == kraft("consume", "a", "-n", "1").out.split()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_timeout_without_records_ends_with_5(kraft, cluster):
     fill(cluster)
     ended = kraft("consume", "a", "--timeout", "2")

@@ -59,6 +59,7 @@ def test_a_duration_has_the_limits_of_its_option():
         Duration(seconds_max=3600)("1h1s")
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "command",
     [

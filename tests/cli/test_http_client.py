@@ -109,6 +109,7 @@ def test_an_open_kafka_port_is_reported_with_the_http_port(kraft, monkeypatch):
     assert "-b 127.0.0.1:8082" in ended.err
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("days", "hint"), [(0.5, "has expired; renew it"), (5, "for a private CA, set SSL")])
 @pytest.mark.parametrize("guess", [None, 8082], ids=["any port", "a port such as 9443 that looks like a peer port"])
 def test_a_certificate_that_is_not_trusted_comes_with_the_way_out(kraft, away, monkeypatch, days, hint, guess):
@@ -136,6 +137,7 @@ def test_a_certificate_that_is_not_trusted_comes_with_the_way_out(kraft, away, m
     assert (1, True) == (ended.code, hint in ended.err), ended.err
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("status", "code"), [(401, 6), (403, 6), (404, 3), (409, 4), (400, 1), (422, 1), (500, 1), (507, 5)]
 )

@@ -224,6 +224,8 @@ def test_default_replication_is_safe_and_writable_and_grows_from_one_node(kraft,
         assert values == re.findall(r"(?:default.replication.factor|min.insync.replicas)=(.*)", file.read_text())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_replication_settings_override_the_defaults(kraft, away):
     up(kraft, "-n", "3", "--set", "default.replication.factor=1")
     text = (away / "kraft-data" / "node-3" / "server.properties").read_text()
@@ -279,6 +281,8 @@ def test_a_port_in_use_is_reported_with_the_process_that_uses_it(kraft, away, mo
         assert not (away / "kraft-data").exists()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_any_port_takes_other_ports_when_another_process_is_faster(kraft):
     assert 2 == len(up(kraft, "-n", "2", "--set", "broker.rack=late@2")["nodes"])
 

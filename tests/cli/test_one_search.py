@@ -26,6 +26,7 @@ def write(cluster, away, monkeypatch):
     return lambda text, encoding="utf-8": (away / "file").write_text(start + text, encoding=encoding)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("text", "encoding", "environment", "expected"),
     [

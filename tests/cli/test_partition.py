@@ -176,6 +176,7 @@ def test_refused_moves_are_named_and_the_others_are_done(kraft, replication):
     assert [(2,), (1,)] == moved(replication, "a")
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("arguments", "code", "part"),
     [
@@ -281,6 +282,7 @@ def elected(replication):
     return [f"{one['topic_name']}-{one['partition_id']}" for one in named]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("names", "expected"),
     [
@@ -337,6 +339,8 @@ def test_brokers_are_listed_with_their_replicas(kraft, replication):
     assert 4 == len(json.loads(kraft("broker", "list", "--format", "json").out))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_broker_is_drained_stopped_and_removed(kraft, replication):
     replication.place("a", (4, 1), (1, 4), (2, 3))
     ended = kraft("broker", "remove", "4")

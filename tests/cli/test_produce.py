@@ -42,6 +42,7 @@ def test_one_key_and_one_partition_for_all(kraft, cluster):
     assert 2 == kraft("produce", "a", "-k", "x", "-K", ":", stdin=b"x\n").code
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("codec", ["gzip", "snappy", "lz4", "zstd"])
 def test_batches_are_compressed(kraft, cluster, codec):
     cluster.add_topic("a", 1)
@@ -218,6 +219,8 @@ def test_the_acknowledged_half_of_a_batch_is_not_sent_again(kraft, cluster):
     assert 1 == len({target.partition("?")[0] for _, target in cluster.requests if "/records" in target})
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_batch_that_is_too_large_is_halved_and_a_record_is_refused(kraft, cluster):
     cluster.add_topic("a", 1)
     real = cluster.answer
@@ -261,6 +264,8 @@ def test_lines_of_a_slow_writer_are_sent_at_once():
     os.close(reader)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_line_without_an_end_is_refused_before_it_fills_the_memory():
     reader, writer = os.pipe()
 

@@ -66,6 +66,8 @@ def some_records(chance):
     return [ConsumedRecord("t", 3, *one) for one in fields], ConsumedRecords("t", 3, *zip(*fields, strict=True))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_documents_are_those_of_single_records():
     chance = random.Random(2)
     for _ in range(300):
@@ -163,6 +165,8 @@ def test_a_lost_leader_does_not_delay_the_backlog_of_another(kraft, backlog, mon
     assert "kraft: a partition 1: no leader at the moment; retrying\n" == ended.err
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_read_of_a_backlog_outlasts_the_failures_of_a_proxy(kraft, backlog):
     left = [(502, None)] * 6
     backlog.rules.append(lambda _, target: left.pop() if left and ("/records?" in target or len(left) < 6) else None)

@@ -5,6 +5,7 @@ import pytest
 from tests.kraft.conversations import FOLDER, SCENARIOS
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_a_conversation_is_as_recorded(scenario):
     recorded = (FOLDER / f"{scenario.__name__}.txt").read_text()

@@ -16,6 +16,7 @@ def others(cluster, *but):
     return [node_id for node_id in cluster.nodes if node_id not in but]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("voters", [1, 3, 5])
 def test_a_new_cluster_elects_a_leader_in_two_seconds(voters):
     for seed in range(5):

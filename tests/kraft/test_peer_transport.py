@@ -180,6 +180,7 @@ class TestMessages:
 
 
 class TestStrangers:
+    @pytest.mark.sampled(2)
     @pytest.mark.parametrize(
         "first_bytes",
         [

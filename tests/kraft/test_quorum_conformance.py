@@ -68,6 +68,7 @@ async def test_only_the_leader_takes_proposals_and_the_others_name_it(cluster):
     assert 0 == len(cluster.machines[cluster.id_of(leader)].commands)
 
 
+@pytest.mark.sampled(1)
 @without_five
 async def test_a_barrier_stands_behind_everything_acknowledged_before_it(cluster):
     leader = await cluster.leader()
@@ -77,6 +78,7 @@ async def test_a_barrier_stands_behind_everything_acknowledged_before_it(cluster
     assert leader.last_applied >= applied
 
 
+@pytest.mark.sampled(1)
 @without_five
 async def test_barriers_made_at_once_all_pass(cluster):
     leader = await cluster.leader()
@@ -261,6 +263,7 @@ async def test_without_a_majority_a_proposal_ends_as_unknown_and_not_later_than_
     assert [] == cluster.machines[cluster.id_of(leader)].commands
 
 
+@pytest.mark.sampled(1)
 @without_five
 async def test_stop_ends_what_is_open_and_can_be_called_twice(cluster):
     leader = await cluster.leader()
@@ -277,6 +280,7 @@ async def test_stop_ends_what_is_open_and_can_be_called_twice(cluster):
         await leader.request(1, b"", timeout_s=1)
 
 
+@pytest.mark.sampled(1)
 @without_five
 async def test_a_state_machine_that_raises_stops_its_node_for_good(cluster):
     leader = await cluster.leader()
@@ -292,6 +296,7 @@ async def test_a_state_machine_that_raises_stops_its_node_for_good(cluster):
         await leader.propose(b"x", timeout_s=1)
 
 
+@pytest.mark.sampled(1)
 @without_five
 async def test_a_request_that_a_change_of_the_leader_leaves_in_doubt_logs_no_traceback(cluster):
     async def answer(_asker: int, _payload: bytes) -> bytes:

@@ -69,6 +69,8 @@ async def test_a_metadata_fsync_of_3_s_does_not_delay_the_nodes_loop(start_clust
     assert max(delays) < 2.0, "no turn of the loop waited for the disk"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_slow_disk_costs_a_proposal_its_time_and_not_more(start_cluster, monkeypatch):
     cluster = await start_cluster(voters=1)
     leader = await cluster.leader()

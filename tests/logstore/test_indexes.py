@@ -44,12 +44,16 @@ def check_everything(storage):
     return log
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_intact_index_finds_every_record(stored):
     storage, paths = stored
     assert len(paths) > 4
     check_everything(storage)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_without_any_index_file_everything_is_found_and_the_files_come_back(stored):
     storage, paths = stored
     for path in paths:

@@ -186,6 +186,8 @@ def test_settings_are_read_from_topic_keys_and_shared():
     assert config is LogConfig.from_topic_configs(dict(keys), defaults)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_many_logs_share_few_descriptors(tmp_path):
     owner = Owner(PosixStorage(), str(tmp_path), open_files_max=10).open()
     logs = [owner.log(partition) for partition in range(50)]

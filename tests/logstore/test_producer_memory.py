@@ -289,6 +289,8 @@ def test_shrinking_and_forgetting_happen_in_small_steps_and_free_the_memory_that
     assert steps >= 3 * 8000 // (2 * producer_expiry.STEP_ENTRIES)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_few_new_batches_do_not_cost_a_snapshot_of_a_large_state():
     directory = Directory(10**6)
     log = directory.logs[0]

@@ -229,6 +229,7 @@ def test_an_unreadable_index_refuses_the_read_and_an_unwritable_one_stays_in_mem
     assert [b"committed", b"-", b"-"] == committed_values(partition.log) == committed_values(partition.restart())
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("others_commit", [False, True])
 def test_a_lookup_does_not_grow_with_the_backlog(others_commit):
     def calls(segments):
@@ -282,6 +283,7 @@ def test_the_index_of_a_lost_segment_is_deleted():
 # ---- damage
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.parametrize("lost", [(), (".txnindex",), (".txnindex", ".snapshot"), ("-checkpoint", ".snapshot")])
 @pytest.mark.parametrize(("at", "bit"), [(7, 2), (11, 0), (16, 0), (22, 4), (22, 5), (43, 7), (50, 1), (69, 0)])
 def test_t1_the_next_commit_does_not_count_for_a_damaged_abort_marker(lost, at, bit):

@@ -31,12 +31,16 @@ from wire.errors import ErrorCode, RefusedError
 quick = settings(deadline=None)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @quick
 @given(values_of(Proposal))
 def test_every_proposal_survives_its_bytes(proposal):
     assert proposal == codec.decode_proposal(codec.encode_proposal(proposal))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @quick
 @given(values_of(Envelope))
 def test_every_request_survives_its_bytes(envelope):

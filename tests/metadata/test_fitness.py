@@ -139,6 +139,8 @@ class Reporting(World):
         return self.image.topic("t").partitions[0]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_eligible_replica_replaces_only_an_unreached_leader_which_returns_after_its_rest():
     world = Reporting()
     world.in_sync("t", 1, 3)

@@ -32,6 +32,8 @@ def test_replicas_lie_as_in_kafkas_own_example():
     ] == placed  # fmt: skip
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(st.data())
 def test_leaders_are_spread_evenly_and_replicas_never_share_a_broker(data):
     brokers = data.draw(st.lists(st.integers(0, 1000), min_size=1, max_size=9, unique=True))
@@ -72,6 +74,8 @@ def test_racks_take_turns_as_in_kafkas_own_example():
     ] == placed  # fmt: skip
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(located_brokers(), st.data())
 def test_the_replicas_of_a_partition_are_on_as_many_racks_then_machines_as_there_are(locations, data):
     brokers = list(locations)
@@ -92,6 +96,8 @@ def test_the_replicas_of_a_partition_are_on_as_many_racks_then_machines_as_there
     assert max(leaders.values()) - min(leaders[broker] for broker in brokers) <= 1
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(st.integers(1, 4), st.integers(1, 4), st.data())
 def test_machines_with_as_many_brokers_each_share_the_replicas_evenly(machines, brokers_each, data):
     locations = {broker: Location(None, f"host-{broker % machines}") for broker in range(machines * brokers_each)}

@@ -53,6 +53,7 @@ def test_the_example_of_rfc_7677():
     client.check(server_final)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("mechanism", ScramMechanism)
 @pytest.mark.parametrize("user", ["alice", "a,b=c=2C", "Ünï", "ª"])
 def test_a_user_with_the_right_password_logs_in_under_an_unchanged_name(mechanism, user):

@@ -108,6 +108,8 @@ def test_a_forked_child_leaves_a_batch_to_its_parent(kraft_client, kraft_cluster
     assert ["a", "ab"] == values(kraft_client.read(topic))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_an_async_client_forgets_event_loops_that_are_closed():
     kraft = AsyncClient("127.0.0.1:1")
 
@@ -137,6 +139,7 @@ def test_a_read_goes_on_after_an_error_and_does_not_seem_to_be_at_its_end(kraft,
     assert ["a", "b"] == values(records)
 
 
+@pytest.mark.sampled(1)
 def test_the_method_of_a_stream_ends_although_records_keep_coming(kraft, kraft_client, topic):
     has_ended = threading.Event()
 

@@ -37,6 +37,7 @@ def test_a_record_whose_handler_raises_comes_again(kraft, topic):
     assert ([3], []) == (committed(kraft, topic), kraft.api.list_consumers(topic)["data"])
 
 
+@pytest.mark.sampled(1)
 def test_a_slow_handler_stays_a_member_and_its_record_stays_uncommitted(connect, proxy, topic, monkeypatch):
     monkeypatch.setattr("kraft_log.core.instance.INSTANCE_TIMEOUT_MS", 1_000)
     monkeypatch.setattr("kraft_log.core.member.HEARTBEAT_S", 0.1)
@@ -51,6 +52,7 @@ def test_a_slow_handler_stays_a_member_and_its_record_stays_uncommitted(connect,
         assert "c" == next(records).text
 
 
+@pytest.mark.sampled(1)
 def test_no_record_is_skipped_after_a_lost_answer_or_a_lost_instance(connect, proxy, topic):
     kraft = connect(proxy.address)
     kraft.send_many(topic, list("ab"))
@@ -102,6 +104,7 @@ def test_stop_ends_a_waiting_loop_and_a_missing_topic_is_refused(kraft, topic):
         assert [] == list(records)
 
 
+@pytest.mark.sampled(1)
 def test_a_batch_moves_each_record_exactly_once(connect, proxy, topic, kraft_cluster):
     kraft, target = connect(proxy.address), kraft_cluster.create_topic()
     kraft.send_many(topic, list("abcd"))
@@ -158,6 +161,7 @@ def test_members_that_come_and_go_move_each_record_once(kraft, kraft_cluster):
 # ---- batches, polls and commits by hand
 
 
+@pytest.mark.sampled(1)
 def test_a_batch_is_finished_as_a_whole(kraft, topic):
     kraft.send_many(topic, list("abcde"))
     with pytest.raises(ZeroDivisionError), kraft.consume(topic, group=topic) as records:  # noqa: PT012 - the subject
@@ -255,6 +259,7 @@ def test_a_loop_that_is_left_names_its_record_unless_it_was_committed(kraft_clie
     assert ([("0", topic), ("2", topic)], [3]) == (named, committed(kraft_client, topic))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("end", ["cancelled", "catches the cancellation", "raises", "still runs"])
 async def test_the_record_of_a_task_that_has_not_finished_it_is_not_committed(kraft_client, kraft_cluster, topic, end):
     kraft_client.send_many(topic, list("abc"))

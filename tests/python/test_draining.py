@@ -33,6 +33,7 @@ def test_a_delayed_job_is_left_until_the_time_has_moved(kraft, kraft_cluster, to
     assert (1, 0, 0) == drain(kraft)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("settings", "expected"),
     [

@@ -139,6 +139,8 @@ def test_a_send_at_exit_raises_and_the_client_ends_in_silence(kraft_cluster, top
     assert ("Python is exiting", "") == (ended.stdout[:17], ended.stderr)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_sends_keep_their_order_and_a_cancelled_one_is_written_once_or_never(kraft_cluster, topic):
     async with AsyncClient(kraft_cluster.http_servers) as kraft:
         sends = []

@@ -59,6 +59,7 @@ def test_a_client_writes_reads_and_works_once_despite_refusals(connect, overload
     assert [("a", 1), ("ab", 1)] == [(job.text, job.delivery_count) for job in jobs]
 
 
+@pytest.mark.sampled(1)
 def test_a_write_that_is_refused_until_its_timeout_has_a_known_outcome(connect, overloaded, topic):
     kraft = connect(overloaded.address)
     kraft.send(topic, "a")
@@ -75,6 +76,8 @@ def test_a_refused_question_for_the_cluster_holds_up_no_request_to_a_learned_add
     assert ["clusters", topic, topic] == [route.rpartition("/")[2] for route in overloaded.requests]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_client_does_not_leave_its_cluster_for_another_while_it_is_overloaded(kraft_cluster, overloaded):
     with Client([kraft_cluster.http_url, overloaded.address]) as kraft:
         kraft.api.list_clusters()

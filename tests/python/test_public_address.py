@@ -76,12 +76,14 @@ def test_a_client_finds_the_public_port_once_and_without_its_login(public, conne
     assert (None, {"Bearer sesame"}) == (public.logins[0], set(public.logins[1:]))
 
 
+@pytest.mark.sampled(1)
 def test_another_service_at_the_public_port_gets_no_login(public, connect):
     with pytest.raises(Unavailable, match=r"connection refused; port \d+ responded with 401"):
         connect("https://127.0.0.1", token="sesame", ca_file=public.ca_file).send("t", "a")
     assert {None} == set(public.logins)
 
 
+@pytest.mark.sampled(1)
 def test_the_usual_port_comes_first_and_a_given_port_is_final(public, connect, monkeypatch):
     with pytest.raises(Unavailable):
         connect(f"https://127.0.0.1:{closed_port()}/kafka", ca_file=public.ca_file).api.list_topics()

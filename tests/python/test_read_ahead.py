@@ -109,6 +109,7 @@ async def test_the_request_leaves_although_the_application_blocks_the_loop(node,
             break
 
 
+@pytest.mark.sampled(2)
 @BOTH_READS
 @pytest.mark.parametrize("fault", ["refusal", "damage"])
 def test_an_error_comes_after_the_earlier_records_and_the_read_can_go_on(connect, node, follow, fault):

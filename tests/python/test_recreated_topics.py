@@ -63,6 +63,7 @@ def test_a_busy_member_outlasts_the_time_without_its_topic(kraft_client, topic, 
     assert "was deleted; if it is recreated" in caplog.text
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("old_count", "partitions"), [(2, 1), (9, 1), (2, 3)])
 def test_a_reader_with_follow_starts_again(kraft_client, topic, caplog, old_count, partitions):
     fill(kraft_client, topic, old_count, partitions=partitions)
@@ -106,6 +107,7 @@ def consume(kraft_client, kraft_cluster, topic, monkeypatch, capfd):
     return consume
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("old_count", "has_group"), [(2, False), (9, False), (2, True)])
 def test_the_command_starts_again(kraft_client, topic, consume, old_count, has_group):
     fill(kraft_client, topic, old_count)

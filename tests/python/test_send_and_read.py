@@ -75,6 +75,7 @@ def test_records_that_were_read_are_written_as_copies(kraft, kraft_cluster):
     ]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("key", [uuid.UUID(int=7), dt.date(2026, 1, 2)], ids=lambda key: type(key).__name__)
 def test_a_key_that_gets_quotes_keeps_them_and_the_warning_says_what_to_write(kraft, topic, key):
     with pytest.warns(UserWarning, match=rf"{type(key).__name__} is written as JSON.*key=str\(key\)") as caught:
@@ -254,6 +255,7 @@ def test_a_node_encodes_and_decodes_by_the_topics_schema(kraft, topic):
     assert [1, 2, 3] == jobs
 
 
+@pytest.mark.sampled(1)
 def test_a_read_from_offsets_reads_the_other_partitions_or_warns_of_them(kraft, kraft_cluster):
     topic = kraft_cluster.create_topic(partitions=3)
     kraft.send_many(topic, [Message(text, partition=int(text[0])) for text in ("0a", "0b", "2a")])

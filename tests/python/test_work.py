@@ -66,6 +66,7 @@ def test_as_many_jobs_run_together_as_concurrency_says(kraft, topic):
     assert (12, 4) == (len(peaks), max(peaks))
 
 
+@pytest.mark.sampled(1)
 def test_a_job_outlasts_its_lock_and_a_lost_verdict_is_sent_again(connect, proxy, topic):
     kraft, deliveries, stop = connect(proxy.address), [], threading.Event()
     configure(kraft, topic, share_record_lock_duration_ms=1_000)

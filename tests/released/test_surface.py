@@ -81,6 +81,8 @@ def test_every_setting_is_known(surface):
     assert set() == set(surface["settings"]) - {*KEYS, *TOPIC_CONFIGS, *GROUP_CONFIGS}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_every_metric_is_served(tmp_path):
     async with RealCluster(tmp_path, http=HttpSettings()) as cluster:
         client = await RawClient.connect(cluster.nodes[0].listener.port)

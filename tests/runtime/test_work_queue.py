@@ -65,6 +65,8 @@ async def test_work_waits_only_from_a_long_iteration_until_the_queue_is_empty(co
     assert not core.queue.must_wait()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_iteration_starts_only_a_few_milliseconds_of_work(core):
     for _ in range(1000):
         core.add(WRITES)

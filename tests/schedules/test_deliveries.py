@@ -42,6 +42,8 @@ async def test_a_cluster_without_schedules_has_no_topic_for_them(site):
     assert ["t"] == list(site.node.image.topic_ids)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_repeated_cancel_spares_even_the_first_schedule_of_a_cluster(site):
     assert not await site.cancel("a", by={"Idempotency-Key": "1"})
     await site.schedule(id="a", delay_s=HOUR_S)
@@ -62,6 +64,8 @@ async def test_an_id_replaces_and_a_cancel_says_whether_it_came_in_time(site):
     assert ["last", "second"] == await site.delivered()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_repeated_request_changes_nothing_and_gets_its_first_answer(site):
     store, cancel = {"Idempotency-Key": "1"}, {"Idempotency-Key": "2"}
     receipt = await site.schedule(delay_s=0, by=store)
@@ -76,6 +80,8 @@ async def test_a_repeated_request_changes_nothing_and_gets_its_first_answer(site
     assert 2 == len(await site.delivered(left=1))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_receipts_expire_and_leave_nothing_behind(site):
     await site.schedule(delay_s=0)
     await site.delivered()
@@ -83,6 +89,8 @@ async def test_receipts_expire_and_leave_nothing_behind(site):
     await until(lambda: not any(one.timetables for one in site.cores()))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_repeating_schedule_keeps_its_time_and_counts_what_an_outage_misses(site):
     first = await site.schedule("old", id="r", every_s=HOUR_S)
     site.move_time(60)
@@ -235,6 +243,8 @@ async def _all_have_obstacles(site):
     return all(one.stall or not (one.held or one.due(2**47, 1)) for one in timetables)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_read_only_topic_waits_and_holds_up_no_other_topic(site):
     await site.create("copy", mirror_source="other:x")
     await site.schedule("waits", "copy", id="w", delay_s=0)
@@ -245,6 +255,8 @@ async def test_a_read_only_topic_waits_and_holds_up_no_other_topic(site):
     assert ["waits"] == await site.delivered("copy")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_schedules_of_a_deleted_topic_go_and_its_successor_gets_none(site):
     await site.schedule("old", delay_s=HOUR_S)
     await site.http("DELETE", "/topics/t")
@@ -262,6 +274,8 @@ async def test_a_users_topic_may_have_the_name_of_the_internal_topic(site):
     assert (await site.http("GET", "/topics/__schedules_2"))["is_internal"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_each_delivery_needs_the_right_of_its_owner(tmp_path, monkeypatch):
     monkeypatch.setattr(timetable, "PAUSE_MS_MIN", 1000 * HOUR_S)  # so only the new ACL can cause the retry
     async with scheduling_site(tmp_path, settings=CLOSED) as site:

@@ -3,6 +3,8 @@
 import asyncio
 from unittest.mock import patch
 
+import pytest
+
 from broker.coordination import host
 from broker.coordination.shard import _PendingWrite
 from broker.replication.replica import Replica
@@ -17,6 +19,8 @@ async def coordinator_with_a_schedule(site):
     return shard
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_deliveries_go_on_without_a_request_after_isolation_that_has_changed_no_leader(site, monkeypatch):
     monkeypatch.setattr(host, "RESTART_S", 0.01)
     shard = await coordinator_with_a_schedule(site)

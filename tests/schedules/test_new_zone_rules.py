@@ -152,6 +152,8 @@ async def test_each_time_fires_once_after_a_failover_to_other_rules(
         assert [time for time in fired if time <= hours] == await story.fired_until(hours + 0.25)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_successor_with_other_rules_finishes_a_delivery_and_keeps_its_next_local_time(story, install):
     await story.declare()
     with patch.object(Deliveries, "_settle", lambda *_: asyncio.Event().wait()):

@@ -76,6 +76,8 @@ def retry(timetable, now_ms, is_accepted=lambda _: False):
     return tried
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("count", [40, 1_000])
 def test_refused_schedules_cost_the_same_however_many_they_are_and_each_is_retried(count):
     timetable = refused_timetable(count)

@@ -129,6 +129,8 @@ async def test_v2_writes_and_reads_the_json_of_avro(api, name):
     assert expected == await api.ok("GET", f"/consumers/{name}/instances/a/records?timeout=20000")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_worker_of_a_queue_gets_its_job_decoded(api, name):
     schema_id = await topic_with(api, name, ORDER)
     await api(
@@ -242,6 +244,8 @@ async def test_a_topic_that_validates_names_each_record_without_its_schema(api, 
     assert 0 == (await produce(api, name, foreign)).error_code, "the node asks again before it refuses"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_header_that_names_a_schema_counts_instead_of_the_first_bytes(api, name):
     good, foreign = prefix_of(await topic_with(api, name, ORDER, **VALIDATES)), prefix_of(2**30)
     guid = b"\1" + uuid.UUID((await api.ok("GET", f"/subjects/{name}-value/versions/1"))["guid"]).bytes

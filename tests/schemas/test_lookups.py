@@ -110,6 +110,8 @@ async def test_clients_that_search_at_once_share_the_work_on_the_versions(api, n
     assert sum(isinstance(job, Normalise) for job in jobs) <= versions_count + 3 * clients_count
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @on_shared_nodes
 async def test_c1_spellings_that_have_ids_of_their_own_keep_them(api, name):
     texts = AVRO["the usual order"]

@@ -63,6 +63,8 @@ async def test_a_user_who_may_read_a_version_may_read_what_it_refers_to_and_no_m
     assert ["own-value"] == [one["subject"] for one in await api.ok("GET", "/schemas", headers=ALICE)]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_naming_a_schema_does_not_reveal_it(api):
     body = {"schema": '"Secret"', "references": reference("secret-value")}
     for path in ("/subjects/own-key/versions", "/subjects/own-value", "/compatibility/subjects/own-value/versions"):

@@ -106,6 +106,7 @@ def test_lz4_is_refused_where_java_clients_cannot_read_it(options, count):
         assert "depend on each other" in checks(made(linked, codec=Compression.LZ4, count=count))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("codec", Compression)
 def test_no_large_copy_holds_up_other_threads(monkeypatch, codec):
     """The interpreter lock is held while `bytes` or `bytearray` copies or fills memory."""

@@ -39,6 +39,7 @@ def test_columns_are_encoded_as_their_records(count):
         assert build_batch(records) == batch
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(10))
 def test_records_of_text_without_headers_are_parsed_as_columns(seed):
     chance = random.Random(seed)

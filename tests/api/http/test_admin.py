@@ -243,6 +243,7 @@ async def test_an_admin_call_that_may_have_happened_says_so(api, cluster):
     assert (503, 50003, "1") == (answer.status, answer.body["error_code"], answer.headers["Retry-After"])
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("method", "path"),
     [
@@ -344,6 +345,8 @@ async def test_the_metadata_version_rises_and_never_falls(api, cluster):
 USERS = "/v3/clusters/-/users"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_user_is_created_listed_and_deleted_and_no_answer_has_a_password(api, cluster):
     await api("PUT", "/v3/clusters/-/metadata-version", json={"version": 2})
     created = await api("POST", USERS, json={"user_name": "a,b c/ä", "password": "wonder:land"})

@@ -113,6 +113,8 @@ async def test_each_entry_is_where_the_answer_says_also_in_a_repeat_after_the_to
     assert (first.body["successes"], True) == (again.body["successes"], again.body["duplicate"])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_one_refusal_refuses_all_before_anything_is_written(api, out):
     strict = await new_topic(api, 3, cleanup_policy="compact", max_message_bytes="200")
     twice = consumed(out, 0, 1)
@@ -199,6 +201,8 @@ async def send_and_disconnect(api, after, step, body):
     await is_cut.wait()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_writer_whose_connection_breaks_after_the_commit_repeats_through_any_node(api, out, after):
     await send_and_disconnect(api, after, "EndTransaction", {"entries": both(out), "writer": out, "sequence": 7})
     for node in (1, 2, 3):
@@ -247,6 +251,8 @@ async def test_a_lost_answer_between_brokers_writes_nothing_twice(api, source, a
     assert (sent, {(source, 0): 3}) == (await api.values(small), await api.committed(source))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_repeat_fences_the_attempt_that_it_overtakes_and_a_late_copy_fences_nothing(api, out, after):
     async def repeat(_):
         assert 200 == (await api.atomic(*both(out), writer=out, sequence=1, node=2)).status
@@ -258,6 +264,8 @@ async def test_a_repeat_fences_the_attempt_that_it_overtakes_and_a_late_copy_fen
     assert [["x", "y"]] * 2 == await values(api, out)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_writer_notices_a_commit_between_its_check_and_its_start(api, out, after):
     await api.atomic(*both(out), writer=out, sequence=1)
     after("AwaitEnd", lambda _: api.atomic(*both(out, "y"), writer=out, sequence=2, node=2))
@@ -265,6 +273,8 @@ async def test_a_writer_notices_a_commit_between_its_check_and_its_start(api, ou
     assert [["x", "y"]] * 2 == await values(api, out)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_transaction_that_its_coordinator_aborts_is_followed_by_another(api, out, after):
     async def abort(call):
         name = call.transactional_id
@@ -276,6 +286,8 @@ async def test_a_transaction_that_its_coordinator_aborts_is_followed_by_another(
     assert (["x", "y"], 8) == (await api.values(out), log_of(api, out).log_end_offset)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_outcome_at_the_deadline_is_what_the_node_knows(api, out, after):
     async def expire(_):
         raise TimeoutError
@@ -333,6 +345,8 @@ async def test_only_the_owner_of_a_partition_commits_it_and_not_beside_automatic
     assert (409, 40904, "not_written") == refusal(await api.atomic(offsets=consumed(source, 1, 2, "b")))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_batch_waits_for_a_pending_offset(api, source):
     await api.instance(source)
     pending = await api.open(source, offset=2)

@@ -183,6 +183,8 @@ class TestSlowReader:
     def settings(self):
         return quick(response_deadline_s=0.2, header_deadline_s=60.0)
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_a_client_that_does_not_read_the_answer_is_disconnected(self, api, cluster):
         await api.topic()
         octets = {"Content-Type": "application/octet-stream"}

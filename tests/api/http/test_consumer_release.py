@@ -57,6 +57,8 @@ async def test_an_instance_that_does_not_release_in_time_is_deleted_and_cannot_c
     assert {("t", 0): 0, ("t", 1): 0} == await api.committed("g")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_latest_is_committed_before_a_record_is_delivered_and_release_goes_back_to_it(api):
     first = await member(api, rebalance_timeout_ms=60_000, auto_offset_reset="latest")
     await api.produce("t", 0, "new")

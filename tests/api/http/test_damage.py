@@ -27,6 +27,7 @@ def damage_of(answer) -> tuple[object, ...]:
     return answer.status, answer.body["error_code"], answer.body["next_offset"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("node", [1, 2], ids=["through another node", "at the leader"])
 async def test_a_reader_of_a_damaged_range_learns_where_to_continue(damaged, node):
     api = damaged
@@ -43,6 +44,7 @@ async def test_a_reader_of_a_damaged_range_learns_where_to_continue(damaged, nod
     assert ["3"] == [record["value"]["data"] for record in after.body["records"]]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("node", [1, 2])
 async def test_a_pull_reports_damage_in_the_entry_of_its_partition(damaged, node):
     api = damaged
@@ -57,6 +59,7 @@ async def test_a_pull_reports_damage_in_the_entry_of_its_partition(damaged, node
     assert api.bad == alone.body["partition_id"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("node", [1, 2])
 async def test_an_unreadable_batch_does_not_hold_up_what_lies_around_it(two_nodes, node):
     """It was appended unread: its checksum is valid, its content is not."""

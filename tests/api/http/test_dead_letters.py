@@ -251,6 +251,8 @@ async def test_before_metadata_version_5_nothing_new_is_stored_and_such_letters_
     assert [] == stored_state(queue).cleared_unsealed_offsets
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_dropped_job_is_in_health_also_at_a_new_leader(nodes):
     queue = await HttpQueue(nodes).create("a", errors_deadletterqueue_topic_name="")
     await queue.acknowledge("reject", await queue.acquire())

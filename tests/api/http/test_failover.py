@@ -170,6 +170,7 @@ async def test_too_few_replicas_are_refused_at_once(api, node):
     assert (503, 50003, "unknown") == (answer.status, answer.body["error_code"], answer.body["outcome"])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("node", [1, 2, 3])
 async def test_an_idempotent_write_survives_the_death_of_its_leader_in_the_middle(api, node):
     """S13: the forwarding node retries it, and records that the first leader replicated are not duplicated."""
@@ -189,6 +190,7 @@ async def test_an_idempotent_write_survives_the_death_of_its_leader_in_the_middl
     assert [b"a"] == values(api)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("node", [1, 3])
 async def test_a_new_leader_does_not_report_the_latest_offset_before_it_knows_it(api, node):
     """KIP-207: its high watermark may be below offsets that were readable before."""

@@ -60,6 +60,7 @@ async def test_the_form_can_be_chosen(api):
         assert first == answer.body["records"][0]["value"], query
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("value", "query"), [(b"no json", "json"), (b"\xff", "string"), (b'"\xff"', "json"), (b"[" * 100_000, "json")]
 )

@@ -234,6 +234,8 @@ class TestSmallBody:
     def settings(self) -> HttpSettings:
         return quick(body_bytes_max=20_000)
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_what_one_node_took_the_leader_takes_too(self, led_by_two):
         """The same records are larger as batches than as lines of NDJSON."""
         api = led_by_two
@@ -271,6 +273,7 @@ class TestSlowLeader:
     def settings(self) -> HttpSettings:
         return quick(fetch_timeout_s=0.4)
 
+    @pytest.mark.sampled(1)
     @pytest.mark.parametrize("timeout_ms", [0, 300])
     async def test_a_fetch_is_answered_by_its_timeout(self, silent_leader, timeout_ms):
         api = silent_leader

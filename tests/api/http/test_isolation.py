@@ -84,6 +84,7 @@ async def test_every_way_to_read_has_the_same_records_and_the_same_end(api, quer
     assert end == (await get(f"{C}{v2}/records?offset=99")).body["latest_offset"]
 
 
+@pytest.mark.sampled(1)
 @LEVELS
 async def test_the_smallest_fetch_from_any_offset_has_the_next_record(api, query, offsets, end):
     for start in range(end):
@@ -93,6 +94,7 @@ async def test_the_smallest_fetch_from_any_offset_has_the_next_record(api, query
         assert [at for at in offsets if at >= start][:1] == offsets_of(answer["records"])
 
 
+@pytest.mark.sampled(1)
 @LEVELS
 async def test_an_instance_commits_the_end_with_its_last_record(api, query, offsets, end):
     path = await api.instance("mixed", str(end), settings={"isolation.level": "read_uncommitted"} if query else None)

@@ -87,6 +87,8 @@ async def test_a_leader_that_does_not_answer_is_named(queue, monkeypatch):
     assert [f"{queue.name}-1"] == (await listed(queue, partition=1))["unanswered"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_record_of_an_open_or_aborted_transaction_says_so(nodes):
     queue, transactions = await HttpQueue(nodes).create(), await Transactions(nodes.cluster).start()
     producer = await transactions.begin("aborted", queue.name)

@@ -135,6 +135,7 @@ async def is_waiting(api, node):
     await until(lambda: key in api.cluster.logs and api.cluster.logs[key].grown._waiters)
 
 
+@pytest.mark.sampled(2)
 @ENDS
 @pytest.mark.parametrize("node", [1, 2])
 async def test_a_long_poll_ends_with_the_right_and_with_the_user(closed, end, status, node):
@@ -149,6 +150,7 @@ async def test_a_long_poll_ends_with_the_right_and_with_the_user(closed, end, st
     )
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("node", [1, 2])
 async def test_a_long_poll_ends_with_its_token(closed, tokens, node):
     poll = begin_poll(closed, node, {"Authorization": f"Bearer {signed(exp=NOW_S + 0.3)}"})

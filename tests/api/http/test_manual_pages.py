@@ -37,6 +37,7 @@ async def test_the_links_and_images_of_a_page_work_below_the_path_of_a_proxy(api
             assert 200 == (await api("GET", link.removeprefix("/proxy"))).status, link
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "name",
     ["none.md", "operate", "..%2FREADME.md", "%2Fetc%2Fhostname", "a%00.md", "x" * 999],

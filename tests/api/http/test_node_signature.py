@@ -53,6 +53,8 @@ async def write_elsewhere(api, user="alice", **options):
     return await api("POST", path, json={"value": None}, headers=login(user), **options)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_request_has_the_clients_rights_at_the_other_node_too(closed, sent):
     assert 200 == (await write_elsewhere(closed)).status
     assert 200 == (await closed.fetch("t", closed.cluster.led_by("t", 2), headers=login("bob"))).status

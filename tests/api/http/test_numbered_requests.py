@@ -90,6 +90,8 @@ async def test_a_poll_that_the_client_has_given_up_does_not_delay_the_next_reque
         assert [] == (await waiting).body
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_wrong_numbers_and_settings_are_refused(api, member, monkeypatch):
     for query in ("", "sequence=5", f"incarnation={member.incarnation}&sequence=5&received=5"):
         assert 400 == (await api("GET", f"{member.path}/records?{query}")).status
@@ -160,6 +162,8 @@ async def test_a_member_leaves_without_resuming_and_cannot_take_over_from_its_na
     assert 200 == (await namesake.resume(2)).status
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_member_whose_session_has_ended_does_not_resume(api, monkeypatch):
     monkeypatch.setattr("broker.groups.membership.RESUME_TIMEOUT_MS", 1_000)
     member = await NumberedClient(api).make()
@@ -168,6 +172,8 @@ async def test_a_member_whose_session_has_ended_does_not_resume(api, monkeypatch
     assert GONE == failure(await member.resume())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_no_position_is_resumed_in_another_log(api, member, monkeypatch):
     await reload_coordinator(api, "g")
     await api.committed("g")

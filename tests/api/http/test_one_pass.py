@@ -211,6 +211,7 @@ async def test_other_requests_run_while_a_large_answer_is_built(
     assert (list(range(total)), total) == ([record.offset for record in records], next_offset)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("is_compiled", [False, True])
 async def test_answers_that_pause_count_with_their_decompressed_batches(monkeypatch, is_compiled):
     monkeypatch.setattr(answer_records, "IS_COMPILED", is_compiled)
@@ -226,6 +227,7 @@ async def test_answers_that_pause_count_with_their_decompressed_batches(monkeypa
     assert 0 == in_flight.held_bytes
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("offset", [1, 5, 6, 7, 205, 206, 207, 450])
 async def test_an_answer_ends_before_a_mismatch_in_any_of_its_steps(compare, offset):
     batches = [build_batch([(None, b"x" if at == offset else b"1", (), 0)], base_offset=at) for at in range(500)]

@@ -90,6 +90,8 @@ def test_every_array_has_one_schema_for_its_items(document):
     assert [] == [at for at, array in arrays.items() if "prefixItems" in array or array.get("items") is False]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_only_the_data_of_a_record_may_be_anything(document):
     says_something = {"type", "$ref", "anyOf", "const", "enum"}
     anything = {location for location, schema in schemas_in(document) if not says_something & set(schema)}

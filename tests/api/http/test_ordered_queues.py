@@ -88,6 +88,8 @@ async def test_q9_a_failing_job_blocks_only_its_key_also_under_the_next_leader(n
     assert "it waits for offset 0, which has the same key" == listed[-1]["note"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_q9_a_retried_dead_letter_waits_for_its_keys_locked_job_and_then_goes_first(nodes):
     queue = await ordered(nodes, "a1", "a2", "a3", "a4", share_partition_max_record_locks=2)
     await queue.acknowledge("reject", await queue.acquire(**WAIT))
@@ -101,6 +103,8 @@ async def test_q9_a_retried_dead_letter_waits_for_its_keys_locked_job_and_then_g
     assert ["a1"] == values(await queue.acquire(**WAIT))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_q9_the_order_can_be_switched_on_and_off_while_jobs_are_locked(nodes):
     queue = await HttpQueue(nodes).create()
     await queue.produce_keyed("a1", "a2", "a3", "a4")
@@ -208,6 +212,8 @@ async def test_urgent_jobs_at_any_leader_go_before_other_jobs(nodes, rate):
     assert ["urgent"] * 6 + ["bulk"] == received
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_busy_worker_gets_no_other_job_while_an_urgent_job_must_run_alone(nodes):
     bulk, urgent = await HttpQueue(nodes).create("bulk"), await HttpQueue(nodes).create("urgent")
     await bulk.configure(share_urgent_topics=urgent.name, share_delivery_count_limit=2, share_retry_delays_ms=0)
@@ -227,6 +233,8 @@ async def test_a_blocked_urgent_job_holds_no_other_job_back(nodes):
 # ---- actions on one job
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_q5_run_now_ends_one_delay_and_a_second_copy_does_not_end_the_next(nodes):
     queue = await HttpQueue(nodes).create("a", "b", "c", share_retry_delays_ms=HOUR_MS)
     await queue.acknowledge("release", await queue.acquire(2, **WAIT))

@@ -135,6 +135,8 @@ async def test_a_job_waits_between_tries_and_ends_whole_in_the_dead_letters(node
     assert {"own": "1"} | {f"__dlq.errors.{name}": value for name, value in facts.items()} == headers
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_one_slow_job_holds_up_no_other_unless_there_is_one_lock(nodes):
     queue = await HttpQueue(nodes).create(*map(str, range(12)), share_partition_max_record_locks=3)
     slow = await queue.acquire(1)
@@ -209,6 +211,8 @@ async def all_values(nodes, topic):
     return values
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_jobs_that_retention_deletes_are_counted_and_reported(nodes):
     queue = await HttpQueue(nodes).create(*"abcde")
     held = await queue.acquire(1)
@@ -321,6 +325,8 @@ async def test_a_restored_state_gets_the_epoch_of_its_log_and_counts_one_more_de
     assert [200] == await queue.acknowledge("renew", records)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_record_with_too_many_headers_holds_up_no_other_of_its_batch(nodes):
     queue, many = await HttpQueue(nodes).create(), [("", None)] * (RUN_HEADERS_MAX + 1)
     values = {b"a": [], b"b": many, b"c": [], b"d": many, b"e": []}
@@ -328,6 +334,8 @@ async def test_a_record_with_too_many_headers_holds_up_no_other_of_its_batch(nod
     assert [("a", 1), ("c", 1), ("e", 1)] == deliveries(await queue.acquire())
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_records_own_headers_do_not_pass_for_those_of_the_broker(nodes):
     queue = await HttpQueue(nodes).create()
     own = [("__dlq.errors.topic", b"forged"), ("note", b"__dlq.errors.group"), ("__dlq.errors.topic", None)]
@@ -341,6 +349,8 @@ async def test_a_records_own_headers_do_not_pass_for_those_of_the_broker(nodes):
     assert [queue.name.encode()] == [value for name, value in headers if name == "__dlq.errors.topic"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_first_worker_needs_the_right_to_create_the_dead_letters(tmp_path):
     async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
         queue, node = await HttpQueue(api).create(), api.cluster.running_nodes[0]

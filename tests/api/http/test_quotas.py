@@ -169,6 +169,7 @@ async def test_quotas_are_listed_changed_and_removed(api):
     assert 1 == len((await api("GET", QUOTAS)).body["data"])
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("entity", "limits", "named"),
     [

@@ -33,6 +33,7 @@ async def test_concatenated_documents_get_a_receipt_each_in_order(api):
     assert 1 == len({len(batch) for batch in api.cluster.log("t").batches}), "each body became one batch"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("size", [1, 2, 3, 1000])
 async def test_a_byte_order_mark_before_the_first_document_is_dropped(api, size):
     await api.topic()

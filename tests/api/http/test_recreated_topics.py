@@ -54,6 +54,8 @@ async def test_a_position_from_a_seek_belongs_to_the_old_topic_too(api):
     assert GONE == (await client("GET", "/records")).body["error_code"]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_instance_that_has_read_nothing_of_the_old_topic_stays(api):
     client = await Client(api, nodes=(1,)).make(["t"])
     await recreate(api)

@@ -127,6 +127,7 @@ async def test_what_a_user_stores_as_json_is_taken_as_it_is(api):
     assert [text] * 3 == [record.value for record in api.cluster.records("t")]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("path", "kind", "body"),
     [

@@ -120,6 +120,7 @@ async def test_many_partitions_come_in_pages(api):
     assert "t" == last["topic_name"]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("query", "status", "word"),
     [
@@ -190,6 +191,7 @@ async def test_many_moves_each_with_its_own_outcome(api):
         assert (not validate_only) is api.cluster.image.topic("u").partitions[0].is_reassigning
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("body", "word"),
     [
@@ -218,6 +220,7 @@ async def test_a_partition_is_not_to_be_moved_to_two_targets_at_once(api):
     assert not api.cluster.image.topic("t").partitions[0].is_reassigning
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("path", ["/topics/none/partitions/0/reassignment", "/topics/t/partitions/3/reassignment"])
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
 async def test_what_is_not_there_does_not_move(api, method, path):
@@ -381,6 +384,7 @@ async def test_every_producer_gets_an_id_of_its_own_and_the_next_epoch_of_it(api
     assert unknown.body["producer_id"] < 10**12
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("body", "word"),
     [

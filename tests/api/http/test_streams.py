@@ -55,6 +55,7 @@ async def test_records_come_as_in_a_fetch_and_as_they_are_written(api):
         assert "4" == events.last_id
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("query", "values"),
     [("offset=earliest", "abc"), ("offset=1", "bc"), ("timestamp=1002", "c"), ("offset=latest", ""), ("", "")],
@@ -335,6 +336,8 @@ async def test_a_wait_that_fails_costs_a_pause_and_no_record(api, monkeypatch):
         assert failed_s[3] - failed_s[0] >= 3 * tails.FAILED_PAUSE_S
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_streams_share_their_waits_and_leave_none_behind(two_nodes):
     api = two_nodes
     await api.topic(partitions=2)

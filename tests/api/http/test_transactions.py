@@ -77,6 +77,8 @@ def name_at(transactions, broker_id):
     return next(name for name in "abc" if transactions.node.transactions.coordinator_of(name).broker_id == broker_id)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_looking_creates_no_topic_and_wrong_commands_are_explained(api, kraft):
     assert "" == await kraft("transaction", "list") == await kraft("transaction", "list", "--hanging")
     assert "no transactional id 'x'" in await kraft("transaction", "describe", "x", code=3)
@@ -189,6 +191,8 @@ async def test_an_orphan_whose_producer_writes_meanwhile_is_left_alone(api, tran
     assert transactions.replica("t").log.has_open_transaction(*UNKNOWN_PRODUCER)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_node_checks_by_itself_from_the_first_transaction_on(api, monkeypatch):
     monkeypatch.setattr(hanging, "CHECK_INTERVAL_S", 0.01)
     transactions = await Transactions(api.cluster).start()
@@ -212,6 +216,8 @@ async def test_a_former_coordinator_does_not_deny_a_transaction(transactions):
     assert [0] == list(found.unanswered)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_only_a_lasting_trouble_counts_and_a_new_coordinator_starts_again(transactions, monkeypatch):
     async def after(ms):
         since_ms = transactions.node.hanging_watch._since_ms

@@ -44,6 +44,7 @@ async def test_every_route_lists_the_fields_and_parameters_that_it_declares(tmp_
     assert bodies_count > 50
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("path", "body", "name", "valid"),
     [

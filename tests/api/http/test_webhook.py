@@ -144,6 +144,7 @@ async def test_the_parameters_of_a_sender_are_stored_as_they_were_signed(api):
     assert [*(query.encode() for query in queries), None] == [dict(one[2]).get(":query") for one in await stored(api)]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
 async def test_a_check_of_the_url_succeeds_for_a_writer_and_stores_nothing(api, cluster, method):
     async def status(target=HOOK, **arguments):

@@ -83,6 +83,8 @@ async def test_topics_are_made_grown_and_deleted_in_every_version(cluster, clien
     assert {} == dict(node.image.topics)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_what_is_only_to_be_validated_is_not_done(cluster, client):
     await cluster.create("t")
     node = cluster.nodes[0].node
@@ -420,6 +422,8 @@ async def test_each_partition_of_a_deletion_gets_an_iteration_of_the_loop(cluste
     assert ["trim", "next iteration"] * 4 == events
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_records_are_deleted_up_to_an_offset_in_every_version(cluster, client):
     topic = await cluster.create("t")
     for value in range(6):

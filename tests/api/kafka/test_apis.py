@@ -88,6 +88,7 @@ async def test_what_cannot_be_produced_is_refused_by_kafkas_code(cluster, client
     assert 0 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("codec", [Compression.NONE, Compression.GZIP])
 async def test_a_batch_is_refused_with_the_records_that_are_at_fault(cluster, client, codec):
     """KIP-467, and nothing of the batch is written."""

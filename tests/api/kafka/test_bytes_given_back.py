@@ -37,6 +37,8 @@ def slow_disk(monkeypatch):
     is_synced.set()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_records_that_a_thread_reads_count_when_their_client_has_gone(cluster, client, monkeypatch):
     """A client that sends and goes, again and again, would else fill the node's memory."""
     topic = await cluster.create("t", max_message_bytes=str(16 * MIB))

@@ -94,6 +94,8 @@ class TestDeadlines:
     def settings(self):
         return KafkaSettings(frame_deadline_s=1.5, idle_s=2.0)
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_a_frame_that_trickles_in_is_disconnected(self, cluster, client):
         """One byte now and then holds a connection no longer than any other unfinished frame."""
         frame = struct.pack(">i", 1000) + bytes(1000)

@@ -297,6 +297,8 @@ async def test_a_consumer_that_assigns_its_partitions_itself_commits_without_a_g
     await in_thread(live)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_administrator_lists_describes_and_deletes_groups(cluster: RealCluster):
     await cluster.create("t", 1)
     await produce(cluster, "t", 1, 5)

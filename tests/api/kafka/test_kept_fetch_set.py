@@ -113,6 +113,8 @@ async def test_pipelined_fetches_each_wait_at_their_own_offset(cluster, client):
         assert [value] == values(fetched(await client.answer(timeout_s=10)))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("change", [{"isolation_level": 1}, {"rack_id": "b"}])
 async def test_another_rack_or_isolation_level_gets_a_new_set(cluster, client, change):
     await cluster.create("t")

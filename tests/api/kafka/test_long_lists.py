@@ -88,6 +88,8 @@ async def test_a_long_request_creates_only_some_topics_and_the_next_one_goes_on(
         assert [0] * created + [UNKNOWN] * (3 - created) == [topic.error_code for topic in answer.topics]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_many_names_are_described_in_pages(client):
     names = sorted(f"n{number}" for number in range(2500))
     topics, key = [TopicRequest(name) for name in names], ApiKey.DESCRIBE_TOPIC_PARTITIONS
@@ -96,6 +98,8 @@ async def test_many_names_are_described_in_pages(client):
     assert (names, None) == ([topic.name for topic in first.topics + second.topics], second.next_cursor)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_above_the_limit_of_its_api_a_request_gets_an_error(client):
     answer = await client.ask(ApiKey.LEAVE_GROUP, LeaveGroupRequest("g", members=[MemberIdentity("m")] * 10_001))
     assert ErrorCode.INVALID_REQUEST == answer.error_code

@@ -122,6 +122,8 @@ class TestFullOfAnswers:
         context.bytes_in_flight.answers.change(-MIB)
         assert 0 == context.bytes_in_flight.held_bytes
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_the_fuller_the_smaller_are_the_answers(self, cluster, client):
         topic = await filled(cluster, batches=20, bytes_each=50_000)
         context = cluster.context
@@ -153,6 +155,8 @@ class TestFullOfRequests:
         assert 4 == cluster.nodes[0].node.replica(topic.topic_id, 0).log.log_end_offset
         await until(lambda: not cluster.context.bytes_in_flight.held_bytes)
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_a_request_that_is_never_finished_makes_way(self, cluster, client, monkeypatch):
         monkeypatch.setattr(incoming, "PRESSED_DEADLINE_S", 0.5)
         topic = await cluster.create("t")
@@ -171,6 +175,8 @@ class TestPressedBySlowReaders:
     def settings(self):
         return KafkaSettings(in_flight_bytes_max=2 * MIB)
 
+    @pytest.mark.long
+    @pytest.mark.ci
     async def test_a_reader_that_takes_nothing_makes_way_for_others(self, cluster, monkeypatch):
         monkeypatch.setattr(connection, "PRESSED_DEADLINE_S", 0.5)
         topic = await filled(cluster, batches=3)

@@ -47,6 +47,8 @@ async def create_new(node, client):
     await until(lambda: ends(node))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_node_without_other_writers_makes_no_pauses(node, client):
     await create_new(node, client)
     await until(lambda: len(ends(node)) == len(ALL))

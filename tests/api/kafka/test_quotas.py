@@ -82,6 +82,8 @@ async def test_a_producer_above_its_limit_is_answered_at_once_and_then_not_read(
     assert 2 == produced(await client.answer()).base_offset, "a change of quotas ends the wait"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_the_connection_is_read_again_when_the_time_is_over(cluster, client, clock):
     topic = await cluster.create("t")
     await limit(cluster, producer_byte_rate=1000 * KIB)
@@ -193,6 +195,8 @@ async def test_followers_are_not_slowed_down(three):
 # -- creating and deleting partitions --------------------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_client_that_has_created_its_share_of_partitions_is_refused_until_later(cluster, client, clock):
     await limit(cluster, controller_mutation_rate=1)
 
@@ -242,6 +246,8 @@ async def described(client, *components, strict=False, version=1):
     ]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_quotas_are_set_found_and_removed_in_every_version(cluster, client):
     ann, default, both = {"user": "ann"}, {"client-id": None}, {"user": "ann", "client-id": "app"}
     for version in API[ApiKey.ALTER_CLIENT_QUOTAS].versions:
@@ -349,6 +355,8 @@ async def test_a_refused_connection_that_says_nothing_is_closed(cluster, clock):
     assert 10 == listener.connections
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_broker_connects_as_often_as_it_needs(cluster, clock):
     node, listener = cluster.nodes[0].node, cluster.nodes[0].listener
     await limit(cluster, QuotaEntity(ip=""), connection_creation_rate=1)

@@ -36,6 +36,7 @@ UNREADABLE = {
 }
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("acks", [-1, 1])
 async def test_what_no_consumer_could_read_is_refused_and_the_partition_goes_on(cluster, client, acks):
     await cluster.create("t")
@@ -47,6 +48,7 @@ async def test_what_no_consumer_could_read_is_refused_and_the_partition_goes_on(
     assert [b"good"] == values(fetched(await client.ask(ApiKey.FETCH, fetch("t"), 12)))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("what", ["minus one headers", "a large one"])
 async def test_without_acks_the_connection_says_so_by_closing(cluster, client, what):
     topic = await cluster.create("t")

@@ -56,6 +56,8 @@ async def test_a_request_is_answered_for_the_topics_that_the_client_may_use(clus
     assert not (await root.ask(ApiKey.FETCH, fetch("secrets"), 12)).responses[0].partitions[0].records
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_only_consumers_that_may_have_lost_a_right_are_checked_again(cluster, monkeypatch):
     node, checked = cluster.nodes[0].node, []
     topic = await cluster.create("orders")
@@ -71,6 +73,7 @@ async def test_only_consumers_that_may_have_lost_a_right_are_checked_again(clust
     assert ["User:alice"] == checked
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("version", [3, 6])
 async def test_a_refused_client_does_not_create_the_offsets_topic(cluster, version):
     alice = await connect_as(cluster.nodes[0].listener, "alice")

@@ -166,6 +166,8 @@ async def test_q9_a_member_gets_one_job_of_each_key_at_a_time(node):
     assert {1: 1} == await member.fetch((0, 0, ACCEPT))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_one_setting_gives_the_presets_to_new_groups_of_kafka_clients(node):
     earlier, queue = await HttpQueue(node).create(), await HttpQueue(node).create("old")
     await join(earlier)

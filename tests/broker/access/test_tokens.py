@@ -76,6 +76,7 @@ async def test_a_signed_token_proves_its_user_until_it_expires(tokens):
     assert "User:alice" == (await tokens.verify(signed(algorithm="PS512"))).principal
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize(("claims", "reason"), [
     ({"exp": NOW_S - 31}, "has expired"),
     ({"exp": None}, "no valid time exp"),
@@ -101,6 +102,7 @@ async def test_a_token_with_wrong_claims_is_refused(tokens, claims, reason):
     assert reason in await refusal(tokens, text)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("audience", ["other", ["kafka"], [], "", "*"])
 async def test_without_an_expected_audience_a_token_may_name_one_only_until_the_upgrade(make_tokens, audience):
     text = signed(aud=audience)

@@ -64,6 +64,7 @@ def test_single_hosts_have_their_own_limit_of_connections():
     assert [0, 1, 2, 3] == [sum(count.add(address, list).refusal is None for _ in range(5)) for address in addresses]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("value", ["false", "never"])
 async def test_topics_stay_if_their_deletion_is_forbidden(tmp_path, value):
     async with group_cluster(tmp_path, size=1, settings=[f"delete.topic.enable={value}"]) as api:
@@ -126,6 +127,8 @@ def test_a_choice_that_cannot_hold_is_reported(files, setting, reason):
     assert (True, True) == (unmet.startswith(setting), reason in unmet)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_every_suite_of_a_node_can_be_named(files):
     kinds = ("AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256", "AES_128_CBC_SHA256")
     names = [f"TLS_ECDHE_{key}_WITH_{kind}" for key in ("RSA", "ECDSA") for kind in (*kinds, "AES_256_CBC_SHA384")]

@@ -94,6 +94,8 @@ async def test_compaction_does_not_wait_for_a_checkpoint(tmp_path: Path, flush_m
             assert last_dirty_offset <= point.segment_base_offset <= point.offset
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_lower_backoff_ends_the_pause_that_has_begun(tmp_path: Path):
     async with running_site(tmp_path, settings=["log.cleaner.backoff.ms=86400000"]) as site:
         await site.create(cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")

@@ -23,6 +23,7 @@ def random_group(chance):
     return {f"m{n}": chance.choice(names) for n in chance.sample(range(12), chance.randint(1, 9))}, topics
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("name", ASSIGNORS)
 def test_each_partition_goes_to_one_subscriber_whatever_was_before(name):
     chance, owners = random.Random(1), {}

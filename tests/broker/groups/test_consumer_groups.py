@@ -276,6 +276,8 @@ def test_a_write_that_is_refused_changes_nothing(group, a, b):
     assert GroupState.EMPTY is group.current.state, "a removal that was refused is tried again"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("refuses_repairs", [False, True])
 def test_any_beginning_of_the_log_makes_a_group_that_settles(group, a, b, refuses_repairs):
     """As when a new coordinator has only the first batches of a write."""

@@ -173,6 +173,8 @@ async def test_r4_a_failing_store_is_a_retriable_error_while_writes_and_local_re
     assert 41 == len((await site.read())[2])
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_download_outlives_the_fetches_that_wait_for_it(site, monkeypatch):
     topic = await site.create(**TIERED)
     await site.fill(5)
@@ -261,6 +263,8 @@ async def test_r5_a_backup_has_the_records_that_are_only_in_the_store(site, kraf
     assert await site.read() == await site.read("xt")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_an_upload_lets_a_thread_wait_for_the_disk(tmp_path, monkeypatch):
     async with tiered_site(tmp_path / "site", (tmp_path / "store").as_uri()) as site:
         await site.create()

@@ -44,6 +44,8 @@ from wire.messages.fetch import FetchRequest, FetchResponse
 LONG_POLL: Final[dict[str, Any]] = {"max_wait_ms": 60_000, "reconnect_ms": 60_000}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s2_acks_all_is_answered_when_every_in_sync_replica_has_synced_the_record(tmp_path: Path) -> None:
     async with brokers(tmp_path) as (one, two, three):
         state = state_of((1, 2, 3))
@@ -59,6 +61,8 @@ async def test_s2_acks_all_is_answered_when_every_in_sync_replica_has_synced_the
         await until(lambda: all(follower.high_watermark == 3 for follower in followers))
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_one_request_fetches_many_partitions(tmp_path: Path) -> None:
     async with brokers(tmp_path, 2) as (one, two):
         state = state_of((1, 2))
@@ -185,6 +189,8 @@ async def test_l6_a_write_does_not_wait_at_a_former_leader_that_does_not_reach_t
             await asyncio.wait_for(writing, 20)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_s8_the_leader_asks_to_add_a_replica_that_has_caught_up(tmp_path: Path) -> None:
     async with brokers(tmp_path, 2) as (one, two):
         state = state_of((1, 2), in_sync_replicas=(1,))
@@ -385,6 +391,8 @@ async def test_a_throttled_replica_keeps_its_rate_and_delays_no_other(tmp_path: 
         assert asyncio.get_running_loop().time() - began_s > 1.0, "30 KB at 20 KB/s"
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_throttled_replica_fetches_small_amounts(tmp_path: Path) -> None:
     """A fetch of 1 MiB would be followed by a pause of many seconds."""
     async with brokers(tmp_path, 2) as (one, two):

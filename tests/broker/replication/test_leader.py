@@ -1,5 +1,6 @@
 """Every in-sync replica durably has all records below the high watermark (S2)."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -94,6 +95,8 @@ def test_writers_do_not_wait_long_for_a_follower_that_died_before_it_joined() ->
     assert 12 == two.high_watermark
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 50)), max_size=40))
 def test_s2_the_high_watermark_is_the_minimum_and_never_falls(reports: list[tuple[int, int]]) -> None:
     three = leader(1, 2, 3)

@@ -180,6 +180,8 @@ def test_the_jobs_of_a_busy_key_are_stored_as_one_range():
     ]
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @given(
     st.lists(st.tuples(st.none() | st.binary(max_size=70) | st.just(b"k" * 9_000), st.integers(0, 2**50)), min_size=1)
 )

@@ -158,6 +158,8 @@ async def test_offsets_are_pending_until_the_marker_also_after_a_restart(writer)
     assert (5, False) == await writer.offset()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_new_topic_of_the_same_name_gets_no_marker_and_no_offset(writer):
     await writer.send(b"a")
     await writer.commit_offset(1)
@@ -211,6 +213,8 @@ async def test_a_coordinator_that_may_be_replaced_fences_no_producer(writer, mon
         await writer.node.transactions.add_partitions(of_later_epoch)
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_successor_aborts_the_transaction_and_fences_its_producer(writer):
     await writer.send(b"a")
     await Writer(writer.cluster, writer.topic).start()
@@ -221,6 +225,8 @@ async def test_a_successor_aborts_the_transaction_and_fences_its_producer(writer
     assert [] == writer.visible()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_timeout_needs_no_request_after_the_shard_has_ended(monkeypatch, tmp_path):
     monkeypatch.setattr("broker.transactions.host.RESTART_INTERVAL_S", 0.01)
     async with RealCluster(tmp_path, settings=SETTINGS) as cluster:

@@ -187,6 +187,8 @@ async def test_r2_a_key_stays_deleted_although_its_tombstone_went_between_two_ba
         assert {1} == {0, 1, 2} & {record["offset"] for record in (await site.read("xt"))[2]}
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_topic_that_is_deleted_during_a_backup_is_left_out(kraft, source, folder, monkeypatch):
     for name in ("gone", "t"):
         await source.create(name)

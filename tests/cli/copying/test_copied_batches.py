@@ -41,6 +41,8 @@ async def test_r5_batches_keep_offsets_and_times_whatever_the_topic_says_and_a_r
         await source.start_again()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_only_the_copy_writes_until_the_setting_is_deleted_and_never_afterwards(source):
     await source.create("t", mirror_source="x")
     record = {"value": {"type": "JSON", "data": 1}}

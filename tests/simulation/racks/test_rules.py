@@ -250,6 +250,8 @@ async def test_a_follower_without_a_fetch_session_gets_high_watermarks_at_once_a
 # ---- turning it on and off
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @scenario()
 async def test_disabling_follower_reads_brings_consumers_back_to_the_leader_without_an_error(zones):
     consumer = Consumer(zones, has_session=True).start()

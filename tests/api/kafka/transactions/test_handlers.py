@@ -138,6 +138,8 @@ async def test_nothing_of_a_transaction_is_written_before_the_upgrade(first_vers
     assert "0 ok" == await steps.marker()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_a_forbidden_topic_is_neither_added_nor_shown(tmp_path):
     async with RealCluster(tmp_path, settings=[*KRAFT_SETTINGS, *CLOSED]) as cluster:
         node, listener = cluster.running_nodes[0], cluster.nodes[0].listener
@@ -181,6 +183,8 @@ async def test_another_broker_sends_clients_to_the_coordinator_and_the_leader(tm
         assert "0 NOT_LEADER_OR_FOLLOWER" == await Steps(follower, "t").marker()
 
 
+@pytest.mark.long
+@pytest.mark.ci
 async def test_markers_that_are_written_in_steps_reach_every_partition(client, monkeypatch):
     monkeypatch.setattr("broker.transactions.participant.MARKERS_AT_ONCE", 1)
     steps = await prepared(client)
