@@ -414,7 +414,7 @@ def test_http_ssl_authorities_without_https_give_a_warning(settings: Settings) -
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_a_node_that_does_not_trust_the_leader_says_so_and_ends_in_good_order(
     cluster: SecureCluster, tmp_path: Path
 ) -> None:

@@ -36,6 +36,7 @@ pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
 FORMATS = (1, 2, 3, 4, 5, 6, 7)
 LAST_FORMAT_IN_CI = pytest.param(FORMATS[-1], marks=pytest.mark.ci)
+LAST_FORMAT_IN_REGRESSION = pytest.param(FORMATS[-1], marks=pytest.mark.regression)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
     5: record_batches.Producer(800251003, 0, 117),
@@ -238,7 +239,7 @@ def test_committed_transactions_are_there_and_aborted_ones_are_hidden(started, n
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 @pytest.mark.parametrize("number", FORMATS[1:])
 def test_users_acls_and_quotas_are_there(started, number):
     released = started(number)
@@ -276,7 +277,7 @@ def assert_the_queue_goes_on(released: Released) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 @pytest.mark.parametrize("number", FORMATS[2:])
 def test_schemas_queues_and_groups_of_kip_848_are_there(started, number):
     released = started(number)
@@ -299,7 +300,7 @@ def assert_schedules_are_whole(released: Released) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 @pytest.mark.parametrize("number", FORMATS[4:])
 def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
     released = started(number)
@@ -309,7 +310,7 @@ def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 @pytest.mark.parametrize("number", FORMATS[5:])
 def test_a_group_that_numbered_its_requests_continues_at_its_offset(started, number):
     released = started(number)
@@ -347,7 +348,7 @@ def test_the_backup_and_the_store_of_a_release_restore_whole(tmp_path, number, f
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", [*FORMATS[:-1], LAST_FORMAT_IN_CI])
+@pytest.mark.parametrize("number", [*FORMATS[:-1], LAST_FORMAT_IN_REGRESSION])
 def test_r8_the_backups_of_a_released_cluster_go_on_before_and_after_its_upgrade(tmp_path: Path, number: int):
     """The first two formats had no backups, so theirs begin after the upgrade."""
     released, url = Released(tmp_path, number), str(tmp_path / "backup")
@@ -382,7 +383,7 @@ def test_r8_the_backups_of_a_released_cluster_go_on_before_and_after_its_upgrade
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", [*FORMATS[:-1], LAST_FORMAT_IN_CI])
+@pytest.mark.parametrize("number", [*FORMATS[:-1], LAST_FORMAT_IN_REGRESSION])
 def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tmp_path: Path, number: int):
     released = Released(tmp_path, number)
     try:

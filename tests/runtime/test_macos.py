@@ -83,7 +83,7 @@ def test_no_other_module_syncs_or_asks_for_the_system_by_itself():
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_another_project_uses_the_fixtures(tmp_path):
     shutil.copy(PROJECT / "tests/testing/application_tests.py", tmp_path / "test_application.py")
     for package in ("api", "cli", "metadata"):

@@ -140,7 +140,7 @@ def test_nothing_is_left_of_a_paused_node_whose_holder_is_killed(project, monkey
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_a_node_that_crashes_costs_one_test_and_an_ended_cluster_none_of_the_others(project):
     (project / "test_crash.py").write_text(
         "import os, signal\n"

@@ -259,7 +259,7 @@ def test_a_story_fires_its_alerts_and_no_others(tmp_path, name):
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.regression
 def test_old_failures_of_jobs_are_not_new_when_their_coordinator_moves(tmp_path):
     """No node reports the queue around minute 63, and two nodes report it around minute 71."""
     story = Story(minutes=130)

@@ -83,7 +83,7 @@ def find(mutant: Mutant) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.ci
+@pytest.mark.suite("mutants")
 @pytest.mark.parametrize("mutant", [mutant for mutant in MUTANTS if mutant.is_quick], ids=lambda one: one.name)
 def test_a_bug_is_found(mutant: Mutant) -> None:
     find(mutant)
