@@ -1,8 +1,8 @@
 """Knows which unfinished job of each key is next, in a queue with `share.order=key`. Pure, and never stored.
 
-The jobs of one key form a line. Its *head* is the job with the lowest offset, unless another job was locked when that
-one joined the line. A key is known only by its hash, so a long key costs no memory, and a collision only makes two keys
-wait for each other.
+The jobs of one key form a line. Its *head* is the job with the lowest offset, unless another job was locked when an
+earlier one joined the line. A key is known only by its hash, so a long key costs no memory, and a collision only makes
+two keys wait for each other.
 
 Invariant (Q9): every offset in a line is unfinished, and only the head of a line is delivered.
 """
@@ -38,11 +38,13 @@ class KeyOrder:
             offset += 1
 
     def _join(self, key: int, offset: int, is_locked: Callable[[int], bool]) -> None:
-        head = self._heads[key]
-        # A retried dead letter has a lower offset than its key's locked job, and must not run beside that job.
-        if (offset < head or is_locked(offset)) and not is_locked(head):
+        head, followers = self._heads[key], self._followers.setdefault(key, [])
+        # A retried dead letter has a lower offset than its key's locked job, and must not run beside that job. Nor may
+        # it pass an earlier dead letter that still waits for that job.
+        is_lowest = offset < head and (not followers or offset < followers[0])
+        if (is_lowest or is_locked(offset)) and not is_locked(head):
             self._heads[key], offset = offset, head
-        insort(self._followers.setdefault(key, []), offset)
+        insort(followers, offset)
 
     def remove(self, first: int, end: int) -> list[int]:
         """Forget the finished jobs [first, end), and return the offsets that have become the heads of their lines."""

@@ -13,11 +13,13 @@ from broker.shares import job_finder
 from broker.shares.budget import Budget
 from broker.shares.job_batch import JobBatch
 from broker.shares.job_finder import NO_JOBS, JobFinder
+from broker.shares.key_order import KeyOrder
 from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, Form, Limits, SharePartition
 from wire.errors import RefusedError
 from wire.record_batch import build_batch, iterate_batches
 
 LOCK_MS = 100
+KEY = 7
 
 
 def batch_of(keys, base_offset=0, timestamps=None):
@@ -166,6 +168,15 @@ def test_q9_a_job_is_delivered_only_as_the_next_of_its_key(count, monkeypatch):
             event(walk)
             walk.check()
         walk.drain()
+
+
+def test_q9_a_retried_dead_letter_does_not_pass_an_earlier_one_that_waits():
+    order = KeyOrder(range(0))
+    order.add(14, [KEY], is_locked={14}.__contains__)
+    order.add(0, [KEY], is_locked={14}.__contains__)
+    order.add(5, [KEY], is_locked=set().__contains__)  # job 14 has failed, and waits for its retry
+    assert [14, 14, None] == [order.blocked_by(offset) for offset in (0, 5, 14)]
+    assert [[0], [5], []] == [order.remove(offset, offset + 1) for offset in (14, 0, 5)]
 
 
 def test_the_jobs_of_a_busy_key_are_stored_as_one_range():
