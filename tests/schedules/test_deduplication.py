@@ -175,7 +175,7 @@ async def test_d6_restored_pending_schedule_keeps_its_deduplication_id(source, t
 @pytest.mark.ci
 async def test_d6_simultaneous_calls_at_three_nodes_store_one_job_also_for_the_next_coordinator(tmp_path):
     async with scheduling_site(tmp_path, 3, ("default.replication.factor=3",)) as site:
-        await site.create("t")
+        await site.create("t", replicas=3)
 
         async def stored_count(nodes):
             bodies = [{"deduplication_id": str(at), "value": text(f"{at:02}"), "delay_s": 0} for at in range(24)]
@@ -187,6 +187,8 @@ async def test_d6_simultaneous_calls_at_three_nodes_store_one_job_also_for_the_n
         await site.delivered()
         await site.cluster.members[3].stop()
         assert 0 == await stored_count([1, 2])
+        await until(lambda: site.node.image.topic("t").partitions[0].leader != 3)
+        await site.cluster.led("t", 1)
         assert [f"{at:02}" for at in range(24)] == await site.delivered()
 
 
