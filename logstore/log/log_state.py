@@ -4,7 +4,8 @@ The operations on a log (rolling, truncation, retention, reading, recording dama
 `LogState`. `PartitionLog` adds the methods that a broker calls. Everything runs on the node's loop, except the sync
 itself between `begin_sync` and `finish_sync`. Invariants:
 - `log_start_offset <= high_watermark <= log_end_offset`
-- `synced_end_offset <= safe_point.offset <= durable_end_offset <= log_end_offset`
+- `synced_end_offset <= safe_point.offset <= durable_end_offset <= log_end_offset`. After a change that has waited for
+  the redo log's write, such as a truncation, `durable_end_offset` lags until that write's result is applied.
 - No offset counts as durable before it is synced or in the redo log, unless the topic's flush settings allow that.
 - Whatever trusts a segment's file after a crash, such as the recovery point, uses `synced_end_offset`.
 """

@@ -182,7 +182,9 @@ class LogAgainstList(RuleBasedStateMachine):
     def offsets_are_in_order(self):
         log = self.log
         assert log.log_start_offset <= log.high_watermark <= log.log_end_offset
-        assert log.synced_end_offset <= log.durable_end_offset <= log.log_end_offset
+        assert max(log.synced_end_offset, log.durable_end_offset) <= log.log_end_offset
+        # A truncation waits for the redo log's write, whose records are acknowledged in a later loop iteration.
+        assert log.synced_end_offset <= log.durable_end_offset or self.owner.posted
         assert self.start == log.log_start_offset
         assert log.damaged_from is None
 
@@ -233,3 +235,17 @@ def test_the_model_holds_with_a_redo_log(monkeypatch):
         settings=settings(LogAgainstList.TestCase.settings, max_examples=200, stateful_step_count=60),
     )
     assert seen["replayed"]
+
+
+def test_records_that_a_truncation_has_synced_become_durable_without_a_further_append(monkeypatch):
+    give_rings(monkeypatch, __name__)
+    state = LogAgainstList()
+    state.append(count=1, jump_ms=0, size=0)
+    state.kill()
+    state.append(count=1, jump_ms=0, size=0)
+    state.append(count=2, jump_ms=0, size=0)
+    state.truncate(part=0.5)
+    assert (2, 1) == (state.log.synced_end_offset, state.log.durable_end_offset)
+    while state.owner.posted:
+        state.apply_one_result()
+    assert 2 == state.log.durable_end_offset
