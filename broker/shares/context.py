@@ -15,6 +15,7 @@ from metadata.image import (
     METADATA_V7,
     METADATA_V8,
     METADATA_V9,
+    METADATA_V10,
 )
 from wire.errors import ErrorCode, RefusedError
 
@@ -56,6 +57,11 @@ class ShareContext:
     def has_version_9(self) -> bool:
         """Whether all nodes know the calls and the fields that metadata version 9 adds."""
         return self.node.image.cluster_metadata_version >= METADATA_V9
+
+    @property
+    def has_version_10(self) -> bool:
+        """Whether all nodes know the calls and the fields that metadata version 10 adds."""
+        return self.node.image.cluster_metadata_version >= METADATA_V10
 
     def settings_of_group(self, group_id: str, presets: Presets | None) -> ShareSettings:
         """Return the settings in force. The thousands of queues of a large group ask in a row, and share one result."""
