@@ -43,10 +43,12 @@ def test_the_reserve_is_bounded_and_a_flood_evicts_only_the_oldest_unidentified_
         return count.add("10.0.0.1", partial(evicted.append, name))
 
     slots = [add("client"), probe := add("probe"), node := add("node")]
-    assert (True, True) == (count.keep_for_probe(probe), count.keep_for_node(node))
+    assert count.keep_for_probe(probe)
+    assert count.keep_for_node(node)
     slots += map(add, range(UNIDENTIFIED_MAX + 3))
     assert [0, 1, 2] == evicted
-    assert (False, False) == (count.keep_for_probe(slots[3]), count.keep_for_node(slots[3]))
+    assert not count.keep_for_probe(slots[3])
+    assert not count.keep_for_node(slots[3])
     for keep in [count.keep_for_probe, count.keep_for_node] * 200:
         slots.append(add("more"))
         keep(slots[-1])
@@ -161,7 +163,8 @@ async def test_a_full_node_answers_probes_and_other_nodes_and_no_new_http_client
             assert 200 == (await ask(full, "GET", path))[0]
         for headers in {}, {"Kraft-Forwarded": "2"}:
             status, text = await ask(full, "POST", f"{CLUSTER}/topics", json={"topic_name": "t"}, headers=headers)
-            assert (429, True) == (status, "max.connections=0" in text)
+            assert 429 == status
+            assert "max.connections=0" in text
         reader, writer = await asyncio.open_connection(LOOPBACK, full.http.port)
         writer.write(2 * b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert 1 == (await reader.read()).count(b"HTTP/1.1")
@@ -181,7 +184,8 @@ async def test_the_reserve_shows_no_metrics_and_no_addresses_to_a_client_without
         for path in "/metrics", f"{CLUSTER}/health":
             assert (await ask(cluster.nodes[0], "GET", path))[0] in (401, 403)
         status, _ = await ask(cluster.nodes[0], "PUT", f"{CLUSTER}/broker-configs/max.connections", json={"value": "9"})
-        assert (True, {}) == (status in (401, 403), dict(cluster.nodes[0].node.image.broker_configs))
+        assert status in (401, 403)
+        assert {} == dict(cluster.nodes[0].node.image.broker_configs)
 
 
 @pytest.mark.long

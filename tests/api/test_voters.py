@@ -40,7 +40,8 @@ async def test_voters_are_changed_by_hand_until_the_cluster_keeps_them_again(thr
         assert (200, [other, last]) == (status, body["voter_ids"])
     assert 200 == (await ask(three, "DELETE", f"quorum/voters/{other}", node=leader))[0]
     status, body = await ask(three, "DELETE", f"quorum/voters/{last}")
-    assert (409, True) == (status, "last voter" in body["message"])
+    assert 409 == status
+    assert "last voter" in body["message"]
     assert [404, 400] == [(await ask(three, "PUT", f"quorum/voters/{text}"))[0] for text in ("9", "one")]
     await has_voters(three, last)
     assert 0 == (await ask(three, "GET", "keeping"))[1]["wanted_voters"]

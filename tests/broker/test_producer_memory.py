@@ -52,7 +52,8 @@ async def test_a_full_node_refuses_new_producers_in_order_and_reports_those_that
         assert [2470] * 3 == [
             node.replica(topic.topic_id, 0).log.known_producers().entries.young_bytes for node in cluster.running_nodes
         ]
-        assert ([], False) == (notices(leader), AGE_METRIC in await scrape())
+        assert [] == notices(leader)
+        assert AGE_METRIC not in await scrape()
 
         monkeypatch.setattr(producer_expiry, "YOUNG_MS", 1)
         await until(lambda: all(3 == len(notices(node)) for node in cluster.running_nodes))

@@ -97,7 +97,8 @@ async def test_all_rights_of_a_user_go_at_once_after_a_question(kraft):
     await kraft.says("acl", "grant", "alice", "write", "orders")
     await kraft.says("acl", "grant", "alice", "read", "news", "--host", "10.0.0.9")
     ended = await kraft("acl", "revoke", "alice")
-    assert (1, True) == (ended.code, "2 ACLs of alice" in ended.err)
+    assert 1 == ended.code
+    assert "2 ACLs of alice" in ended.err
     assert 2 == len(await kraft.says("acl", "revoke", "alice", "-y"))
     assert [] == await kraft.says("acl", "list", "alice")
 
@@ -139,7 +140,8 @@ async def test_from_open_to_closed(kraft):
     listed = [line.split() for line in await kraft.says("acl", "enforce")]
     assert ["zoe", "10.0.0.1", "write", "topic", "orders", "1"] in listed
     ended = await kraft("acl", "enforce", "on")
-    assert (4, True) == (ended.code, "could not switch access control off again" in ended.err)
+    assert 4 == ended.code
+    assert "could not switch access control off again" in ended.err
     await kraft.says("acl", "grant", "ANONYMOUS", "admin")
     await kraft.says("acl", "enforce", "on")
     assert AccessControl.ON is authorizer.control
@@ -199,7 +201,8 @@ async def test_kafka_acls_prints_what_kafkas_tool_does(kraft):
 async def test_kafka_acls_refuses_what_kafkas_tool_refuses(kraft, options, reason):
     server = ("--bootstrap-server", f"http://{kraft.address}")
     ended = await kraft("shims", "kafka-acls", *server, *options.split())
-    assert (2, True) == (ended.code, reason in ended.err), ended
+    assert 2 == ended.code, ended
+    assert reason in ended.err, ended
 
 
 async def test_kafka_acls_finds_its_cluster_in_the_environment(kraft, monkeypatch):

@@ -15,7 +15,8 @@ def version(cluster):
 def test_an_upgrade_ends_with_one_command(kraft, version):
     assert "metadata version 1 of 2. To complete the upgrade: kraft cluster upgrade" in kraft("cluster", "version").out
     ended = kraft("cluster", "upgrade")
-    assert (1, True) == (ended.code, "the previous release afterwards. There is no terminal to ask" in ended.err)
+    assert 1 == ended.code
+    assert "the previous release afterwards. There is no terminal to ask" in ended.err
     assert 1 == version["version"]
     ended = kraft("cluster", "upgrade", "-y")
     assert (0, "The cluster has the latest metadata version, 2.\n") == (ended.code, ended.out)
@@ -41,7 +42,8 @@ def test_an_older_node_is_named(kraft, version, ids, text):
     version["older_broker_ids"] = ids
     assert text in kraft("cluster", "version").out
     ended = kraft("cluster", "upgrade", "-y")
-    assert (4, True) == (ended.code, f"kraft: {text}" in ended.err)
+    assert 4 == ended.code
+    assert f"kraft: {text}" in ended.err
     assert 1 == version["version"]
 
 
@@ -49,8 +51,10 @@ def test_a_node_of_the_release_before_says_nothing_of_versions(kraft, cluster):
     missing = {"error_code": 404, "message": "there is no such route"}
     cluster.rules.append(lambda _, path: (404, missing) if path.endswith("metadata-version") else None)
     ended = kraft("cluster", "upgrade")
-    assert (1, True) == (ended.code, "runs an older release: upgrade it first" in ended.err)
-    assert (0, False) == ((ended := kraft("status", "-b", cluster.address)).code, "metadata" in ended.out)
+    assert 1 == ended.code
+    assert "runs an older release: upgrade it first" in ended.err
+    assert 0 == (ended := kraft("status", "-b", cluster.address)).code
+    assert "metadata" not in ended.out
 
 
 def test_status_reminds_of_the_last_step(kraft, cluster, version):

@@ -72,7 +72,8 @@ def test_a_range_without_records_is_an_error(kraft, cluster, span, code, reason,
     for i in range(4):
         cluster.add_record("a", 0, f"v{i}")
     ended = kraft("consume", "a", "-o", span, *more)
-    assert (code, "", True) == (ended.code, ended.out, reason in ended.err)
+    assert (code, "") == (ended.code, ended.out)
+    assert reason in ended.err
     assert f"-o {span}" in ended.err
 
 

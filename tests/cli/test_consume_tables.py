@@ -62,7 +62,8 @@ def test_an_export_that_ends_has_the_columns_of_all_its_records(kraft, cluster):
     cluster.add_record("a", 1, '{"late":1}')
     for span in (("--from-beginning",), ("-o", "start", "-n", "2")):
         ended = kraft("consume", "a", *span, "--format", "csv", "--json-values", "--bom")
-        assert (True, "") == (ended.out.startswith("\ufefftopic_name,"), ended.err)
+        assert ended.out.startswith("\ufefftopic_name,")
+        assert "" == ended.err
         rows = csv.DictReader(io.StringIO(ended.out[1:], newline=""))
         assert {("Müller\nKöln", "", ""), ("", "1", "")} == {(row["name"], row["late"], row["value"]) for row in rows}
 
@@ -79,7 +80,8 @@ def test_a_whole_table_keeps_its_rows_out_of_memory():
         peak_bytes = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert ({len(RECORD_COLUMNS) + 99}, True) == (widths, peak_bytes < 5_000_000)
+    assert {len(RECORD_COLUMNS) + 99} == widths
+    assert peak_bytes < 5_000_000
 
 
 def test_json_values_are_printed_as_json_on_one_line(kraft, cluster):

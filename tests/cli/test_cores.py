@@ -19,7 +19,8 @@ def test_auto_starts_a_node_a_core_with_one_replica_each(kraft, away, monkeypatc
     monkeypatch.setattr("runtime.system.limits.usable_cores", lambda: 8)
     assert "4 nodes already running." in kraft("up", "-n", "auto").out
     ended = kraft("up", "-n", "many")
-    assert (2, True) == (ended.code, "'many': expected a number from 1 to 50, or auto." in ended.err)
+    assert 2 == ended.code
+    assert "'many': expected a number from 1 to 50, or auto." in ended.err
 
 
 @pytest.mark.parametrize(

@@ -99,7 +99,8 @@ def test_certificates_without_the_right_names_or_time_are_found(kraft, node_file
     assert {} == problems(kraft, file)
     monkeypatch.setattr("cli.diagnosis.certificate_files.DAYS_MIN", 900)
     ((check, problem),) = problems(kraft, file)
-    assert ("certificates", True) == (check, "node.pem expires on 20" in problem)
+    assert "certificates" == check
+    assert "node.pem expires on 20" in problem
 
 
 def test_addresses_that_do_not_answer_are_one_problem_for_each_node():
@@ -112,7 +113,8 @@ def test_addresses_that_do_not_answer_are_one_problem_for_each_node():
 
 def test_a_node_in_service_that_this_machine_can_not_reach_is_not_to_be_started():
     (found,) = network_findings(visit_all([Address(2, HTTP, "127.0.0.1", closed_port(), is_in_service=True)]))
-    assert (True, False) == (found.text.startswith("this machine can't reach the node at"), "start" in found.text)
+    assert found.text.startswith("this machine can't reach the node at")
+    assert "start" not in found.text
 
 
 def test_an_unknown_name_is_found(monkeypatch):
@@ -157,4 +159,5 @@ def test_a_running_cluster_is_asked(kraft_cluster, away, capfd):
 def test_without_a_login_the_rest_is_checked(kraft, cluster):
     cluster.rules.append(lambda _, path: (401, {"message": "log in"}) if path.startswith("/v3") else None)
     ended = kraft("doctor", "-b", cluster.address)
-    assert (0, True) == (ended.code, "No problem found.\nNot checked: health, versions" in ended.out)
+    assert 0 == ended.code
+    assert "No problem found.\nNot checked: health, versions" in ended.out

@@ -74,7 +74,8 @@ def test_a_duration_has_the_limits_of_its_option():
 )
 def test_commands_refuse_the_unit_that_may_mean_months(kraft, command):
     ended = kraft(*command.split())
-    assert (2, True) == (ended.code, "m for minutes or d for days" in ended.err), ended.err
+    assert 2 == ended.code, ended.err
+    assert "m for minutes or d for days" in ended.err, ended.err
 
 
 def test_sizes_and_milliseconds_keep_their_capital_letters():

@@ -24,7 +24,8 @@ def installed(state):
 )
 def test_a_word_that_is_no_command_names_the_right_one(kraft, word, meant):
     ended = kraft(word)
-    assert (2, True) == (ended.code, ended.err.endswith(f" {meant}\n"))
+    assert 2 == ended.code
+    assert ended.err.endswith(f" {meant}\n")
 
 
 @pytest.mark.parametrize(
@@ -38,7 +39,8 @@ def test_a_word_that_is_no_command_names_the_right_one(kraft, word, meant):
 def test_a_wrong_guess_about_nodes_names_the_right_way(kraft, meant, guesses):
     for guess in guesses:
         ended = kraft(*guess.split())
-        assert (2, True) == (ended.code, meant in ended.err), guess
+        assert 2 == ended.code, guess
+        assert meant in ended.err, guess
 
 
 @pytest.mark.parametrize("path", [(), ("topic",), ("topic", "create"), ("shims",)])
@@ -64,7 +66,8 @@ def test_the_help_has_one_line_for_each_command_before_the_options(kraft, monkey
     listed = text[text.index(next(iter(SECTIONS))) : text.index("Options:")].splitlines()
     assert [*COMMANDS] == [line.split()[0] for line in listed if line.startswith(" ")]
     assert [f"{heading}:" for heading in SECTIONS] == [line for line in listed if line[:1].isalpha()]
-    assert (True, True) == (text.isascii(), "./kraft-data" in text), "no line ends inside a name"
+    assert text.isascii(), "no line ends inside a name"
+    assert "./kraft-data" in text, "no line ends inside a name"
 
 
 @pytest.mark.long
@@ -110,15 +113,19 @@ def test_down_mentions_a_cluster_whose_folder_the_user_may_not_see(kraft, cluste
     quorum, denial = {"node_id": 1, "cluster_id": "other"}, {"error_code": 40301, "message": "denied"}
     cluster.rules.append(lambda _, path: (200, quorum) if path.endswith("/quorum") else (403, denial))
     ended = kraft("down")
-    assert (3, True) == (ended.code, f"A cluster runs at {cluster.address}." in ended.err)
+    assert 3 == ended.code
+    assert f"A cluster runs at {cluster.address}." in ended.err
 
 
 def test_down_without_a_folder_says_whether_a_cluster_runs(away, kraft_cluster, monkeypatch, capfd):
     monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", f"127.0.0.1:{closed_port()}")
-    assert (3, True) == (run(["down"]), "start one with" in capfd.readouterr().err)
+    assert 3 == run(["down"])
+    assert "start one with" in capfd.readouterr().err
     monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", kraft_cluster.http_url)
-    assert (3, True) == (run(["down"]), "nothing was stopped" in capfd.readouterr().err)
-    assert (3, True) == (run(["down", "--data-dir", "other"]), "start one with" in capfd.readouterr().err)
+    assert 3 == run(["down"])
+    assert "nothing was stopped" in capfd.readouterr().err
+    assert 3 == run(["down", "--data-dir", "other"])
+    assert "start one with" in capfd.readouterr().err
 
 
 def test_a_consumer_with_the_name_of_a_queue_is_told_so(away, kraft_cluster, capfd):
@@ -139,6 +146,8 @@ def test_a_member_of_a_group_says_that_it_waits_only_if_no_record_comes(away, kr
     assert 0 == run([*consume, "--from-beginning"])
     monkeypatch.setattr("cli.consume._say_waiting", lambda invocation, hint: invocation.notice(hint))  # as on a tty
     monkeypatch.setattr("cli.consume.GROUP_WAITING_AFTER_S", 60)
-    assert (0, False) == (run(consume), "Waiting" in capfd.readouterr().err)
+    assert 0 == run(consume)
+    assert "Waiting" not in capfd.readouterr().err
     monkeypatch.setattr("cli.consume.GROUP_WAITING_AFTER_S", 0.01)
-    assert (5, True) == (run([*consume, "--timeout", "1"]), "Waiting for records" in capfd.readouterr().err)
+    assert 5 == run([*consume, "--timeout", "1"])
+    assert "Waiting for records" in capfd.readouterr().err

@@ -95,7 +95,8 @@ def test_seek_refuses_a_unix_time_as_an_offset(cluster):
     assert [0] == [row["new_offset"] for row in rows(cluster, *seek, "0")]
     for number in (now_s, now_s * 1000, now_s * 10**9):
         code, err = refusal(cluster, "group", *seek, str(number))
-        assert (2, True) == (code, f"--to @{now_s}000" in err), err
+        assert 2 == code, err
+        assert f"--to @{now_s}000" in err, err
     for target in (["9999999999"], ["1000000"], [str(now_s), "--is-offset"]):
         (row,) = rows(cluster, *seek, *target, "--dry-run")
         assert (0, 2) == (row["old_offset"], row["new_offset"])

@@ -43,9 +43,9 @@ def test_an_invalid_server_is_a_usage_error(text):
 def test_a_password_in_an_address_is_refused_and_not_repeated():
     with pytest.raises(Failure) as caught:
         parse_server("https://alice:wonderland@localhost:8082")
-    assert (2, True, False) == (
-        caught.value.exit_code, "--user" in caught.value.message, "wonderland" in caught.value.message
-    )  # fmt: skip
+    assert (2 == caught.value.exit_code)  # fmt: skip
+    assert "--user" in caught.value.message
+    assert "wonderland" not in caught.value.message
 
 
 def test_if_a_server_is_down_the_next_one_is_tried(kraft, cluster):
@@ -134,7 +134,8 @@ def test_a_certificate_that_is_not_trusted_comes_with_the_way_out(kraft, away, m
         thread.start()
         ended = kraft("topic", "list", "-b", f"https://127.0.0.1:{listener.getsockname()[1]}")
         thread.join(5)
-    assert (1, True) == (ended.code, hint in ended.err), ended.err
+    assert 1 == ended.code, ended.err
+    assert hint in ended.err, ended.err
 
 
 @pytest.mark.sampled(2)

@@ -21,7 +21,8 @@ def settings(folder):
 
 def test_each_host_gets_its_node(kraft, away):
     ended = kraft("init", "--nodes", "kafka1,kafka2=10.0.0.2,kafka3", "--set", "num.partitions=4")
-    assert (0, True) == (ended.code, "Wrote ./kraft-hosts for 3 hosts: kafka1 (node 1), " in ended.out), ended.err
+    assert 0 == ended.code, ended.err
+    assert "Wrote ./kraft-hosts for 3 hosts: kafka1 (node 1), " in ended.out, ended.err
     assert "ssh root@kafka1 kafka1/install" in ended.err
     hosts = away / "kraft-hosts"
     configs = [settings(hosts / f"kafka{number}") for number in (1, 2, 3)]
@@ -100,7 +101,8 @@ def test_a_cluster_that_runs_is_not_formed_again(kraft, away, monkeypatch):
 def test_bad_input_writes_nothing_and_says_what_to_do(kraft, away, arguments, text):
     before = {*away.iterdir()} | {away / "stdin"}
     ended = kraft("init", *arguments)
-    assert (2, True) == (ended.code, text in ended.err), ended.err
+    assert 2 == ended.code, ended.err
+    assert text in ended.err, ended.err
     assert before == {*away.iterdir()}
 
 
@@ -109,7 +111,8 @@ def test_settings_of_an_existing_cluster_and_foreign_folders_stay(kraft, away):
     assert 4 == kraft("init", "--set", "num.partitions=2").code
     (away / "kraft-hosts/kafka1/server.properties").write_text("node.id=1\n")
     ended = kraft("init")
-    assert (1, True) == (ended.code, "fix it" in ended.err)
+    assert 1 == ended.code
+    assert "fix it" in ended.err
     (away / "other").mkdir()
     (away / "other/file").touch()
     assert 4 == kraft("init", "--nodes", "kafka1", "-o", "other").code
@@ -136,7 +139,8 @@ def test_a_lost_password_of_the_administrator_is_replaced(kraft, away):
     lost = read_client_properties(file).password
     file.unlink()
     ended = kraft("init")
-    assert (0, True) == (ended.code, "admin gets a new password when" in ended.err)
+    assert 0 == ended.code
+    assert "admin gets a new password when" in ended.err
     assert lost != read_client_properties(file).password
     assert json.loads((away / "kraft-hosts/kafka1/first-user.json").read_text())["exists"] is None
 
@@ -145,7 +149,8 @@ def test_first_users_are_refused_by_name_where_no_node_would_read_them(kraft, aw
     users = "--set", "first.users.directory=/etc/kraft/users"
     for hosts in ("kafka1", "kafka1,kafka2"):
         ended = kraft("init", "--nodes", hosts, *users)
-        assert (2, True) == (ended.code, "first.users.directory would create no user" in ended.err), ended.err
+        assert 2 == ended.code, ended.err
+        assert "first.users.directory would create no user" in ended.err, ended.err
     assert 0 == kraft("init", "--nodes", "kafka1,kafka2,kafka3", *users).code
     assert "/etc/kraft/users" == settings(away / "kraft-hosts/kafka1").first_users_directory
     assert " --format" in (away / "kraft-hosts/kafka1/kraft.service").read_text()

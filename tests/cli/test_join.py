@@ -91,22 +91,26 @@ def test_the_wrong_cluster_is_refused_and_nothing_is_written(kraft, cluster, rep
     file.write_text(f"cluster.id={new_cluster_id()}\nnode.id=7\npeer.listeners=127.0.0.1:7003\n")
     before = file.read_text()
     ended = kraft("node", "-c", file.name, "--join", cluster.address)
-    assert (4, True) == (ended.code, "but the cluster that responds is" in ended.err)
+    assert 4 == ended.code
+    assert "but the cluster that responds is" in ended.err
     file.write_text("node.id=7\npeer.listeners=127.0.0.1:7003\ncontroller.quorum.voters=1@10.0.0.1:9093\n")
     assert 4 == kraft("node", "-c", file.name, "--join", cluster.address).code
     write_meta_properties(away, MetaProperties(new_cluster_id(), 7, uuid.uuid4()))
     file.write_text(before.split("\n", 1)[1] + "node.directory=.\n")
     ended = kraft("node", "-c", file.name, "--join", cluster.address)
-    assert (4, True) == (ended.code, "belongs to cluster" in ended.err)
+    assert 4 == ended.code
+    assert "belongs to cluster" in ended.err
     assert "controller.quorum.voters" not in file.read_text()
     assert [] == executed
 
 
 def test_a_voter_and_the_id_of_a_broker_in_service_are_refused(kraft, cluster, replication, executed):
     ended = kraft("node", "-c", "node.properties", "--join", cluster.address, "--set", "node.id=1")
-    assert (4, True) == (ended.code, "node 1 is a voter" in ended.err)
+    assert 4 == ended.code
+    assert "node 1 is a voter" in ended.err
     ended = kraft("node", "-c", "node.properties", "--join", cluster.address, "--set", "node.id=3")
-    assert (4, True) == (ended.code, "broker 3 is already online" in ended.err)
+    assert 4 == ended.code
+    assert "broker 3 is already online" in ended.err
     replication.brokers[3]["is_fenced"] = True  # its disk was replaced
     assert 0 == kraft("node", "-c", "node.properties", "--join", cluster.address, "--set", "node.id=3").code
     assert 1 == len(executed)
@@ -115,7 +119,8 @@ def test_a_voter_and_the_id_of_a_broker_in_service_are_refused(kraft, cluster, r
 def test_a_cluster_on_loopback_addresses_is_refused_from_other_machines(kraft, cluster, monkeypatch):
     monkeypatch.setattr("cli.membership.join._own_address", lambda _: "10.0.0.4")
     ended = kraft("node", "-c", "node.properties", "--join", cluster.address)
-    assert (4, True) == (ended.code, "which no other machine reaches" in ended.err)
+    assert 4 == ended.code
+    assert "which no other machine reaches" in ended.err
 
 
 def test_on_another_machine_the_listeners_have_an_address_that_the_cluster_reaches(
@@ -124,7 +129,8 @@ def test_on_another_machine_the_listeners_have_an_address_that_the_cluster_reach
     monkeypatch.setattr("cli.membership.join._own_address", lambda _: "10.0.0.4")
     replication.voters = {1: ("10.0.0.1", 9093)}
     ended = kraft("node", "-c", "node.properties", "--join", cluster.address)
-    assert (2, True) == (ended.code, "--insecure-listeners" in ended.err)
+    assert 2 == ended.code
+    assert "--insecure-listeners" in ended.err
     assert not (away / "node.properties").exists()
     ended = kraft("node", "-c", "node.properties", "--join", cluster.address, "--insecure-listeners")
     assert 0 == ended.code, ended.err
@@ -135,7 +141,8 @@ def test_on_another_machine_the_listeners_have_an_address_that_the_cluster_reach
 def test_a_node_that_has_joined_starts_also_without_an_answer(kraft, cluster, executed, away):
     assert 0 == kraft("node", "-c", "node.properties", "--join", cluster.address).code
     ended = kraft("node", "-c", "node.properties", "--join", "127.0.0.1:1")
-    assert (0, True) == (ended.code, "starts with its file" in ended.err)
+    assert 0 == ended.code
+    assert "starts with its file" in ended.err
     assert 5 == kraft("node", "-c", "other.properties", "--join", "127.0.0.1:1").code
     assert 2 == kraft("node", "--join", cluster.address).code
     assert 2 == len(executed)

@@ -157,7 +157,8 @@ def test_added_nodes_have_the_settings_of_the_others_and_do_not_vote(kraft, away
     kraft("down")
     assert 5 == len(up(kraft)["nodes"])
     ended = kraft("up", "--add", "1")
-    assert ("Added node 6 in", True) == (ended.out[:15], "6 nodes in all." in ended.out)
+    assert "Added node 6 in" == ended.out[:15]
+    assert "6 nodes in all." in ended.out
     assert "kraft partition balance" in ended.err
     assert "kraft partition move TOPIC --to 1,2,3,4,5,6" in ended.err
 
@@ -250,7 +251,8 @@ def test_a_wrong_setting_starts_nothing_and_leaves_no_files(kraft, away):
 def test_a_setting_that_could_not_take_effect_is_refused_by_name(kraft, away, monkeypatch):
     monkeypatch.setenv("KAFKA_NUM_PARTITIONS", "5")
     ended = kraft("up", "--set", "num.partitions=3")
-    assert (2, True) == (ended.code, "KAFKA_NUM_PARTITIONS in the environment would override it" in ended.err)
+    assert 2 == ended.code
+    assert "KAFKA_NUM_PARTITIONS in the environment would override it" in ended.err
     monkeypatch.delenv("KAFKA_NUM_PARTITIONS")
     assert "first.users.directory=absent: can't be read" in kraft("up", "--set", "first.users.directory=absent").err
     assert not (away / "kraft-data").exists()
@@ -260,7 +262,8 @@ def test_a_setting_that_could_not_take_effect_is_refused_by_name(kraft, away, mo
     assert "KAFKA_LISTENERS in the environment is ignored" in kraft("up", "--any-port", *settings).err
     assert 0 == kraft("up", *settings).code, "the running node has these settings"
     ended = kraft("up", "--set", "num.partitions=4")
-    assert (4, True) == (ended.code, "--set num.partitions has no effect, because node 1 is running" in ended.err)
+    assert 4 == ended.code
+    assert "--set num.partitions has no effect, because node 1 is running" in ended.err
     assert "only in a new cluster" in kraft("up", "--set", "first.users.directory=users").err
     kraft("down")
     (pid,) = pids(up(kraft, "--set", "remote.storage.url=other"))
@@ -369,7 +372,8 @@ def test_up_prints_the_listener_that_the_file_has_now(kraft, away):
     with (away / "kraft-data" / "node-1" / "server.properties").open("a") as file:
         file.write("listeners=SASL_PLAINTEXT://127.0.0.1:1\nadvertised.listeners=SASL_PLAINTEXT\\://localhost\\:2\n")
     ended = kraft("up")
-    assert (True, False) == ("Kafka clients: localhost:2\n" in ended.err, old in ended.out + ended.err)
+    assert "Kafka clients: localhost:2\n" in ended.err
+    assert old not in ended.out + ended.err
 
 
 @pytest.mark.long
@@ -479,7 +483,8 @@ def test_a_voter_is_not_removed_before_the_upgrade(kraft, answering):
     up(kraft, "-n", "3")
     answering.metadata_version["version"] = 3
     ended = kraft("down", "--node", "1", "--remove")
-    assert (4, True) == (ended.code, "node 1 is in the metadata quorum" in ended.err)
+    assert 4 == ended.code
+    assert "node 1 is in the metadata quorum" in ended.err
     assert 2 == kraft("down", "--remove").code
 
 
@@ -540,7 +545,8 @@ def test_a_cluster_that_never_started_can_get_other_ports(kraft, away):
     before = read_cluster(away / "kraft-data")
     with socket.create_server(("127.0.0.1", before.nodes[1].kafka_port)):
         ended = kraft("up")
-        assert (4, True) == (ended.code, "use free ports with --any-port" in ended.err)
+        assert 4 == ended.code
+        assert "use free ports with --any-port" in ended.err
         found = up(kraft, "--set", "broker.rack=ready")
     after = read_cluster(away / "kraft-data")
     assert before.cluster_id == after.cluster_id
@@ -550,7 +556,8 @@ def test_a_cluster_that_never_started_can_get_other_ports(kraft, away):
     assert after.nodes == read_cluster(away / "kraft-data").nodes, "and keeps them once it has started"
     with socket.create_server(("127.0.0.1", after.nodes[1].kafka_port)):
         ended = kraft("up", "--any-port")
-    assert (4, True) == (ended.code, "keeps its ports" in ended.err)
+    assert 4 == ended.code
+    assert "keeps its ports" in ended.err
 
 
 @pytest.mark.long

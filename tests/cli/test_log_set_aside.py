@@ -74,15 +74,18 @@ def test_a_dump_keeps_the_states_apart(log):
     put(ASIDE, 1, plain("aside"))
     put(ASIDE, 0, plain("late"), topic="late")
     ended = log("dump", "pay", "--records")
-    assert (True, False) == ("payload: served" in ended.out, "aside" in ended.out)
+    assert "payload: served" in ended.out
+    assert "aside" not in ended.out
     assert "--set-aside reads them" in ended.err
     ended = log("dump", "pay", "--records", "--set-aside")
-    assert (False, True) == ("served" in ended.out, ".log (set-aside)\n" in ended.out)
+    assert "served" not in ended.out
+    assert ".log (set-aside)\n" in ended.out
     assert ["set-aside"] == [
         one["state"] for one in json.loads(log("dump", "pay", "--set-aside", "--format", "json").out)
     ]
     ended = log("dump", "late")
-    assert (3, True) == (ended.code, "--set-aside reads them" in ended.err)
+    assert 3 == ended.code
+    assert "--set-aside reads them" in ended.err
     assert 3 == log("export", "pay", "--cut-tails").code
 
 

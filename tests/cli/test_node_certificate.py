@@ -56,7 +56,8 @@ def test_a_second_file_renews_the_certificate_and_nothing_else(kraft, executed, 
     before = config.read_text(), certificate.read_text()
     assert 0 == kraft("node", "certificate", "10.0.0.6", "--id", "4").code
     assert 0 == kraft("node", "-c", "there/server.properties", "--join", "node-4.pem").code
-    assert (before[0], True) == (config.read_text(), before[1] != certificate.read_text())
+    assert before[0] == config.read_text()
+    assert before[1] != certificate.read_text()
     assert 1 == len(executed)
 
 

@@ -197,7 +197,8 @@ def test_impossible_moves_are_refused_before_any_starts(kraft, replication, argu
     replication.place("a", (1, 2))
     replication.brokers[3]["is_fenced"] = True
     ended = kraft("partition", "move", *arguments)
-    assert (code, True) == (ended.code, part in " ".join(ended.err.split()))
+    assert code == ended.code
+    assert part in " ".join(ended.err.split())
     assert [(1, 2)] == moved(replication, "a")
 
 
@@ -230,7 +231,8 @@ def test_a_leadership_is_transferred(kraft, replication):
     assert 2 == kraft("partition", "transfer-leader", "orders", "--to", "2").code
     replication.refused["orders", 0] = "broker 3 is not in sync"
     ended = kraft("partition", "transfer-leader", "orders-0", "--to", "3")
-    assert (1, True) == (ended.code, "orders-0: broker 3 is not in sync" in ended.err)
+    assert 1 == ended.code
+    assert "orders-0: broker 3 is not in sync" in ended.err
 
 
 def test_an_election_for_all_partitions_names_those_that_it_skipped(kraft, replication):
@@ -405,5 +407,6 @@ def test_a_plan_of_kafka_is_carried_out_as_it_is(kraft, replication, away):
 def test_a_wrong_plan_moves_nothing(kraft, replication, text, said):
     replication.place("a", (1, 2), (2, 1))
     ended = kraft("partition", "move", "--plan", "-", stdin=text.encode())
-    assert (True, True) == (ended.code != 0, said in ended.err), ended
+    assert ended.code != 0, ended
+    assert said in ended.err, ended
     assert [(1, 2), (2, 1)] == moved(replication, "a")

@@ -215,7 +215,9 @@ def test_the_acknowledged_half_of_a_batch_is_not_sent_again(kraft, cluster):
         lambda _, target: None if "/records" not in target else left.pop() if left else unavailable("not_written")
     )
     ended = kraft("produce", "a", "--timeout", "2", stdin=b"x\ny\n")
-    assert (5, True, False) == (ended.code, "(--resume-at 2)" in ended.err, "may or may not" in ended.err)
+    assert 5 == ended.code
+    assert "(--resume-at 2)" in ended.err
+    assert "may or may not" not in ended.err
     assert 1 == len({target.partition("?")[0] for _, target in cluster.requests if "/records" in target})
 
 

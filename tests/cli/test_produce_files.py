@@ -78,14 +78,16 @@ def test_what_is_assumed_about_a_csv_file_is_said(read):
         ("1,x\n2,y\n", [{"1": "2", "x": "y"}], "line 1 is taken for the header"),
     ):
         lines, said = read("csv", content)
-        assert (rows, True) == (values(lines), notice in said), said
+        assert rows == values(lines), said
+        assert notice in said, said
 
 
 @pytest.mark.parametrize("title", ["Orders\n", "Orders,,\n,,\n", "Shop,Berlin\nYear,2025\n\n", '"Orders,\nall"\n'])
 def test_a_title_is_refused_with_the_option_that_skips_it(read, title):
     lines, said = read("csv", title + TABLE)
     skipped = title.count("\n")
-    assert ([], True) == (lines, f"add --skip-lines {skipped}." in said), said
+    assert [] == lines, said
+    assert f"add --skip-lines {skipped}." in said, said
     lines, _ = read("csv", title + TABLE, skip_lines=skipped, key_field="id")
     assert (ROWS, [b"007", b"8"]) == (values(lines), [line.key for line in lines])
     assert [skipped + 2, skipped + 4] == [line.number for line in lines]
@@ -120,7 +122,9 @@ def test_quotes_that_a_cell_between_tabs_does_not_need_are_reported_once(read):
 )
 def test_commas_that_may_belong_to_cells_are_not_taken_for_the_separator(read, content):
     lines, said = read("csv", content)
-    assert ([], True, True) == (lines, said.startswith("line "), "say which with --separator" in said), said
+    assert [] == lines, said
+    assert said.startswith("line "), said
+    assert "say which with --separator" in said, said
 
 
 def test_commas_separate_a_file_whose_cells_have_other_separators(read):
@@ -174,7 +178,9 @@ def test_an_export_is_not_read_back_without_its_keys(kraft, cluster):
     cluster.add_record("a", 0, "tea", key="k1")
     export = kraft("consume", "a", "--from-beginning", "--format", "csv").out.encode()
     refused = kraft("produce", "b", "--input", "csv", stdin=export)
-    assert (1, True, True) == (refused.code, "--input ndjson" in refused.err, "--key-field key" in refused.err)
+    assert 1 == refused.code
+    assert "--input ndjson" in refused.err
+    assert "--key-field key" in refused.err
     assert "becomes a new value" in kraft("produce", "b", "--input", "csv", "--key-field", "key", stdin=export).err
     assert ["k1"] == [record["key"]["data"] for record in cluster.topics["b"][0]]
 
@@ -223,7 +229,8 @@ def test_a_fault_is_named_and_only_the_records_before_it_are_read(read, monkeypa
         ("json", '{"k":1}\n{"a":2}', {"key_field": "k"}, 1, "has no field 'k' for --key-field: it has a"),
     ):
         lines, said = read(kind, content, **options)
-        assert (records, True) == (len(lines), cause in said), (content, said)
+        assert records == len(lines), (content, said)
+        assert cause in said, (content, said)
 
 
 @pytest.mark.parametrize(("kind", "content"), [("csv", b"a\n1\n"), ("json", b'[{"a":"1"},')])
@@ -255,7 +262,8 @@ def test_a_refusal_says_what_was_written_and_how_to_go_on(kraft, cluster, kind, 
     cluster.add_topic("a", 1)
     command = ("produce", "a", "--input", kind, "--key-field", "n")
     ended = kraft(*command, stdin=broken)
-    assert (1, True) == (ended.code, f"2 records acknowledged; resume at {position}" in ended.err), ended
+    assert 1 == ended.code, ended
+    assert f"2 records acknowledged; resume at {position}" in ended.err, ended
     assert 0 == kraft(*command, "--resume-at", position[-2], stdin=whole).code
     assert ["1", "2", "3", "4"] == [record["key"]["data"] for record in cluster.topics["a"][0]]
 
@@ -276,7 +284,8 @@ def test_a_file_that_is_given_in_the_wrong_way_gets_the_right_command(kraft, clu
         (("--input", "csv", "--decimal", ","), "--decimal is for --schema"),
     ):
         ended = kraft("produce", "a", *arguments, stdin=b"a\n1\n")
-        assert (2, True) == (ended.code, said in ended.err), ended
+        assert 2 == ended.code, ended
+        assert said in ended.err, ended
     assert written == cluster.values("a")
 
 

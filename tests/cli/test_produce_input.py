@@ -126,7 +126,9 @@ def test_a_file_of_ndjson_is_not_one_record(kraft, cluster, away):
     cluster.add_topic("a", 1)
     (away / "dump").write_text('{"value":"v"}\n{"value":"w"}\n')
     ended = kraft("produce", "a", "--input", "ndjson", "-f", "dump")
-    assert (2, True, []) == (ended.code, "read a file of ndjson with < FILE" in ended.err, cluster.values("a"))
+    assert 2 == ended.code
+    assert "read a file of ndjson with < FILE" in ended.err
+    assert [] == cluster.values("a")
 
 
 def test_another_delimiter(kraft, cluster):

@@ -106,7 +106,8 @@ def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
 def test_a_resume_point_that_was_copied_in_part_is_refused(kraft):
     point = ResumePoint(7, frozenset(random.Random(SEED).sample(range(8, 10_008), 5_000)), checksum=1)
     text = str(point)
-    assert (point, True) == (ResumePoint.parse(text), len(text) < 1_800)
+    assert point == ResumePoint.parse(text)
+    assert len(text) < 1_800
     for damaged in (text[:-3], text[:900] + text[904:], "7:", "0", "x"):
         assert 2 == kraft("produce", "a", "--resume-at", damaged).code
 
@@ -127,7 +128,9 @@ def test_a_resume_point_does_not_count_for_rows_that_have_moved(kraft, cluster, 
     written = cluster.values("a")
     for moved in (rows[:15] + rows[16:], [*rows[:15], (15, "k3", "te"), (15, "k3", "a"), *rows[16:]], rows[:15]):
         ended = produce(moved, *resume)
-        assert (1, True, written) == (ended.code, "without adding or removing" in ended.err, cluster.values("a"))
+        assert 1 == ended.code
+        assert "without adding or removing" in ended.err
+        assert written == cluster.values("a")
         assert " ".join(resume) in ended.err
     assert 0 == produce([*rows[:15], (15, "k3", "tea"), *rows[16:]], *resume).code
     assert list(range(40)) == sorted(int(json.loads(value)["id"]) for value in cluster.values("a"))

@@ -86,7 +86,8 @@ def test_consume_names_why_a_partition_has_no_end(kraft, cluster, monkeypatch, f
     entry = cluster._partition("a", 0) | {"high_watermark": None, "min_in_sync_replicas": 2} | fields
     cluster.rules.append(lambda _, target: (200, {"data": [entry]}) if target.endswith("/partitions") else None)
     ended = kraft("consume", "a", "--from-beginning")
-    assert (5, True) == (ended.code, cause in ended.err), ended.err
+    assert 5 == ended.code, ended.err
+    assert cause in ended.err, ended.err
 
 
 def test_ctrl_c_in_the_middle_of_a_write_leaves_a_valid_array(kraft, cluster, monkeypatch):
@@ -123,4 +124,5 @@ def test_sigterm_completes_the_output_and_still_ends_the_process(away, cluster, 
         finally:
             process.kill()
     rows = json.loads(out) if form == "json" else [*csv.DictReader(io.StringIO(out))]
-    assert (-signal.SIGTERM, 1, True) == (process.returncode, len(rows), "lamps" in out)
+    assert (-signal.SIGTERM, 1) == (process.returncode, len(rows))
+    assert "lamps" in out

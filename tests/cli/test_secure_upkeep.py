@@ -134,5 +134,7 @@ def test_nodes_with_a_certificate_of_their_operator_are_started_and_found(kraft,
 )
 def test_a_host_by_which_no_node_could_be_reached_is_refused_before_anything_changes(kraft, away, host, problem):
     ended = kraft("up", "--secure", "--host", host)
-    assert (2, True) == (ended.code, f"--host {host}: " in ended.err and problem in ended.err)
+    assert 2 == ended.code
+    assert f"--host {host}: " in ended.err
+    assert problem in ended.err
     assert not (away / "kraft-data").exists()

@@ -58,7 +58,8 @@ def test_replicas_on_one_of_several_machines_are_mentioned_with_the_way_out(kraf
     replication.health = {"one_machine_partitions_count": 1, "one_machine_partitions": [pay]}
     ended = kraft("status", "-b", cluster.address)
     hint = "All replicas of pay-1 are on one machine. To use the others too: kraft partition move pay --to 1,2,3,4"
-    assert (0, True) == (ended.code, hint in ended.out.splitlines())
+    assert 0 == ended.code
+    assert hint in ended.out.splitlines()
     replication.health["one_machine_partitions_count"] = 1200
     (hint,) = json.loads(kraft("status", "-b", cluster.address, "--format", "json").out)["hints"]
     assert hint.startswith("All replicas of 1,200 partitions, such as pay-1, are on one machine.")
@@ -68,7 +69,8 @@ def test_problems_of_a_remote_cluster_are_reported(kraft, cluster, replication):
     replication.reasons = ["brokers [2] are fenced"]
     replication.brokers[2]["is_fenced"] = True
     ended = kraft("status", "-b", cluster.address)
-    assert (5, True) == (ended.code, "  - brokers [2] are fenced" in ended.out)
+    assert 5 == ended.code
+    assert "  - brokers [2] are fenced" in ended.out
     replication.unready = ["the quorum has no leader"]
     ended = kraft("status", "-b", cluster.address, "--format", "json")
     reason = f"the node at {cluster.address} is not ready: the quorum has no leader"
@@ -78,9 +80,11 @@ def test_problems_of_a_remote_cluster_are_reported(kraft, cluster, replication):
 def test_without_a_local_cluster_the_default_server_is_asked(kraft, cluster, replication, monkeypatch, capfd):
     assert "All well" in kraft("status").out, "that of KRAFT_BOOTSTRAP_SERVER"
     ended = kraft("status", "--data-dir", "elsewhere")
-    assert (3, True) == (ended.code, "no cluster in ./elsewhere" in ended.err)
+    assert 3 == ended.code
+    assert "no cluster in ./elsewhere" in ended.err
     ended = kraft("status", "-b", f"127.0.0.1:{closed_port()}")
-    assert (5, True) == (ended.code, "can't connect" in ended.err)
+    assert 5 == ended.code
+    assert "can't connect" in ended.err
     monkeypatch.delenv("KRAFT_BOOTSTRAP_SERVER")
     monkeypatch.setattr("cli.client.bootstrap.FIRST_HTTP_PORT", cluster.port)
     assert 0 == run(["status"])
@@ -107,7 +111,9 @@ def test_the_named_cluster_is_shown_and_not_the_one_in_the_folder(away, monkeypa
         monkeypatch.setenv(named_by, "file" if "CONFIG" in named_by else address)
     assert 5 == run([command, *([] if named_by.startswith("KRAFT") else [named_by, "file"])])
     said = "".join(capfd.readouterr())
-    assert (True, False, False) == (f"can't connect to {address}" in said, "kraft up" in said, "kraft-data" in said)
+    assert f"can't connect to {address}" in said
+    assert "kraft up" not in said
+    assert "kraft-data" not in said
 
 
 def test_the_next_address_is_asked_if_the_first_is_isolated(kraft, cluster, replication):

@@ -67,7 +67,8 @@ def test_a_consumer_says_that_it_waits_for_new_records(terminal, cluster, kraft)
     cluster.add_topic("a", 1)
     arguments = ("consume", "a", "--timeout", "0.05")
     waiting = terminal(*arguments)[1].splitlines()[0]
-    assert (True, True) == (waiting.startswith("Waiting for new records"), "--from-beginning" in waiting)
+    assert waiting.startswith("Waiting for new records")
+    assert "--from-beginning" in waiting
     assert "Waiting" not in kraft(*arguments).err
 
 
@@ -116,7 +117,8 @@ def test_a_person_is_asked_before_records_are_trimmed(terminal, cluster):
     for _ in range(3):
         cluster.add_record("a", 0, "x")
     code, screen = terminal("topic", "trim", "a", "-o", "-1", typed="\n")
-    assert (1, True) == (code, "Delete the oldest 2 records of topic a? [y/N]: " in screen)
+    assert 1 == code
+    assert "Delete the oldest 2 records of topic a? [y/N]: " in screen
     assert [] == [target for _, target in cluster.requests if "trim" in target]
 
 
@@ -169,6 +171,7 @@ def test_tables_fit_the_terminal_and_are_whole_without_one(terminal, kraft, clus
         lines = re.sub(r"\x1b\[\d+m", "", screen).splitlines()
         assert (code in (0, 5), []) == (True, [line for line in lines if len(line) > 80]), arguments
     lines = terminal("partition", "list", columns=70)[1].splitlines()
-    assert (True, "(1 of 2)") == (lines[1].endswith("below min ISR"), lines[2].strip()), "it goes on below itself"
+    assert lines[1].endswith("below min ISR"), "it goes on below itself"
+    assert "(1 of 2)" == lines[2].strip(), "it goes on below itself"
     assert "Left out: KAFKA; --format wide shows all." in terminal("broker", "list")[1]
     assert "KAFKA" in kraft("broker", "list").out

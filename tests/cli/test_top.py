@@ -35,7 +35,8 @@ def test_a_report_has_rates_groups_and_topics(kraft, cluster):
     text = kraft("top", "--interval", "0.5")
     assert text.out.startswith("All well: 1 node, 1 topic with 1 partition\n"), text
     assert r"a\x1b]0;title\x07\nb\x9b31m\u202e" in text.out
-    assert (2, True) == ((refused := kraft("top", "--format", "json", "-n", "2")).code, "ndjson" in refused.err)
+    assert 2 == (refused := kraft("top", "--format", "json", "-n", "2")).code
+    assert "ndjson" in refused.err
 
 
 def test_a_node_that_goes_away_is_named_and_another_one_answers(cluster, away):
@@ -53,7 +54,8 @@ def test_a_node_that_goes_away_is_named_and_another_one_answers(cluster, away):
         assert ["no answer", "ready"] == states
         report = view.report()
         view.close()
-    assert (False, True) == (report["healthy"], report["reasons"][0].startswith("this machine can't reach node 1: "))
+    assert report["healthy"] is False
+    assert report["reasons"][0].startswith("this machine can't reach node 1: ")
     assert lines(report)[1].startswith("  - this machine can't reach node 1")
 
 

@@ -38,7 +38,8 @@ def test_a_password_comes_from_stdin_or_a_file(kraft, users, away):
     assert 0 == kraft("user", "create", "bob", "--new-password-file", "new").code
     assert {"alice": "wonder land", "bob": "secret"} == users
     ended = kraft("user", "create", "alice", "--new-password-file", "new")
-    assert (4, True) == (ended.code, "already exists" in ended.err)
+    assert 4 == ended.code
+    assert "already exists" in ended.err
     assert (1, "wonder land") == (kraft("user", "password", "alice", "--new-password-file", "-").code, users["alice"])
 
 
@@ -86,7 +87,8 @@ def test_no_password_is_printed_as_json_or_given_as_argument(kraft, users):
 
 def test_without_a_terminal_the_ways_to_give_a_password_are_named(kraft, users):
     ended = kraft("user", "create", "alice")
-    assert (2, True) == (ended.code, "--new-password-file FILE, - for stdin, or --random" in ended.err)
+    assert 2 == ended.code
+    assert "--new-password-file FILE, - for stdin, or --random" in ended.err
     assert {} == users
 
 
@@ -104,7 +106,8 @@ def test_the_own_user_is_deleted_only_after_a_question(kraft, cluster, monkeypat
     cluster.rules.append(lambda *_: (204, None))
     monkeypatch.setenv("KRAFT_PASSWORD", "wonderland")
     ended = kraft("user", "delete", "bob", "alice", "--user", "alice")
-    assert (1, True) == (ended.code, "Delete alice, the user that you are logged in as?" in ended.err)
+    assert 1 == ended.code
+    assert "Delete alice, the user that you are logged in as?" in ended.err
     assert [] == cluster.requests
     assert 0 == kraft("user", "delete", "bob", "alice", "--user", "alice", "-y").code
     assert 0 == kraft("user", "delete", "bob", "--user", "alice").code

@@ -139,7 +139,8 @@ def test_the_console_is_opened_in_a_browser_or_its_address_printed(kraft, cluste
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("cli.open.IS_MACOS", False)
     missing = kraft("open")
-    assert (3, True) == (missing.code, "has no console: upgrade it" in missing.err)
+    assert 3 == missing.code
+    assert "has no console: upgrade it" in missing.err
     cluster.rules.append(lambda _, path: (200, {}) if path == "/console" else None)
     address = f"http://{cluster.address}/console"
     assert (0, f"{address}\n", "") == kraft("open")

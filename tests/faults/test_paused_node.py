@@ -114,7 +114,8 @@ def test_a_produce_to_a_paused_leader_is_answered_unknown_by_its_timeout(paused:
             assert time.monotonic() - began_s < TIMEOUT_MS / 1000 + SLACK_S
             assert answer is not None
             outcomes = ("unknown", "not_written") if number else ("unknown",)  # a new link may never be greeted
-            assert (503, True) == (answer.status, answer.json()["outcome"] in outcomes)
+            assert 503 == answer.status
+            assert answer.json()["outcome"] in outcomes
             history.append(send)
     paused.leader.signal(signal.SIGCONT)
     paused.cluster.wait_ready()

@@ -391,7 +391,8 @@ def test_a_leader_with_the_sign_of_death_is_replaced_in_one_term_without_a_timeo
                 seen = died + 0.003 + 0.06 * cluster.chance.random()
                 cluster.at(seen, partial(cluster.show_death, old, to=node_id))
             new = cluster.leader()
-            assert (term + 1, True) == (cluster.core(new).term, cluster.now - died < 0.3), f"seed {seed}"
+            assert term + 1 == cluster.core(new).term, f"seed {seed}"
+            assert cluster.now - died < 0.3, f"seed {seed}"
 
 
 def test_a_false_sign_at_one_voter_deposes_no_leader():

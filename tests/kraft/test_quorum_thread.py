@@ -265,7 +265,8 @@ def test_a_process_that_forgets_to_stop_ends_all_the_same(tmp_path):
     done = subprocess.run(
         [sys.executable, "-c", script, str(tmp_path)], capture_output=True, text=True, timeout=90, check=False
     )
-    assert (0, True) == (done.returncode, "main is over" in done.stdout), done.stderr
+    assert 0 == done.returncode, done.stderr
+    assert "main is over" in done.stdout, done.stderr
 
 
 class TestLoopLane:

@@ -188,4 +188,6 @@ def test_the_largest_numbers_arrive_whole(helm):
 )
 def test_values_that_cannot_work_are_refused_without_showing_a_secret(helm, values, message):
     done = helm("template", "log", **values)
-    assert (1, True, False) == (done.returncode, message in done.stderr, "hidden" in done.stderr), done.stderr
+    assert 1 == done.returncode, done.stderr
+    assert message in done.stderr, done.stderr
+    assert "hidden" not in done.stderr, done.stderr

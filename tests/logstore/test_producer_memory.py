@@ -213,7 +213,9 @@ def test_a_node_that_copies_many_logs_limits_their_old_producers_and_reports_tha
         directory.copy(partition, range(count))
     directory.tick(1000)
     counts = [len(directory.known(partition)) for partition in range(3)]
-    assert (True, True, 40) == (120 <= counts[0] <= 135, 120 <= counts[1] <= 135, counts[2])
+    assert 120 <= counts[0] <= 135
+    assert 120 <= counts[1] <= 135
+    assert 40 == counts[2]
     assert (399, 1000) == (directory.known(0)[-1], directory.expiry.early_eviction_ms)
     directory.expiry.configure(expiration_ms=DAY_MS, budget_bytes=1)
     directory.tick(1000)

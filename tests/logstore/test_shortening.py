@@ -236,7 +236,8 @@ def test_the_process_may_die_at_every_step(seed):
         log = check_transactions(storage, step)
         if is_over:
             break
-    assert (10, True) == (log.segments[0].base_offset, step > 40)
+    assert 10 == log.segments[0].base_offset
+    assert step > 40
 
 
 @pytest.mark.sampled(1)

@@ -105,7 +105,8 @@ def test_a_tiered_log_is_freed_on_a_disk_without_a_free_byte():
     leave_free(storage, 0)
     log.delete_records_before(8)
     owner.settle()
-    assert (8, True) == (log.log_start_offset, storage.free_bytes("") > 0)
+    assert 8 == log.log_start_offset
+    assert storage.free_bytes("") > 0
 
 
 def test_below_the_reserve_writes_are_refused_and_reads_go_on():

@@ -114,7 +114,8 @@ def test_only_transactional_batches_of_its_epoch_join_a_transaction(other):
     send(log, 1, b"a", sequence=0)
     with refused(log, ErrorCode.INVALID_TXN_STATE):
         send(log, 1, b"b", **other)
-    assert (True, False) == (log.has_open_transaction(1, 0), log.has_open_transaction(1, 1))
+    assert log.has_open_transaction(1, 0)
+    assert not log.has_open_transaction(1, 1)
 
 
 def test_a_late_copy_of_a_marker_does_not_end_the_next_transaction():

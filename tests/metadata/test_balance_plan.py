@@ -84,7 +84,9 @@ def test_a_new_broker_gets_no_more_than_its_share_and_noise_moves_nothing(seed):
 def test_nothing_is_copied_where_other_leaders_are_enough():
     partitions = [PartitionLoad("t", at, (0, 1) if at % 2 else (2, 3), 100 * MB, MB, 5 * MB) for at in range(24)]
     plan = plan_balance(partitions, brokers_of(4))
-    assert (True, 12, False) == (plan.is_balanced, len(plan.moves), any(move.copied for move in plan.moves))
+    assert plan.is_balanced
+    assert 12 == len(plan.moves)
+    assert not any(move.copied for move in plan.moves)
 
 
 def test_a_partition_that_is_too_hot_is_named_and_its_leader_leads_nothing_else():

@@ -54,7 +54,8 @@ def test_only_a_heartbeat_after_the_end_of_the_sign_brings_the_broker_back():
     assert [2] == fenced_ids(world)
     world.beat(2)
     world.settle()
-    assert ([], False) == (fenced_ids(world), bool(world.image.brokers[2].is_fenced_early))
+    assert [] == fenced_ids(world)
+    assert not world.image.brokers[2].is_fenced_early
 
 
 def test_a_broker_that_was_fenced_early_keeps_its_id_for_the_whole_session():

@@ -473,7 +473,8 @@ def test_the_spread_waits_for_space_and_begins_again_after_the_zone_is_lost_duri
     world.create("t", (1, 2, 3))
     lose_zone_c(world)
     world.disk_percents = {3: 81, 6: 81}
-    assert (False, True) == (world.keep(), "lack space" in world.notes)
+    assert not world.keep()
+    assert "lack space" in world.notes
     world.disk_percents = {}
     assert world.keep()
     world.lose(3, 6)

@@ -119,7 +119,8 @@ def test_declared_tasks_run_and_nothing_else(python, tmp_path):
         run(python.with_name("kraft"), "group", "config", "shop.slow", "-c", "share.retry.delays.ms=0", **setup)
         work("shop.slow")
         assert (["READY", "RUNNING", "made"], "alone") == (signals("report"), signals("greet")[-1])
-        assert (3, False) == (len(list(kraft.read("dlq.shop.slow"))), (tmp_path / "sprung").exists())
+        assert 3 == len(list(kraft.read("dlq.shop.slow")))
+        assert not (tmp_path / "sprung").exists()
 
 
 SETTINGS = """
@@ -208,10 +209,8 @@ for name in {[*declarations, "outside"]}:
     (warning,) = [line for line in project("enqueue.py").stderr.splitlines() if "Warning" in line]
     assert re.search(r"enqueue.py.*Workers do not import outside,", warning)
     worker = project()
-    assert (sorted(declarations.keys() - {"outside"}), False) == (
-        sorted(worker.stdout.split()),
-        (tmp_path / "sprung").exists(),
-    )
+    assert sorted(declarations.keys() - {"outside"}) == sorted(worker.stdout.split())
+    assert not (tmp_path / "sprung").exists()
     assert "the import of shop.optional has failed" in worker.stderr
 
 
@@ -249,7 +248,8 @@ def refuse(text): raise Reject(text)
     changes = [{"id": "\x1b[1J"}, {"args": ["\x1b[2J"]}, {"backend": "\x1b[3J"}, {"task": "lazy.job"}]
     kraft_client.send_many(f"{kraft_topic}.default", [call | change for change in changes])
     printed = project().stderr
-    assert ([], False) == (re.findall("\x1b...", printed), (tmp_path / "sprung").exists())
+    assert [] == re.findall("\x1b...", printed)
+    assert not (tmp_path / "sprung").exists()
     assert all(text in printed for text in (r"id=\x1b[1J", r"Reject: \x1b[2J", r"\x1b[3J"))
 
 

@@ -144,7 +144,8 @@ def test_tls_settings_without_a_protocol_mean_tls(port, language):
     [server] = servers(Invocation(port.address, command_config=str(port.file)))
     assert ("https", "app") == (server.scheme, server.access.login.user)
     source = read_source_login(port.file)
-    assert (True, "PLAIN") == (source.tls is not None, source.mechanism)
+    assert source.tls is not None
+    assert "PLAIN" == source.mechanism
 
 
 def test_similar_keys_of_other_programs_are_no_mistake(port):

@@ -93,7 +93,8 @@ def test_the_client_works_after_a_signal_handler_has_raised_anywhere_in_a_send(
     stored = {record.offset: record.text for record in kraft_client.read(topic)}
     assert ["next"] * number == [stored[offset] for offset in offsets]
     numbers = [int(text) for text in stored.values() if text.isdecimal()]
-    assert (sorted(set(numbers)), True) == (numbers, number > 20)
+    assert sorted(set(numbers)) == numbers
+    assert number > 20
 
 
 def test_a_sender_that_an_interrupted_send_has_left_sends_nothing():

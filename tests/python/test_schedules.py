@@ -19,7 +19,8 @@ def test_a_record_comes_at_its_time_and_a_cancelled_one_never(kraft, topic):
     assert ({"to": "alice"}, b"alice", b"b") == (record.json(), record.key, record.headers["a"])
     assert soon.id.encode() == record.headers["__schedule.id"]
     assert soon.due.timestamp() * 1000 <= record.timestamp + 0.5
-    assert (True, False) == (kraft.cancel_schedule(topic, "cart/17"), kraft.cancel_schedule(topic, soon.id))
+    assert kraft.cancel_schedule(topic, "cart/17")
+    assert not kraft.cancel_schedule(topic, soon.id)
     assert [] == list(kraft.schedules(topic))
 
 

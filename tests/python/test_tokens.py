@@ -72,7 +72,8 @@ def test_a_running_reader_and_consumer_go_on_but_lend_their_token_to_no_call(con
         with kraft.atomic(commit=consumer):
             pass
     assert [2] == [lag["current_offset"] for lag in other.api.list_consumer_lags(topic)["data"]]
-    assert (2, False) == (caplog.text.count("has raised ConnectionError"), "sesame" in caplog.text)
+    assert 2 == caplog.text.count("has raised ConnectionError")
+    assert "sesame" not in caplog.text
 
 
 async def test_a_worker_with_an_async_function_finishes_its_jobs(servers, other, topic):

@@ -154,7 +154,8 @@ def test_a_handler_learns_that_its_lock_is_lost(kraft, kraft_cluster, caplog):
 
     with pytest.raises(Refused, match="does not exist"):
         kraft.work(topic, handle, group=topic)
-    assert ([False], True) == ([job.has_lock for job in jobs], "has lost its lock" in caplog.text)
+    assert [False] == [job.has_lock for job in jobs]
+    assert "has lost its lock" in caplog.text
 
 
 def test_a_blocking_client_never_accepts_a_job_whose_coroutine_has_not_run(kraft_client, topic):
@@ -363,7 +364,8 @@ def test_a_traceback_is_sent_only_for_a_dead_letter_that_takes_it(connect, proxy
     assert 2 * copies_record == proxy.sent.count(b'"traceback"')
     if copies_record:
         bad, broken = (letter["traceback"] for letter in kraft.api.list_share_group_dead_letters(topic)["letters"])
-        assert (True, True) == (bad.endswith("Reject: no address\n"), broken.endswith("KeyError: 'to'\n"))
+        assert bad.endswith("Reject: no address\n")
+        assert broken.endswith("KeyError: 'to'\n")
         assert ("in send_mail" in broken, "private broken" in broken) == (True, False)
 
 

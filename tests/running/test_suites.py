@@ -103,4 +103,5 @@ def test_a_series_is_checked_over_all_its_seeds_also_after_a_resume(tmp_path):
     ] == re.findall(r"from seed 0: (.*)", output)
     project.write("test_it.py", tests.replace("many(range(3), ", "many(range(3))  # "))
     code, output = project.run("--results=results")
-    assert (0, True) == (code, "3 passed in" in output), "the seeds of the failed series run again"
+    assert 0 == code, "the seeds of the failed series run again"
+    assert "3 passed in" in output, "the seeds of the failed series run again"

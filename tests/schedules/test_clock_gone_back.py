@@ -49,7 +49,8 @@ async def test_d2_schedule_whose_last_run_is_in_the_future_is_named_and_starts_a
     await until(lambda: named(site))
     assert "topic t have their last run in the future, because a clock has gone back ('report')" in named(site)[0]
     again = await declare(site)
-    assert (True, 0) == (0 <= ms(again["due"]) - ms(first["due"]) < 60_000, again["missed_count"])
+    assert 0 <= ms(again["due"]) - ms(first["due"]) < 60_000
+    assert 0 == again["missed_count"]
     await until(lambda: not named(site))
     assert not any(core.last_runs for core in site.cores())
     await run_ahead(site, HOUR_S + 1)

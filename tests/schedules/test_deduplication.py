@@ -35,7 +35,8 @@ async def test_d6_deduplication_id_lasts_ten_minutes_from_its_first_use(site):
     site.move_time(590)
     assert first | {"is_duplicate": True} == await site.schedule("second", deduplication_id="order-17", delay_s=9)
     site.move_time(21)
-    assert [False, True] == [await is_duplicate(site, "third"), await is_duplicate(site, "fourth")]
+    assert not await is_duplicate(site, "third")
+    assert await is_duplicate(site, "fourth")
     assert ["first", "third"] == await site.delivered()
 
 
@@ -73,7 +74,8 @@ async def test_d6_batch_stores_the_first_entry_of_each_deduplication_id(site):
 @pytest.mark.long
 async def test_deduplication_id_belongs_to_one_topic_and_not_to_its_successor(site):
     await site.create("u")
-    assert [False, False] == [await is_duplicate(site), await is_duplicate(site, name="u")]
+    assert not await is_duplicate(site)
+    assert not await is_duplicate(site, name="u")
     await site.http("DELETE", "/topics/t")
     await site.create("t")
     assert not await is_duplicate(site)

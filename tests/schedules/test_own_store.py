@@ -135,7 +135,8 @@ async def test_schedules_move_into_files_only_with_metadata_version_8(stored, fo
         earlier.setattr(uploaded_schedules, "METADATA_V8", LATEST_METADATA_VERSION + 1)
         earlier.delattr(ScheduleClient, "stretches")
         inline = (await stored.checkpoint())["number"]
-    assert (120, False) == (len(await values_in(folder)), (folder / "schedules").exists())
+    assert 120 == len(await values_in(folder))
+    assert not (folder / "schedules").exists()
     in_files = (await stored.checkpoint())["number"]
     assert 120 == len(await values_in(folder))
     monkeypatch.setattr(frames, "READ_VERSION_MAX", 1)  # as in release 0.5.0

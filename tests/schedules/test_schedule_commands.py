@@ -74,7 +74,8 @@ async def test_produce_warns_once_that_the_records_of_a_key_have_no_order(site, 
 async def test_a_cron_line_shows_its_next_three_times_and_its_warning(site, kraft):
     made = await kraft(site, "schedule", "create", "t", "v", "--id", "c", "--cron", "*/90 * * * *")
     described = await kraft(site, "schedule", "describe", "t", "c")
-    assert (3, 3, True) == (made.out.count(":00:00Z"), described.out.count(":00:00Z"), "--every 5400s" in made.err)
+    assert (3, 3) == (made.out.count(":00:00Z"), described.out.count(":00:00Z"))
+    assert "--every 5400s" in made.err
 
 
 @pytest.mark.long

@@ -77,7 +77,8 @@ async def test_a_cancelled_job_does_not_keep_the_lock(holds_lock):
     for step in reversed(steps) if holds_lock else steps:
         step()
     await following
-    assert (["bob"], False) == (worker.done, worker.fair_lock._holder is not None)
+    assert ["bob"] == worker.done
+    assert worker.fair_lock._holder is None
 
 
 async def test_clients_that_do_not_log_in_take_turns_by_address():

@@ -99,7 +99,8 @@ async def test_each_way_to_name_a_schema_makes_the_bytes_of_a_serializer(api, na
 async def test_an_entry_that_does_not_fit_fails_alone(api, name, value, status, reason):
     await topic_with(api, name, ORDER)
     refused = await api.write(name, json={"value": value})
-    assert (status, "not_written", True) == (refused.status, refused.body["outcome"], reason in refused.body["message"])
+    assert (status, "not_written") == (refused.status, refused.body["outcome"])
+    assert reason in refused.body["message"]
     if "schema_idd" not in value:
         entries = [{"id": "bad", "value": value}, {"id": "good", "value": {"data": TEA}}]
         answer = (await api("POST", f"{C}/topics/{name}/records:batch", json={"entries": entries})).body
@@ -156,8 +157,10 @@ async def test_what_cannot_be_decoded_is_shown_as_stored_with_the_reason(api, na
         by_header,
         text,
     )
-    assert ("BINARY", 999_999, True) == (unknown["type"], unknown["schema_id"], "does not exist" in unknown["error"])
-    assert ("BINARY", True) == (broken["type"], "payload" in broken["error"])
+    assert ("BINARY", 999_999) == (unknown["type"], unknown["schema_id"])
+    assert "does not exist" in unknown["error"]
+    assert "BINARY" == broken["type"]
+    assert "payload" in broken["error"]
     assert {"type": "STRING", "data": '{"id"', "size": 21, "schema_id": schema_id} == (
         await api.decoded(name, "&max_value_bytes=5")
     )[0]

@@ -113,7 +113,8 @@ async def test_deletion_is_soft_first_and_never_frees_an_id(api, name):
     assert schema_id < await api.register(name, unique(name, ("other", "int")))
     await api.ok("PUT", f"/mode/{name}?force=true", json={"mode": "IMPORT"})
     refused = await api.try_register(name, "int", id=schema_id)
-    assert (42205, True) == (refused.body["error_code"], "named another schema" in refused.body["message"])
+    assert 42205 == refused.body["error_code"]
+    assert "named another schema" in refused.body["message"]
 
 
 async def test_a_referenced_version_cannot_be_deleted(api, name):

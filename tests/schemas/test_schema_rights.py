@@ -58,7 +58,8 @@ async def test_a_user_who_may_read_a_version_may_read_what_it_refers_to_and_no_m
         "/subjects/shared/versions/2",
     ):
         refused = await api("GET", path, headers=ALICE)
-        assert (403, False) == (refused.status, "secret" in refused.body["message"]), path
+        assert 403 == refused.status, path
+        assert "secret" not in refused.body["message"], path
     assert [] == await api.ok("GET", f"/schemas/ids/{SHARED}/subjects", headers=ALICE)
     assert ["own-value"] == [one["subject"] for one in await api.ok("GET", "/schemas", headers=ALICE)]
 

@@ -48,7 +48,8 @@ async def test_the_best_running_log_leads_although_its_node_was_the_first_to_ret
     assert WRITTEN == partition.replica(partition.second).log.log_end_offset
     cluster.heal()
     await cluster.until(cluster.is_settled, "all in sync", 10)
-    assert ("", False) == (notices(partition), any(one.crash for one in cluster.watch.image.brokers.values()))
+    assert "" == notices(partition)
+    assert not any(one.crash for one in cluster.watch.image.brokers.values())
 
 
 @pytest.mark.long
@@ -67,7 +68,8 @@ async def test_records_that_a_doubtful_leader_lacks_are_reported_if_it_was_elect
         cluster.start(node_id)
     await cluster.until(lambda: partition.state.leader == -1, "no leader", 5)
     await partition.led_by(partition.first, 5)
-    assert ("", True) == (notices(partition), bool(cluster.topic.loss_epochs_of(0)))
+    assert "" == notices(partition)
+    assert cluster.topic.loss_epochs_of(0)
     cluster.start(partition.second)
     await cluster.until(lambda: f"node {partition.second} has set aside 1 record" in notices(partition), "a notice", 5)
 

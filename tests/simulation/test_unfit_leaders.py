@@ -281,7 +281,8 @@ def test_followers_whose_records_arrive_slowly_move_no_leader_although_their_pro
                 end.os_process.context.run(end.deliver)
                 end.pause_reading()
             assert "" == one.reasons()
-        assert (elections_count, True) == (cluster.watch.elections, bool(probes))
+        assert elections_count == cluster.watch.elections
+        assert probes
         for end in ends:
             end.os_process.context.run(end.resume_reading)
 

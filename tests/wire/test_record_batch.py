@@ -214,7 +214,9 @@ def test_clients_that_leave_zeros_beside_a_missing_producer_id_are_served(fields
 
 def test_control_batches_can_be_viewed_for_the_broker_writes_them():
     batch = read_header(altered(plain_batch(), attributes=0x30))
-    assert (True, True, False) == (batch.is_control, batch.is_transactional, batch.is_log_append_time)
+    assert batch.is_control
+    assert batch.is_transactional
+    assert not batch.is_log_append_time
 
 
 @given(st.integers(0, 2**62), st.integers(0, 2**31 - 1))

@@ -338,7 +338,8 @@ async def test_the_metadata_version_rises_and_never_falls(api, cluster):
     assert (2, 10, []) == state(await api("PUT", path, json={"version": 2}))
     for body, reason in (({"version": 1}, "no way back"), ({"version": 11}, "from 1 to 10"), ({}, "version")):
         answer = await api("PUT", path, json=body)
-        assert (400, True) == (answer.status, reason in answer.body["message"]), answer
+        assert 400 == answer.status, answer
+        assert reason in answer.body["message"], answer
     assert (2, 10, []) == state(await api("GET", path))
 
 
@@ -374,13 +375,16 @@ async def test_names_and_passwords_that_no_login_could_carry_are_refused(api):
         ("a" * 250, "longer than 249"), ("ANONYMOUS", "do not log in"),
     ):  # fmt: skip
         answer = await api("POST", USERS, json={"user_name": name, "password": "x"})
-        assert (400, True) == (answer.status, reason in answer.body["message"]), answer
+        assert 400 == answer.status, answer
+        assert reason in answer.body["message"], answer
     for password in ("", "a\nb"):
         answer = await api("POST", USERS, json={"user_name": "alice", "password": password})
-        assert (400, True) == (answer.status, "the password" in answer.body["message"]), answer
+        assert 400 == answer.status, answer
+        assert "the password" in answer.body["message"], answer
     assert [] == (await api("GET", USERS)).body["data"]
 
 
 async def test_before_the_upgrade_there_are_no_users(api):
     answer = await api("POST", USERS, json={"user_name": "alice", "password": "x"})
-    assert (400, True) == (answer.status, "run `kraft cluster upgrade`" in answer.body["message"])
+    assert 400 == answer.status
+    assert "run `kraft cluster upgrade`" in answer.body["message"]

@@ -59,7 +59,8 @@ async def test_settings_are_shown_set_and_deleted(api):
         (f"{C}/brokers/9/configs/{NAME}", {"value": "7"}, 404, "broker 9 is not registered"),
     ):
         refused = await api("PUT", path, json=body)
-        assert (status, True) == (refused.status, said in refused.body["message"]), refused
+        assert status == refused.status, refused
+        assert said in refused.body["message"], refused
     assert 204 == (await api("PUT", f"{ALL}/ssl.client.auth", json={"value": "none"})).status
     assert 404 == (await api("GET", f"{TWO}/no.such.setting")).status
 
@@ -79,10 +80,12 @@ async def test_a_broker_that_is_away_is_named(api):
     await api.cluster.nodes[1].stop()
     for path in (TWO, f"{TWO}/{NAME}"):
         answer = await api("GET", path)
-        assert (503, True) == (answer.status, "broker 2" in answer.body["message"])
+        assert 503 == answer.status
+        assert "broker 2" in answer.body["message"]
 
 
 async def test_the_password_in_the_address_of_a_schema_registry_is_not_shown(tmp_path):
     async with group_cluster(tmp_path, size=1, settings=["schema.registry.url=http://u:s3cret@127.0.0.1:1"]) as api:
         answer = await api("GET", "/v3/clusters/-/brokers/1/configs/schema.registry.url")
-    assert (True, False) == (answer.body["is_sensitive"], "s3cret" in str(answer.body))
+    assert answer.body["is_sensitive"] is True
+    assert "s3cret" not in str(answer.body)

@@ -24,7 +24,8 @@ async def test_assignments_by_partition(two_nodes):
         (7, "replicas_assignments must be an object or an array or null"),
     ):
         answer = await create("u", wrong)
-        assert (400, True) == (answer.status, said in answer.body["message"]), answer
+        assert 400 == answer.status, answer
+        assert said in answer.body["message"], answer
     twice = await two_nodes("POST", TOPICS, data=b'{"topic_name":"u","replicas_assignments":{"0":[1],"0":[2]}}')
     assert "replicas_assignments.0 is given twice: leave one out" == twice.body["message"]
 
@@ -65,7 +66,8 @@ async def test_a_v2_answer_has_the_type_that_the_client_accepts(api):
 async def test_a_record_whose_schema_is_missing_is_refused_with_the_reason(api, value, status, reason):
     await api.topic()
     answer = await api("POST", f"{TOPICS}/t/records", json={"value": value})
-    assert (status, True) == (answer.status, reason in answer.body["message"]), answer
+    assert status == answer.status, answer
+    assert reason in answer.body["message"], answer
     answer = await api("POST", f"{TOPICS}/t/records:batch", json={"entries": [{"id": "1", "value": value}]})
     assert reason in str(answer.body), answer
 

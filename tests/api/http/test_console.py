@@ -100,7 +100,8 @@ async def test_the_page_names_all_modules_at_once_and_browsers_keep_them(api, pa
     assert ("record_view.js" in modules) == ("topic=" in path)
     for name in set(named) - {"/console/operations.js"}:
         answer = await api("GET", name)
-        assert (200, True) == (answer.status, "immutable" in answer.headers["Cache-Control"])
+        assert 200 == answer.status
+        assert "immutable" in answer.headers["Cache-Control"]
         other = await api("GET", re.sub("/console/./", "/console/0123456789abcdef/", re.sub("[0-9a-f]{16}", "_", name)))
         assert (200, "no-cache") == (other.status, other.headers["Cache-Control"]), "a page of another release"
 
@@ -171,6 +172,7 @@ async def test_the_browser_does_not_ask_for_a_password_itself(api):
     """It does at a `Basic` challenge; the page has a form of its own."""
     api.cluster.apply_acls("alice")
     asked = await api("GET", "/v3/clusters", headers={"X-Requested-With": "XMLHttpRequest"})
-    assert (401, True) == (asked.status, asked.headers["WWW-Authenticate"].startswith('xBasic realm="kraft"'))
+    assert 401 == asked.status
+    assert asked.headers["WWW-Authenticate"].startswith('xBasic realm="kraft"')
     assert (await api("GET", "/v3/clusters")).headers["WWW-Authenticate"].startswith('Basic realm="kraft"')
     assert 200 == (await api("GET", "/console")).status

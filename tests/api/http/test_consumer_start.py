@@ -33,7 +33,8 @@ async def test_a_consumer_starts_when_the_replicas_have_confirmed_the_coordinato
         patch.setattr(GroupShard, "confirm_leadership", refuse)
         for path in ("/records?timeout=50", "/offsets"):
             answer = await consumer("GET", path)
-            assert (503, True) == (answer.status, "still coordinates group 'g'" in answer.body["message"])
+            assert 503 == answer.status
+            assert "still coordinates group 'g'" in answer.body["message"]
     log = consumer.api.cluster.running_nodes[0].groups.shard("g").replica.log
     before = log.log_end_offset
     assert ["b", "c"] == await consumer.values(2)

@@ -292,7 +292,8 @@ async def test_a_retry_needs_the_rights_of_a_reset_and_reasons_the_right_to_read
         for shown in path, f"{queue.path}/jobs", f"{queue.path}/jobs?offset=0":
             assert "secret" in str((await api("GET", shown)).body)
             answer = await api("GET", shown, headers=bob)
-            assert (200, False) == (answer.status, "secret" in str(answer.body))
+            assert 200 == answer.status
+            assert "secret" not in str(answer.body)
         await set_acls(node, reading[0])
         assert [0] == [row["dead_count"] for row in (await api("GET", f"{C}/share-groups", headers=bob)).body["data"]]
         await set_acls(node, *reading)

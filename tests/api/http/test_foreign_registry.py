@@ -115,7 +115,8 @@ async def test_references_have_an_end(api, registry, monkeypatch):
 @pytest.mark.parametrize("settings", [quick()], ids=[""])
 async def test_without_the_setting_the_schemas_are_those_of_our_registry(api):
     answer = await api("GET", f"{SCHEMAS}/42")
-    assert (404, True) == (answer.status, "lacks schema 42" in answer.body["message"])
+    assert 404 == answer.status
+    assert "lacks schema 42" in answer.body["message"]
 
 
 async def test_a_registry_that_is_down_is_named():

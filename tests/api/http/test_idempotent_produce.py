@@ -86,7 +86,8 @@ async def test_what_is_sent_twice_is_stored_once_and_answered_with_the_same_offs
         again = await api("POST", path, data=body, headers=headers, node=3 - node)
         assert first.status == again.status
         assert offsets_of(first.body) == offsets_of(again.body)
-        assert (False, True) == (says_duplicate(first.body), says_duplicate(again.body))
+        assert not says_duplicate(first.body)
+        assert says_duplicate(again.body)
         assert node * count == len(api.cluster.records("t"))
         following = await api("POST", path, data=body, headers={**headers, **producer(count, producer_id=1 + node)})
         assert 409 == following.status, "another producer has not sent what comes before it"
@@ -109,7 +110,8 @@ async def test_a_batch_carries_its_producer_itself(led_by_two):
     two = await api("POST", PARTITION, data=batch * 2, headers=headers)
     assert (400, "not_written") == (two.status, two.body["outcome"])
     both = await api("POST", PARTITION, data=batch, headers={**headers, **producer(0)})
-    assert (400, True) == (both.status, "Producer-Seq" in both.body["message"])
+    assert 400 == both.status
+    assert "Producer-Seq" in both.body["message"]
 
 
 async def test_a_gap_a_fenced_epoch_and_an_older_duplicate_have_their_own_codes(led_by_two):
@@ -164,7 +166,8 @@ async def test_a_header_that_is_given_twice_is_refused(api):
     await api.topic()
     headers = [*producer(0).items(), ("Producer-Seq", "1")]
     answer = await api("POST", RECORDS, json=v3("a"), headers=headers)
-    assert (400, True) == (answer.status, "given 2 times" in answer.body["message"])
+    assert 400 == answer.status
+    assert "given 2 times" in answer.body["message"]
 
 
 @pytest.mark.parametrize(

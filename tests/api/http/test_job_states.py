@@ -59,7 +59,8 @@ async def found(queue, offset):
 async def test_the_list_has_running_jobs_first_and_delayed_jobs_by_their_next_try(queue):
     running, waiting, soon, later = (await listed(queue))["jobs"]
     assert (1, "running", "mailer at 127.0.0.1") == (running["partition_id"], running["state"], running["worker"])
-    assert ("waiting", 1, True) == (waiting["state"], waiting["delivery_count"], "idle worker" in waiting["note"])
+    assert ("waiting", 1) == (waiting["state"], waiting["delivery_count"])
+    assert "idle worker" in waiting["note"]
     assert HOUR_MS / 2 < soon["next_try_ms"] <= HOUR_MS < later["next_try_ms"]
     first = await listed(queue, state="delayed", limit=1)
     assert ([3], 2) == ([job["offset"] for job in first["jobs"]], first["total_count"])
@@ -69,7 +70,8 @@ async def test_each_record_has_a_state(queue):
     states = [await found(queue, offset) for offset in range(7)]
     expected = ["finished", "dead", "delayed", "delayed", "waiting", "waiting", "unwritten"]
     assert expected == [job["state"] for job in states]
-    assert ("no address", True) == (states[1]["reason"], "behind offset 4" in states[5]["note"])
+    assert "no address" == states[1]["reason"]
+    assert "behind offset 4" in states[5]["note"]
     assert "2 partitions" in (await listed(queue, 400, offset=0))["message"]
     assert "'other'" in (await listed(queue, 404, topic="other"))["message"]
 
@@ -135,7 +137,8 @@ async def test_the_lists_of_groups_have_workers_and_dead_letters(queue, kind):
     for node in 1, 2:
         rows = (await queue.api("GET", f"{C}/{kind}-groups", node=node)).body["data"]
         (row,) = (row for row in rows if row[f"{kind}_group_id"] == queue.name)
-        assert (True, 1) == (row["workers_count"] > 0, row["dead_count"])
+        assert row["workers_count"] > 0
+        assert 1 == row["dead_count"]
 
 
 @pytest.mark.parametrize(

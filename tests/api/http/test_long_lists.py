@@ -30,7 +30,8 @@ async def test_too_many_items_are_refused(api, name):
     path, kind, body, message = REFUSED[name]
     await api.topic()
     answer = await api("POST", path, data=body, headers={"Content-Type": kind})
-    assert (4, True) == (answer.status // 100, message in answer.body["message"]), answer
+    assert 4 == answer.status // 100, answer
+    assert message in answer.body["message"], answer
     assert [] == api.cluster.records("t")
 
 
@@ -78,7 +79,8 @@ async def test_a_large_batch_is_read_in_several_answers(api, monkeypatch):
         body = (await api.fetch(query=f"offset={len(read)}&format=json")).body
         read, answers = read + [record["value"]["data"] for record in body["records"]], answers + 1
         assert len(read) == body["next_offset"]
-    assert (values, True) == (read, answers > 3)
+    assert values == read
+    assert answers > 3
 
 
 @pytest.mark.sampled(1)

@@ -24,6 +24,7 @@ async def test_clients_on_other_machines_must_log_in(two_nodes, control, monkeyp
     assert 201 == (await two_nodes("POST", "/v3/clusters/-/topics", json=topic, headers=alice)).status
     for partition in (0, 1):
         refused = await two_nodes.fetch("t", partition)
-        assert (401, True) == (refused.status, "WWW-Authenticate" in refused.headers)
+        assert 401 == refused.status
+        assert "WWW-Authenticate" in refused.headers
         assert 200 == (await two_nodes.fetch("t", partition, headers=alice)).status, "forwarded or not"
     assert 200 == (await two_nodes("GET", "/healthz")).status

@@ -117,7 +117,8 @@ def test_responses_allow_new_fields_and_values_but_requests_do_not(document):
     requests = reached_from([one.get("requestBody") for one in operations_in(document)], document)
     for name, schema in (requests | responses).items():
         if "properties" in schema:
-            assert (name in responses, True) == (schema["additionalProperties"], "required" in schema), name
+            assert (name in responses) == schema["additionalProperties"], name
+            assert "required" in schema, name
     closed = [location for location, schema in schemas_in({"schemas": responses}) if {"enum", "const"} & schema.keys()]
     assert [] == [location for location in closed if not location.endswith(".kind")]
     assert "`CREATE_TIME`" in responses["FetchedRecord"]["properties"]["timestamp_type"]["description"]

@@ -187,7 +187,8 @@ async def test_adding_partitions_warns_only_if_an_ordered_queue_reads_the_topic(
     queue = await ordered(nodes, "a1")
     await queue.acquire(**WAIT)
     code, printed = await kraft("topic", "add-partitions", queue.name, "-n", 1)
-    assert (0, True) == (code, f"lose their order in queue '{queue.name}'" in printed), printed
+    assert 0 == code, printed
+    assert f"lose their order in queue '{queue.name}'" in printed, printed
     await queue.configure(share_order="none")
     assert "Warning" not in (await kraft("topic", "add-partitions", queue.name, "-n", 1))[1]
 
@@ -286,10 +287,12 @@ async def test_a_refused_cancel_says_why_and_changes_nothing(nodes):
     problems = "it is running", "it is finished or dead", "it is finished or dead", "is 1, not 0", "not reached it yet"
     for offset, problem in enumerate(problems):
         refused = (await cancel(queue, offset, int(offset < 3))).body
-        assert (40913, True) == (refused["error_code"], refused["message"].endswith(problem)), refused
+        assert 40913 == refused["error_code"], refused
+        assert refused["message"].endswith(problem), refused
     await queue.configure(errors_deadletterqueue_topic_name="")
     refused = (await cancel(queue, 3, 1)).body
-    assert (40910, True) == (refused["error_code"], "would be lost" in refused["message"])
+    assert 40910 == refused["error_code"]
+    assert "would be lost" in refused["message"]
     await queue.described(**{name: before[name] for name in ("lag", "dead_count", "dropped_count")})
     assert (
         404 == (await nodes("POST", f"{queue.path}/jobs:cancel", json=chosen(queue, 0, 1) | {"partition_id": 9})).status
@@ -311,11 +314,13 @@ async def test_the_commands_run_and_cancel_jobs_and_name_the_state_of_any_other_
     job = queue.name, "-t", queue.name, "-p", 0, "-o"
     assert (0, "Made 1 delayed job available.") == await kraft("group", "run-now", *job, 0)
     code, printed = await kraft("group", "run-now", *job, 0)
-    assert (4, True) == (code, "is waiting, not delayed" in printed), printed
+    assert 4 == code, printed
+    assert "is waiting, not delayed" in printed, printed
     assert 0 == (await kraft("group", "cancel", *job, 1))[0]
     await queue.described(dead_count=1)
     code, printed = await kraft("group", "cancel", *job, 1)
-    assert (4, True) == (code, "is dead, so it can't be cancelled" in printed), printed
+    assert 4 == code, printed
+    assert "is dead, so it can't be cancelled" in printed, printed
     assert 2 == (await kraft("group", "run-now", queue.name))[0]
     monkeypatch.setattr(commands, "LIMIT_MAX", 2)  # so that the jobs are listed for each partition
     assert (0, "Made 3 delayed jobs available.") == await kraft("group", "run-now", queue.name, "--all")

@@ -106,4 +106,5 @@ async def test_settings_say_whether_they_have_an_effect(api):
     ):
         settings = (await api("GET", f"{C}/{path}/configs")).body["data"]
         effects = {one["name"]: one["has_effect"] for one in settings}
-        assert (False, True) == (effects[ignored], effects[used])
+        assert effects[ignored] is False
+        assert effects[used] is True

@@ -197,7 +197,8 @@ async def test_no_job_is_given_back_while_a_leader_may_not_know_that_verdict(nod
     (job,) = await queue.acquire()
     monkeypatch.setattr(acknowledge, "METADATA_V6", 99)
     answer = await nodes("POST", f"{queue.path}/records:acknowledge", json={"give_back": [job["receipt"]]})
-    assert (400, True) == (answer.status, "metadata version" in answer.body["message"])
+    assert 400 == answer.status
+    assert "metadata version" in answer.body["message"]
     await queue.described(acquired_count=1)
 
 

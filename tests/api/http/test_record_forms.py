@@ -40,7 +40,8 @@ async def test_a_part_of_a_document_is_refused_as_json(api):
     await api.topic()
     await send(api, b'{"a":1}')
     answer = await api.fetch(query="offset=0&format=json&max_value_bytes=4")
-    assert (400, True) == (answer.status, "max_value_bytes" in answer.body["message"])
+    assert 400 == answer.status
+    assert "max_value_bytes" in answer.body["message"]
 
 
 async def test_other_topics_have_nothing_to_decode(api):

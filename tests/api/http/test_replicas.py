@@ -135,7 +135,8 @@ async def test_many_partitions_come_in_pages(api):
 )
 async def test_what_is_wrong_with_a_listing_is_named(api, query, status, word):
     answer = await api("GET", f"{C}/partitions?{query}")
-    assert (status, True) == (answer.status, word in answer.body["message"]), answer.body
+    assert status == answer.status, answer.body
+    assert word in answer.body["message"], answer.body
 
 
 # -- reassignments ----------------------------------------------------------------------------------------------------
@@ -216,7 +217,8 @@ async def test_what_is_wrong_with_a_move_is_named_and_nothing_moves(api, body, w
 async def test_a_partition_is_not_to_be_moved_to_two_targets_at_once(api):
     one = {"topic_name": "t", "partition_id": 0, "replicas": [4]}
     answer = await api("POST", f"{C}/partitions:reassign", json={"reassignments": [one, one]})
-    assert (400, True) == (answer.status, "twice" in answer.body["message"])
+    assert 400 == answer.status
+    assert "twice" in answer.body["message"]
     assert not api.cluster.image.topic("t").partitions[0].is_reassigning
 
 
@@ -225,7 +227,8 @@ async def test_a_partition_is_not_to_be_moved_to_two_targets_at_once(api):
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
 async def test_what_is_not_there_does_not_move(api, method, path):
     answer = await api(method, C + path, json={"replicas": [1]})
-    assert (404, True) == (answer.status, answer.body["error_code"] in (40401, 40402))
+    assert 404 == answer.status
+    assert answer.body["error_code"] in (40401, 40402)
 
 
 async def test_the_throttle_is_set_and_lifted(api):
@@ -240,7 +243,8 @@ async def test_the_throttle_is_set_and_lifted(api):
         ({"bytes_per_s": 2**63}, "by"),
     ):
         answer = await api("PUT", f"{C}/replication-throttle", json=body)
-        assert (400, True) == (answer.status, word in answer.body["message"]), answer.body
+        assert 400 == answer.status, answer.body
+        assert word in answer.body["message"], answer.body
 
 
 # -- elections --------------------------------------------------------------------------------------------------------
@@ -280,7 +284,8 @@ async def test_data_is_not_given_up_by_accident(api):
     in_sync(api, 1)
     api.cluster.fence(1)
     refused = await api("POST", path, json=election("UNCLEAN"), node=2)
-    assert (400, True) == (refused.status, "accept_data_loss" in refused.body["message"])
+    assert 400 == refused.status
+    assert "accept_data_loss" in refused.body["message"]
     assert -1 == api.cluster.leader_of("t", 0)
     done = await api("POST", path, json=election("UNCLEAN", accept_data_loss=True, leader_id=2), node=2)
     assert [2] == [success["leader_id"] for success in done.body["successes"]], done.body
@@ -396,4 +401,5 @@ async def test_every_producer_gets_an_id_of_its_own_and_the_next_epoch_of_it(api
 )
 async def test_what_is_wrong_with_a_producer_is_named(api, body, word):
     answer = await api("POST", f"{C}/producers", json=body)
-    assert (400, True) == (answer.status, word in answer.body["message"]), answer.body
+    assert 400 == answer.status, answer.body
+    assert word in answer.body["message"], answer.body

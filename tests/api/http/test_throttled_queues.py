@@ -132,7 +132,8 @@ async def test_q7_with_no_permit_left_verdicts_are_stored_and_waiting_jobs_use_n
     waiting = asyncio.ensure_future(queue.acquire(timeout=30_000))
     await until(lambda: open_queue(queue).waiters)
     assert [200, 200] == await queue.acknowledge("renew", first) + await queue.acknowledge("accept", first)
-    assert ([], False) == (await queue.acquire(), waiting.done())
+    assert [] == await queue.acquire()
+    assert not waiting.done()
 
     await queue.configure(share_rate_limit="")
     assert [("b", 1)] == deliveries(await waiting)

@@ -25,7 +25,8 @@ async def test_a_node_without_metadata_serves_only_what_an_operator_needs(tmp_pa
             if not route.is_open and route.path not in ALWAYS_SERVED:
                 path = re.sub(r"\{\w+\}", "1", route.path.replace("{cluster_id}", "-"))
                 answer = await cluster.client.request(route.method, cluster.url(path))
-                assert (503, True) == (answer.status, "Retry-After" in answer.headers), route.path
+                assert 503 == answer.status, route.path
+                assert "Retry-After" in answer.headers, route.path
                 assert "node 1 has no metadata yet" in await answer.text()
         health = await (await cluster.client.get(cluster.url(f"{CLUSTER}/health"))).json()
         assert "`kraft quorum recover --dry-run`" in health["reasons"][-1]

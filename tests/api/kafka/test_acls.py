@@ -159,7 +159,8 @@ async def test_changes_over_kafkas_protocol_are_audited(cluster, client):
         (one["change"], one["outcome"]) for one in changes[:2]
     ]
     assert ["ALLOW User:alice WRITE TOPIC orders"] == changes[0]["added"]
-    assert ("delete group", "none", True) == (changes[2]["change"], changes[2]["name"], changes[2]["outcome"] != "done")
+    assert ("delete group", "none") == (changes[2]["change"], changes[2]["name"])
+    assert changes[2]["outcome"] != "done"
 
 
 async def test_only_who_may_alter_the_cluster_manages_acls(cluster, client):

@@ -172,9 +172,11 @@ async def test_the_metadata_version_is_a_feature_that_rises(first_version):
     assert ErrorCode.NONE == (await update_features(client, 2, kraft_metadata_version=2)).error_code
     assert [2] == await finalized()
     answer = await update_features(client, 2, validate_only=True, kraft_metadata_version=1)
-    assert (ErrorCode.INVALID_UPDATE_VERSION, True) == (answer.error_code, "no way back" in answer.error_message)
+    assert ErrorCode.INVALID_UPDATE_VERSION == answer.error_code
+    assert "no way back" in answer.error_message
     answer = await update_features(client, 2, transaction_version=2)
-    assert (ErrorCode.INVALID_UPDATE_VERSION, True) == (answer.error_code, "cluster upgrade" in answer.error_message)
+    assert ErrorCode.INVALID_UPDATE_VERSION == answer.error_code
+    assert "cluster upgrade" in answer.error_message
     assert ErrorCode.NONE == (await update_features(client, 2, transaction_version=0)).error_code
     answer = await update_features(client, 2, transaction_version=1, kraft_metadata_version=LATEST_METADATA_VERSION)
     assert (ErrorCode.NONE, [LATEST_METADATA_VERSION, 1]) == (answer.error_code, (await finalized())[:2])

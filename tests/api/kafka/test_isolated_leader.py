@@ -95,4 +95,5 @@ async def test_groups_look_for_their_next_coordinator(tmp_path: Path, monkeypatc
         monkeypatch.setattr(SILENT_MS, -1)
         assert ErrorCode.NOT_COORDINATOR == (await client.ask(ApiKey.OFFSET_FETCH, offsets, 7)).error_code
         (heir,) = (await client.ask(ApiKey.FIND_COORDINATOR, asked)).coordinators
-        assert (0, True) == (heir.error_code, heir.node_id != coordinator.node.broker_id)
+        assert 0 == heir.error_code
+        assert heir.node_id != coordinator.node.broker_id

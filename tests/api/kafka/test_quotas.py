@@ -213,7 +213,8 @@ async def test_a_client_that_has_created_its_share_of_partitions_is_refused_unti
     assert (ErrorCode.TOPIC_ALREADY_EXISTS, 0) == await create("a"), "what is refused does not count"
     assert (0, 0) == await create("c")
     code, wait_ms = await create("d", version=5)
-    assert (0, True) == (code, wait_ms > 13_000), "it does not know the code, so it waits afterwards"
+    assert 0 == code, "it does not know the code, so it waits afterwards"
+    assert wait_ms > 13_000, "it does not know the code, so it waits afterwards"
 
 
 async def test_partitions_that_are_added_or_deleted_count_too(cluster, client, clock):

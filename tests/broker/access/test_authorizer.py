@@ -146,6 +146,7 @@ def test_the_nodes_setting_closes_new_clusters_only():
     assert may_write(used)
     for world in (new, used):
         world.ask(SetMetadataVersionRequest(version=2))
-    assert (False, True) == (may_write(new), may_write(used))
+    assert not may_write(new)
+    assert may_write(used)
     used.ask(SetAccessControlRequest(control=AccessControl.ON))
     assert not may_write(used)

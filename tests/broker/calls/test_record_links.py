@@ -102,7 +102,8 @@ async def test_a_deadline_a_cancellation_and_a_refusal_end_their_own_call_only(p
     with pytest.raises(RefusedError, match="as asked"):
         await pair.call(b"refuse")
     await until(lambda: len(pair.begun) - 2 == len(pair.cancelled) > 0)
-    assert (b"on", 1, False) == (await pair.call(b"on"), len(pair.opened), waiting.done())
+    assert (b"on", 1) == (await pair.call(b"on"), len(pair.opened))
+    assert not waiting.done()
     pair.accepted[0].abort()
     with pytest.raises(OutcomeUnknownError, match="was lost"):
         await waiting

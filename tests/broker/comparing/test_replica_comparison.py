@@ -42,7 +42,8 @@ async def test_replicas_that_are_written_and_compacted_meanwhile_never_differ(tm
         assert ("same", [5, 5, 5]) == (found.verdict, [digest.keys_count for _, digest in found.digests])
         await three.stop(next(node_id for node_id in (2, 3) if node_id != three.state(topic_id).leader))
         found = await compare(three.nodes[1], topic_id)
-        assert ("unknown", True) == (found.verdict, "is not reachable" in found.problem)
+        assert "unknown" == found.verdict
+        assert "is not reachable" in found.problem
 
 
 @pytest.mark.long

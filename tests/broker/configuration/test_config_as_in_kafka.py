@@ -91,7 +91,8 @@ def test_a_path_that_exists_with_its_backslash_keeps_it(tmp_path):
 
 def test_quotes_stay_in_a_value_with_a_warning(tmp_path):
     config, (warning,) = load(tmp_path, 'broker.rack="north"')
-    assert ('"north"', True) == (config.rack, "quotes are part of the value" in warning)
+    assert '"north"' == config.rack
+    assert "quotes are part of the value" in warning
 
 
 def test_units_mean_the_same_in_every_source(tmp_path):

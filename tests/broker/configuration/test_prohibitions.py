@@ -70,7 +70,8 @@ async def test_topics_stay_if_their_deletion_is_forbidden(tmp_path, value):
     async with group_cluster(tmp_path, size=1, settings=[f"delete.topic.enable={value}"]) as api:
         await api.ready("t", 1)
         answer = await api("DELETE", f"{C}/topics/t")
-        assert (400, True) == (answer.status, "delete.topic.enable=false" in answer.body["message"])
+        assert 400 == answer.status
+        assert "delete.topic.enable=false" in answer.body["message"]
         with closing(await RawClient.connect(api.cluster.nodes[0].clients.port)) as client:
             deleted = await client.ask(
                 ApiKey.DELETE_TOPICS, DeleteTopicsRequest([DeleteTopicState("t")], timeout_ms=9000), 6
@@ -124,7 +125,8 @@ def test_listeners_offer_only_what_is_allowed_and_nodes_still_reach_each_other(f
 def test_a_choice_that_cannot_hold_is_reported(files, setting, reason):
     stores = [f"{link}.ssl.{name}={path}" for link in ("kafka", "peer") for name, path in files.items()]
     (unmet,) = load_config(None, {}, [*stores, "listeners=SSL://127.0.0.1:0", setting])[0].unmet_prohibitions
-    assert (True, True) == (unmet.startswith(setting), reason in unmet)
+    assert unmet.startswith(setting)
+    assert reason in unmet
 
 
 @pytest.mark.long

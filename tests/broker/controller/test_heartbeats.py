@@ -122,7 +122,8 @@ async def test_s15_a_broker_is_up_to_date_only_after_it_applied_the_answers_meta
     beating = heartbeats(FakeLink(ahead))
     beating.broker_epoch = 10
     await beating._send_heartbeat()
-    assert (True, False) == (beating._session.is_live(now_ms()), beating._session.is_up_to_date(now_ms()))
+    assert beating._session.is_live(now_ms())
+    assert not beating._session.is_up_to_date(now_ms())
 
 
 async def test_on_silence_is_called_while_the_controller_does_not_answer() -> None:

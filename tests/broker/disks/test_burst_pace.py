@@ -30,5 +30,6 @@ def test_a_burst_is_spread_evenly(steps_count, last_wait_s):
 def test_l1_a_burst_that_never_ends_is_paced_only_at_its_start():
     pace = BurstPace(spread_s=1, has_writers=lambda _: True)
     waits_s = [pace.wait_s(step / 100, "new", steps_count=10) for step in range(1000)]
-    assert (True, False) == (any(waits_s[:150]), any(waits_s[150:]))
+    assert any(waits_s[:150])
+    assert not any(waits_s[150:])
     assert [0, GAP_S_MAX] == pytest.approx([pace.wait_s(10 + 2 * RESTED_S, "new", steps_count=10) for _ in range(2)])

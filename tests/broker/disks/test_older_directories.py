@@ -59,7 +59,8 @@ async def test_s22_older_metadata_serves_nothing_until_it_is_recovered(tmp_path:
         assert [b"monday", b"tuesday", b"wednesday"] == await values(replica)
         assert [b"late"] == set_aside(alone.directories[1] / "data")
         await until(lambda: "has set aside 1 record (" in " ".join(node.health().notices))
-        assert (True, True) == (node.health().healthy, node.directory_states()[0].set_aside_bytes > 0)
+        assert node.health().healthy
+        assert node.directory_states()[0].set_aside_bytes > 0
         with pytest.raises(RefusedError, match="nothing to recover"):
             await node.recovery.recover(lost=None, dry_run=False, timeout_s=30)
         shutil.rmtree(alone.directories[1] / "data" / "set-aside")

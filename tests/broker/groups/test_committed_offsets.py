@@ -23,7 +23,8 @@ def expire_offsets(group: Conversation) -> None:
 def test_a_commit_is_answered_and_visible_once_the_log_has_committed_it():
     group = Conversation(is_prompt=False)
     call = group.commit(5)
-    assert (None, False) == (group.offset(), call in group.answers)
+    assert group.offset() is None
+    assert call not in group.answers
     group.commit_log()
     assert (5, NONE) == (group.offset(), group.code(call))
 

@@ -51,7 +51,8 @@ def test_a_settled_member_costs_no_write_and_gets_its_assignment_only_if_it_asks
     a.step()
     assert None is a.answer.assignment
     a.step(ALL, **a.fields)
-    assert (True, written) == (a.answer.assignment is not None, len(group.log))
+    assert a.answer.assignment is not None
+    assert written == len(group.log)
 
 
 @pytest.mark.parametrize(

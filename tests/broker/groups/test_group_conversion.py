@@ -101,7 +101,8 @@ def test_an_empty_group_takes_the_kind_of_its_next_member(group, old):
     assert (GroupType.CONSUMER, GroupState.EMPTY) == (group.current.type, group.current.state)
     assert ErrorCode.NONE == group.code(group.join(protocol_type="connect"))
     assert (GroupType.CLASSIC, 7) == (group.current.type, group.offset())
-    assert (ErrorCode.GROUP_ID_NOT_FOUND, True) == (new.beat(member_epoch=0), "'connect'" in new.answer.error_message)
+    assert ErrorCode.GROUP_ID_NOT_FOUND == new.beat(member_epoch=0)
+    assert "'connect'" in new.answer.error_message
 
 
 @pytest.mark.parametrize(

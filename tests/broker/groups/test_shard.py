@@ -122,7 +122,8 @@ async def driven():
 async def test_a_commit_is_answered_when_it_is_below_the_high_watermark(driven):
     answer = driven.commit(5)
     await asyncio.sleep(0)
-    assert (False, None) == (answer.done(), driven.offset)
+    assert not answer.done()
+    assert driven.offset is None
     driven.log.commit()
     assert ({T0: ErrorCode.NONE}, 5) == (await answer, driven.offset)
 

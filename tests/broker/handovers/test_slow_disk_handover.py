@@ -169,7 +169,8 @@ def test_a_node_that_is_well_again_says_so_for_as_long_as_others_remember_that_i
     handover = slow_disks.SlowDisks(SimpleNamespace(clock=clock), directories, None)
     for disks in (disks_of(2, 2, 1500), disks_of(2, 2, 2)):
         handover.on_troubles(ClusterTroubles(disk_speeds=disks))
-    assert (False, True) == (bool(handover.speeds), directories.are_compared)
+    assert not handover.speeds
+    assert directories.are_compared
 
 
 class HangingStorage(PosixStorage):

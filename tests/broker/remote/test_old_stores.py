@@ -100,10 +100,13 @@ async def test_an_idle_partition_is_listed_within_a_day_and_a_deleted_topic_at_o
     short_lived.parent.mkdir(parents=True)
     short_lived.touch()
     await site.checkpoint()
-    assert (False, True, False) == (lost.exists(), left_over.exists(), short_lived.exists())
+    assert not lost.exists()
+    assert left_over.exists()
+    assert not short_lived.exists()
     let_a_day_pass(site)
     await site.checkpoint()
-    assert (True, False) == (lost.exists(), left_over.exists())
+    assert lost.exists()
+    assert not left_over.exists()
     await site.create("other")
     await site.http("DELETE", "/topics/t")
     for _ in range(2):
@@ -147,9 +150,11 @@ async def test_r3_a_checkpoint_stays_until_the_files_of_a_former_owner_that_it_n
         with monkeypatch.context() as failing:
             failing.setattr(sweep.Sweep, "_delete", refuse)
             await site.checkpoint()
-        assert (3, True) == (len(files_in(folder / "checkpoints")), first.exists())
+        assert 3 == len(files_in(folder / "checkpoints"))
+        assert first.exists()
         await site.checkpoint()
-        assert (2, False) == (len(files_in(folder / "checkpoints")), first.exists())
+        assert 2 == len(files_in(folder / "checkpoints"))
+        assert not first.exists()
         assert await needed_files(folder) == present_files(folder)
 
 

@@ -87,7 +87,8 @@ async def test_offsets_sizes_and_lags_cover_the_store(site, kraft):
     assert "Local: 73 B\tStored: 10.2 kB\tWaiting: 73 B" in (await kraft(site, "topic", "describe", "t")).out
     await until(lambda: site.node.health().bytes_waiting_for_store == 73)
     health = (await site.http("GET", "/health"))["remote_storage"]
-    assert (60 * 170, 73, True) == (health["size_bytes"], health["waiting_bytes"], health["checkpoint_age_ms"] >= 0)
+    assert (60 * 170, 73) == (health["size_bytes"], health["waiting_bytes"])
+    assert health["checkpoint_age_ms"] >= 0
     async with site.cluster.client.get(site.cluster.url("/metrics")) as answer:
         metrics = await answer.text()
     assert 'kafka_server_brokertopicmetrics_remotelogsizebytes{topic="t"} 10200' in metrics

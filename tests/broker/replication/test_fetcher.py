@@ -302,7 +302,8 @@ async def test_a_partition_whose_new_files_are_being_synced_does_not_delay_the_o
             await until(lambda: follower.log.log_end_offset == new.log.durable_end_offset == 1)
             for _ in range(3):
                 await old.append(batch(b"b"), acks=ACKS_ALL, timeout_ms=5_000)
-            assert (0, False) == (new.high_watermark, first.done())  # S2
+            assert 0 == new.high_watermark  # S2
+            assert not first.done()
         finally:
             may_sync.set()
         await first

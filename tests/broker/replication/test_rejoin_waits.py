@@ -125,7 +125,8 @@ def test_a_follower_is_held_back_while_it_reports_this_leaders_port():
     waits = Leader().waits
     ports = tuple(UnreachedPort(broker_id=by, owner_id=of, address="", error="") for by, of in [(2, 1), (3, 2)])
     waits.on_troubles(ClusterTroubles(unreached_ports=ports))
-    assert (True, False) == (waits.on_fetch(2), waits.on_fetch(3))
+    assert waits.on_fetch(2)
+    assert not waits.on_fetch(3)
     waits.on_troubles(NO_TROUBLES)
     assert not waits.on_fetch(2)
 

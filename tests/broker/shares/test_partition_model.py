@@ -261,4 +261,5 @@ def test_scattered_retries_are_found_without_passing_the_same_runs_again():
     core._runs, lock = CountedRuns(core._runs), core.new_lock("a", 1)
     while (span := core.next_span()) is not None:
         core.acquire(span.first, span.end, lock)
-    assert (500, True) == (core.counts[ACQUIRED], CountedRuns.visits < 10 * 500)
+    assert 500 == core.counts[ACQUIRED]
+    assert CountedRuns.visits < 10 * 500

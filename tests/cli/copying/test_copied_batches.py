@@ -47,7 +47,8 @@ async def test_only_the_copy_writes_until_the_setting_is_deleted_and_never_after
     await source.create("t", mirror_source="x")
     record = {"value": {"type": "JSON", "data": 1}}
     refusal = await source.http("POST", "/topics/t/records", json=record, status=409)
-    assert ("not_written", True) == (refusal["outcome"], "read-only" in refusal["message"])
+    assert "not_written" == refusal["outcome"]
+    assert "read-only" in refusal["message"]
     atomic = {"atomic": True, "entries": [{"topic_name": "t", **record}]}
     await source.http("POST", "/records:batch", json=atomic, status=409)
     replica, producer = source.replica(), Producer(1, 0)

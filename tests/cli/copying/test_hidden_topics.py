@@ -68,7 +68,8 @@ async def test_a_dry_run_does_not_deny_the_letters_that_it_may_not_see(kraft, so
     assert 0 == await (await asyncio.create_subprocess_exec(*KRAFT, *rejecting)).wait()
     await kraft(source, "acl", "grant", "team", "read", "-g", "senders")
     hidden = await as_team("group", "retry", "senders", "--dry-run")
-    assert ("", True) == (hidden.out, "topics that you may not describe are not shown" in hidden.err)
+    assert "" == hidden.out
+    assert "topics that you may not describe are not shown" in hidden.err
     await kraft(source, "group", "retry", "senders", "--discard", "-y")
     assert hidden == await as_team("group", "retry", "senders", "--dry-run")  # it reveals nothing
 

@@ -108,7 +108,9 @@ async def test_an_age_deletes_older_checkpoints_and_a_dry_run_first_names_the_to
     assert "would now delete 1 checkpoint (1).\nThese deleted topics would be deleted permanently: gone." in shown
     assert before == files_in(folder)
     assert "are deleted permanently: gone." in (await kraft(source, "backup", folder, "--keep", "30d")).out
-    assert ([2, 3], False, True) == (numbers_in(folder), gone_folder.exists(), (folder / "topics/notes.txt").exists())
+    assert [2, 3] == numbers_in(folder)
+    assert not gone_folder.exists()
+    assert (folder / "topics/notes.txt").exists()
 
 
 @pytest.mark.long
@@ -268,4 +270,6 @@ async def test_r7_a_restore_whose_checkpoint_is_deleted_fails_and_says_so(
     async with paused(monkeypatch, TopicRestore, "write_records", target, "restore", folder) as restore:
         await kraft(source, "backup", folder, "--keep", 1)
     errors = capfd.readouterr().err
-    assert (1, True, False) == (restore.result(), "1 was deleted meanwhile" in errors, "to resume" in errors)
+    assert 1 == restore.result()
+    assert "1 was deleted meanwhile" in errors
+    assert "to resume" not in errors

@@ -99,4 +99,5 @@ def test_failures_are_logged_in_spite_of_dict_config_and_without_the_escape_sequ
 def test_a_wrong_call_ends_before_any_job_is_taken(work, arguments, code, words):
     with work("--call", *arguments) as worker:
         errors = worker.communicate(timeout=60)[1]
-    assert (code, True) == (worker.returncode, words in errors), errors
+    assert code == worker.returncode, errors
+    assert words in errors, errors

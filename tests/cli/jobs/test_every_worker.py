@@ -66,7 +66,8 @@ async def test_the_end_of_a_job_decides_and_drain_waits_for_every_retry(nodes, k
     assert 2 == errors.count("To see the delayed jobs: kraft group jobs "), "once for each delivery count"
     assert "offset 3, delivery 2 of 3: the retry comes after a delay of 0.05 s." in errors
     stored = await reasons(queue, 2)
-    assert (True, True) == (stored[2].endswith("no address"), stored[3].endswith(": no login with ***")), stored
+    assert stored[2].endswith("no address"), stored
+    assert stored[3].endswith(": no login with ***"), stored
     assert PASSWORD in errors
     letters = (await queue.api("GET", f"{queue.path}/dead-letters")).body["letters"]
     (traceback,) = (letter["traceback"] for letter in letters if letter["job_offset"] == 3)

@@ -163,7 +163,8 @@ async def test_a_process_with_a_job_that_hangs_is_replaced_after_its_other_jobs(
         await queue.described(lag=1, delayed_count=1)
         old, same, new = noted("pids")
         assert (same, False, False) == (old, is_running(old), is_running(noted("children")[0]))
-    assert (["hold", "fine"], True) == (noted("done"), new != old)
+    assert ["hold", "fine"] == noted("done")
+    assert new != old
 
 
 @pytest.mark.long
@@ -187,7 +188,10 @@ async def test_the_replacement_takes_the_free_slots_while_a_process_with_a_job_t
         await queue.produce("hold", "hold")
         await until(lambda: len(noted("pids")) > 2)
         old, same, new = noted("pids")
-        assert (same, True, True, 3) == (old, is_running(old), new != old, (await queue.described())["acquired_count"])
+        assert same == old
+        assert is_running(old)
+        assert new != old
+        assert 3 == (await queue.described())["acquired_count"]
 
 
 async def test_a_process_is_replaced_after_its_number_of_jobs_without_waiting_for_them(nodes, worker, noted, tmp_path):

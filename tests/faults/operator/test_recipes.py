@@ -183,7 +183,8 @@ def test_a_node_whose_metadata_disk_fails_stops_with_exit_code_1(shell, disk_of_
     disk_of_node_2.fail_syncs(METADATA, errno.EIO)
     node = with_faults(disk_of_node_2, "kraft node -c kraft-data/node-2/server.properties")
     ended = shell(f"{node} 2>&1 || echo exit code $?")
-    assert ("exit code 1", True) == (ended.splitlines()[-1], "node-2/metadata" in ended), ended
+    assert "exit code 1" == ended.splitlines()[-1], ended
+    assert "node-2/metadata" in ended, ended
     shell.write("orders", "wednesday")
     shell("kraft up")
     shell.expect("monday", "tuesday", "wednesday")

@@ -187,7 +187,8 @@ def test_other_voters_in_a_voters_file_change_nothing(begin, version, line):
     before = files()
     node.start()
     if version == 3:
-        assert (2, True) == (node.exit_code(), "controller.quorum.voters" in node.log_tail())
+        assert 2 == node.exit_code()
+        assert "controller.quorum.voters" in node.log_tail()
         assert before == files()
     else:  # its log has the voters
         node.wait_ready()

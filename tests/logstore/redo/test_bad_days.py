@@ -144,7 +144,8 @@ def test_an_unreadable_block_stops_the_start_only_where_a_needed_frame_may_be():
         storage.file(RING).unreadable_position = position
         redone = RedoneStorage(storage)
         (found,) = list_logs(redone, "data")
-        assert (is_needed, True) == (found.is_damaged, RING in redone.notes()[0])
+        assert is_needed == found.is_damaged
+        assert RING in redone.notes()[0]
         if is_needed:
             with pytest.raises(OSError, match=f"can't read {RING} at byte {position}"):
                 owner_with_ring(storage).open()

@@ -38,7 +38,8 @@ async def test_a_follower_whose_fsync_hangs_sends_its_consumers_to_the_leader(zo
     cluster.processes[FAR].os_process.resume()
     await zones.until(lambda: zones.replica(LEADER).high_watermark == END + 1)
     await consumer.gets([*WRITTEN, b"last"], 10)
-    assert (LEADER, True) == (consumer.served_by[-1], NEAR in zones.state.in_sync_replicas)
+    assert LEADER == consumer.served_by[-1]
+    assert NEAR in zones.state.in_sync_replicas
 
 
 @pytest.mark.long

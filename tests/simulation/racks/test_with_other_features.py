@@ -200,7 +200,8 @@ async def test_a_quota_applies_at_the_follower_that_serves(zones):
     await zones.write(*[bytes(1_000)] * 60)
     consumer = Consumer(zones, has_session=True).start()
     await zones.run_for(10)
-    assert ({NEAR}, True) == ({*consumer.served_by}, 5 < len(consumer.seen) < 30)
+    assert {NEAR} == {*consumer.served_by}
+    assert 5 < len(consumer.seen) < 30
     assert await zones.fetch(LEADER, END, rack=""), "each node counts for itself"
 
 
