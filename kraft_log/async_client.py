@@ -45,6 +45,9 @@ if TYPE_CHECKING:
 class AsyncClient(BaseClient):
     """A client of one Kraft cluster for asyncio, with the methods of `Client`.
 
+        async with AsyncClient() as kraft:
+            await kraft.send("orders", {"item": "soup", "cents": 500})
+
     You may create it before the event loop runs. You may cancel any call, and the client stays usable. The record of a
     cancelled `send` is written once or not at all.
     """
@@ -110,6 +113,9 @@ class AsyncClient(BaseClient):
     ) -> Receipt:
         """Write one record exactly once, and return its partition and offset. `Client.send` explains the arguments.
 
+            receipts = await asyncio.gather(kraft.send("mails", "to ann"), kraft.send("mails", "to bob"))
+            print([receipt.offset for receipt in receipts])  # [0, 1]
+
         Sends that run at the same time share requests. In each partition, their records keep the order of the calls.
         """
         return await self._parts.producer.send(topic, Message(value, key, headers, partition, timestamp), schema=schema)
@@ -172,6 +178,8 @@ class AsyncClient(BaseClient):
     ) -> AsyncIterator[Record]:
         """Return an async iterator over a topic's committed records. `Client.read` explains the arguments.
 
+            print([record.json()["item"] async for record in kraft.read("orders")])  # ['tea', 'cake']
+
         The iterator stops at the topic's current end. With `follow`, it keeps waiting for new records.
         """
         session = self._parts.lasting_session()
@@ -191,6 +199,11 @@ class AsyncClient(BaseClient):
     ) -> AsyncConsumer:
         """Return a consumer that reads topics as a member of a consumer group. See `Client.consume`.
 
+            async with kraft.consume("orders", group="billing") as records:
+                async for record in records:
+                    print(record.json()["item"])  # tea
+                    records.stop()  # only so that this example ends
+
         Enter the consumer with `async with`, and read its records with `async for`.
         """
         session = self._parts.lasting_session()
@@ -202,6 +215,11 @@ class AsyncClient(BaseClient):
 
     def atomic(self, *, commit: AsyncConsumer | None = None) -> AsyncBatch:
         """Return a batch whose records are written all together or not at all, for `async with`.
+
+            async with kraft.atomic() as batch:
+                batch.send("orders", {"item": "soup", "cents": 500})
+                batch.send("mails", "Thank you for your order")
+            print(batch.is_written)  # True
 
         `Client.atomic` explains the batch and the argument `commit`.
         """
@@ -241,6 +259,12 @@ class AsyncClient(BaseClient):
         accept_late: bool = False,
     ) -> JobCounts:
         """Await `handler` for each job of a queue, in up to `concurrency` tasks. See `Client.work`.
+
+            async def send_mail(job):
+                print("mail to", job.text)  # mail to alice@example.com
+
+            await kraft.send("mails", "alice@example.com")
+            await kraft.work("mails", send_mail, group="senders", drain=True)
 
         A handler is cancelled if its job loses its lock, or runs longer than `time_limit_s`. If you cancel `work`, it
         cancels all handlers and gives their jobs back to the queue, which does not count as a delivery. If you set the

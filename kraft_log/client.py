@@ -32,6 +32,11 @@ if TYPE_CHECKING:
 class Client(BaseClient):
     """A blocking client of one Kraft cluster. Threads may share it, and a forked child may keep using it.
 
+        with Client() as kraft:
+            kraft.send("orders", {"item": "soup", "cents": 500})
+
+    In the examples of the methods, `kraft` is a client, and the topic `orders` has an order of tea and one of cake.
+
     A call that fails raises `Refused`, `Unavailable` or `OutcomeUnknown`, at the latest after retrying for `timeout_s`.
     """
 
@@ -77,6 +82,8 @@ class Client(BaseClient):
     ) -> None:
         """Create a topic. The cluster's defaults apply to everything that you leave out.
 
+            kraft.create_topic("clicks", partitions=3, exist_ok=True)
+
         `configs` has the topic's settings, such as `{"retention.ms": 60_000}`. If the topic exists, the call raises
         `Refused`. With `exist_ok`, it leaves the topic as it is instead, even if it has other partitions or settings.
         """
@@ -95,6 +102,9 @@ class Client(BaseClient):
     ) -> Receipt:
         """Write one record exactly once, and return its partition and offset when all in-sync replicas have it on disk.
 
+            receipt = kraft.send("orders", {"item": "soup", "cents": 500}, key="alice")
+            print(receipt.partition, receipt.offset)  # 0 2
+
         Bytes are written as they are, a `str` as UTF-8, None as null, and anything else as JSON. That holds for the
         value, the key and the values of headers. If `value` is a `Message` or a record that you have read, its own
         value, key, headers and timestamp are written, except for those that you pass here.
@@ -107,6 +117,9 @@ class Client(BaseClient):
 
     def send_many(self, topic: str, messages: Iterable[object], *, schema: bool = False) -> int:
         """Write many records in large requests, and return their number.
+
+            mails = (Message("Welcome!", key=f"user-{number}") for number in range(1000))
+            print(kraft.send_many("mails", mails))  # 1000
 
         Each item of `messages` is a `Message`, a record or a plain value, and is converted as in `send`. The client
         holds about half a megabyte at a time, so `messages` may be a generator of any length. The call stops at the
@@ -133,6 +146,9 @@ class Client(BaseClient):
     ) -> Schedule:
         """Have the cluster write a record later, exactly once and never early. Return when the schedule is stored.
 
+            kraft.schedule("mails", "Your cart is waiting", id="cart-17", delay_s=3600)
+            kraft.schedule("mails", "Weekly report", id="report", cron="0 8 * * MON", timezone="Europe/Berlin")
+
         Give the time as `delay_s`, or as a datetime with a time zone in `at`. A time in the past means now. With
         `every_s`, or with a `cron` expression and its `timezone`, the record is written repeatedly until you cancel it.
         `every_s` begins after one interval, unless `delay_s` or `at` names its first time. The time zone may
@@ -154,6 +170,9 @@ class Client(BaseClient):
     ) -> list[Schedule]:
         """Schedule many records in large requests, and return their schedules in the same order.
 
+            reminders = [ScheduledMessage("Your trial ends", id=user, delay_s=86400) for user in ("ann", "bob")]
+            print([schedule.id for schedule in kraft.schedule_many("mails", reminders)])  # ['ann', 'bob']
+
         The call stops at the first failure, and the error's `progress` then says which messages are scheduled.
         """
         return run(scheduler.schedule_many(self._parts.session, topic, messages, schema=schema))
@@ -161,12 +180,21 @@ class Client(BaseClient):
     def cancel_schedule(self, topic: str, id: str) -> bool:  # noqa: A002 - as in `schedule`
         """Cancel a schedule. Return True if it was pending, so that it will write no further record.
 
+            kraft.schedule("mails", "Your cart is waiting", id="cart-17", delay_s=3600)
+            print(kraft.cancel_schedule("mails", "cart-17"))  # True
+
         The result is False if the record was written already, or if the topic has no schedule with this id.
         """
         return run(scheduler.cancel(self._parts.session, topic, id))
 
     def schedules(self, topic: str) -> Iterator[Schedule]:
-        """Return an iterator over a topic's pending schedules, the next one first."""
+        """Return an iterator over a topic's pending schedules, the next one first.
+
+            kraft.schedule("mails", "Your cart is waiting", id="cart-17", delay_s=3600)
+            print([schedule.id for schedule in kraft.schedules("mails")])  # ['cart-17']
+
+        The client fetches the schedules page by page, as the loop asks for them.
+        """
         return _Items(scheduler.ScheduleReader(self._parts.session, topic))
 
     def read(
@@ -180,6 +208,8 @@ class Client(BaseClient):
         schema: bool = False,
     ) -> Iterator[Record]:
         """Return an iterator over a topic's committed records, without joining a consumer group.
+
+            print([record.json()["item"] for record in kraft.read("orders")])  # ['tea', 'cake']
 
         The iterator stops at the topic's current end. With `follow`, it keeps waiting for new records. The records of
         each partition come in their order, and `partition` restricts the read to one partition.
@@ -215,7 +245,8 @@ class Client(BaseClient):
 
             with kraft.consume("orders", group="billing") as records:
                 for record in records:
-                    charge(record.json())
+                    print(record.json()["item"])  # tea
+                    records.stop()  # only so that this example ends
 
         The consumer continues at the group's committed offsets. A new group begins with the oldest records, or with
         `start="latest"` with those that are written after the block has begun.
@@ -238,6 +269,11 @@ class Client(BaseClient):
 
     def atomic(self, *, commit: Consumer | None = None) -> Batch:
         """Return a batch for a `with` block, whose records are written all together or not at all, and only once.
+
+            with kraft.atomic() as batch:
+                batch.send("orders", {"item": "soup", "cents": 500})
+                batch.send("mails", "Thank you for your order")
+            print(batch.is_written)  # True
 
         Add records for any topics with the batch's `send`. They are written when the block ends, unless it raises.
 
@@ -263,12 +299,14 @@ class Client(BaseClient):
     ) -> None:
         """Create a queue with its presets, and its missing topics with `partitions`. Call it at every start.
 
-        `retry_delays_s` has the waits between a job's deliveries, and its last item repeats. `rate_limit` is a text
-        like `"100/min"`. With `order="key"`, the jobs of a key run in order. Jobs of `urgent_topics` go first.
-        `configs` has other group settings.
+            kraft.declare_queue("senders", topics="mails", max_deliveries=4, retry_delays_s=[1, 10, 60])
 
-        Without `overwrite`, a setting that the group already has stays, and is logged if it differs. Only a change
-        needs the permission `alter-configs`.
+        `max_deliveries` limits a job's attempts, and `retry_delays_s` has the waits between them, of which the last
+        repeats. `rate_limit` is a text such as `"100/min"`. With `order="key"`, the jobs of a key run in their order.
+        The jobs of `urgent_topics` go first. `configs` has any other group settings.
+
+        A setting that the group has already keeps its value, with a warning in the log if that differs, so a restart
+        does not undo an operator's change. `overwrite` replaces it. Only a change needs the permission `alter-configs`.
         """
         settings = QueueSettings(max_deliveries, retry_delays_s, rate_limit, order, urgent_topics, configs)
         run(
@@ -292,6 +330,11 @@ class Client(BaseClient):
     ) -> JobCounts:
         """Call `handler` for each job of a queue, in up to `concurrency` threads, and renew the jobs' locks meanwhile.
 
+            kraft.send("mails", "alice@example.com")
+            sent = []
+            counts = kraft.work("mails", lambda job: sent.append(job.text), group="senders", drain=True)
+            print(counts.accepted, sent)  # 1 ['alice@example.com']
+
         If the handler returns, the job is done. If it raises `Reject`, the job becomes a dead letter. After `Retry`
         or any other exception, the job is retried later, until it has used up its deliveries.
 
@@ -300,8 +343,13 @@ class Client(BaseClient):
         no job is running or available. That leaves jobs that are delayed, blocked or in a paused queue, but not those
         that wait for a rate limit.
 
-        A job that runs longer than `time_limit_s` counts as failed, unless you pass `accept_late` and its handler
-        returns. Python can't kill a thread, so a long handler should check `job.is_overdue` and `job.has_lock`.
+        If a job loses its lock, `job.has_lock` becomes False, and another worker may run the job too. The handler keeps
+        running then, because Python can't kill a thread.
+
+        A job that runs longer than `time_limit_s` counts as failed, and `job.is_overdue` becomes True. Its thread can't
+        be killed either, so the job keeps its lock and its slot until the handler returns. To end jobs that hang, use
+        `AsyncClient.work` or `kraft work --call`. With `accept_late`, a job is done if its handler returns, even after
+        the limit.
 
         With `schema`, a key or value that was encoded with a schema arrives as JSON.
         """
@@ -373,6 +421,11 @@ class Consumer:
     def batches(self, max_records: int = 500, wait_s: float | dt.timedelta = 1.0) -> Iterator[list[Record]]:
         """Return an iterator over lists of 1 to `max_records` records, for example for bulk inserts.
 
+            with kraft.consume("orders", group="warehouse") as records:
+                for batch in records.batches(max_records=2):
+                    print(sum(record.json()["cents"] for record in batch))  # 650
+                    records.stop()  # only so that this example ends
+
         Once a list has its first record, the consumer waits up to `wait_s` for more. A list is finished as a whole,
         when the loop asks for the next list, or when the `with` block ends without an exception.
         """
@@ -382,6 +435,10 @@ class Consumer:
     def poll(self, timeout_s: float | dt.timedelta) -> Record | None:
         """Mark the previous record as finished, and return the next record, or None if none comes within `timeout_s`.
 
+            with kraft.consume("orders", group="billing") as records:
+                if (record := records.poll(timeout_s=30)) is not None:
+                    print(record.json()["item"])  # tea
+
         It returns None earlier if the consumer is stopped, or if a rebalance waits for you to call `commit`.
         """
         records = run(self._member.take(timeout_s=checked_wait_s("timeout_s", timeout_s)))
@@ -390,12 +447,21 @@ class Consumer:
     def commit(self) -> bool:
         """Commit all records that you have taken, including the current one, and wait until the commit is stored.
 
+            with kraft.consume("orders", group="billing", auto_commit=False) as records:
+                print(next(records).json()["item"])  # tea
+                print(records.commit())  # True
+
         Returns False if the consumer has lost some of them meanwhile, so that the group will deliver them again.
         """
         return run(self._member.commit())
 
     def stop(self) -> None:
         """Make the `for` loop end after its current record, or within a second if it is waiting.
+
+            with kraft.consume("orders", group="billing") as records:
+                for record in records:
+                    if record.json()["item"] == "cake":
+                        records.stop()
 
         Any thread or signal handler may call this method.
         """

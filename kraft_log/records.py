@@ -119,6 +119,9 @@ class Record(Struct, gc=False, kw_only=True):
     def json(self, model: Any = Any) -> Any:
         """Parse the value as JSON, and return the result. A null value gives None. Raises ValueError if it is invalid.
 
+            record = next(kraft.read("orders"))
+            print(record.json())  # {'item': 'tea', 'cents': 250}
+
         With a `model` (a dataclass, a TypedDict, or a class of msgspec or Pydantic), the value is checked against that
         class and converted to it.
         """

@@ -44,7 +44,14 @@ class OpenBatch:
         timestamp: int | None = None,
         schema: bool = False,
     ) -> None:
-        """Add a record to the batch, with the arguments of `Client.send`. It sends nothing, so it needs no `await`."""
+        """Add a record to the batch, with the arguments of `Client.send`.
+
+            with kraft.atomic() as batch:
+                batch.send("mails", "Welcome!", key="alice")
+            print(batch.receipts[0].offset)  # 0
+
+        The call sends nothing, so it needs no `await`.
+        """
         if self._entries is None:
             raise RuntimeError("a batch takes records only inside its `with` block")
         self._entries.append(to_entry(topic, Message(value, key, headers, partition, timestamp), schema=schema))

@@ -10,7 +10,7 @@ import re
 import sys
 import textwrap
 from collections.abc import Iterator
-from itertools import zip_longest
+from itertools import groupby, zip_longest
 from types import ModuleType
 from typing import Any, Final, TypeAlias
 
@@ -127,8 +127,12 @@ def _signature(node: Function, owner: object, name: str) -> str:
 
 def _docstring(node: ast.ClassDef | Function) -> Iterator[str]:
     # The function `ast.get_docstring` removes only the common indentation, so an example is still indented.
-    for paragraph in (ast.get_docstring(node) or "").split("\n\n"):
-        yield fenced("python", textwrap.dedent(paragraph)) if paragraph.startswith("    ") else prose(paragraph)
+    paragraphs = (ast.get_docstring(node) or "").split("\n\n")
+    for is_example, run in groupby(paragraphs, lambda paragraph: paragraph.startswith("    ")):
+        if is_example:
+            yield fenced("python", textwrap.dedent("\n\n".join(run)))
+        else:
+            yield from map(prose, run)
 
 
 def _is_property(node: Function) -> bool:
