@@ -66,7 +66,7 @@ def cost_rows(node: Node, rounds: int) -> Iterator[Row]:
             ratio = statistics.median(second / first for first, second in pairs)
             what = f"{workers} workers, {KEYS:,} keys {how}"
             yield f"{what}: jobs a CPU second", statistics.median(second for _, second in pairs), None
-            yield f"{what}: times an unordered queue's", ratio, ""
+            yield f"{what}: times an unordered queue's", ratio, None
     hot = keyed(HttpQueue, server, itertools.repeat(0), "key")
     hot.fill()
     done = hot.work(seconds=rounds)
