@@ -87,7 +87,7 @@ async def test_a_waiting_worker_gets_a_new_job_and_one_that_has_left_gets_none(n
 
 
 async def test_a_waiting_worker_gets_the_job_of_a_partition_that_is_added_meanwhile(nodes, monkeypatch):
-    monkeypatch.setattr("api.http.shares.acquire.WAIT_S", 600)
+    monkeypatch.setattr("api.http.shares.acquire_round.WAIT_S", 600)
     monkeypatch.setattr("api.http.shares.acquire.CHECK_INTERVAL_S", 0.05)
     queue = await HttpQueue(nodes).create()
     await queue.acquire()
