@@ -1,1 +1,4 @@
-"""Share groups as queues (KIP-932): leaders give out records under locks, and coordinators store the state."""
+"""Share groups as queues (KIP-932): leaders give out records under locks, and coordinators store the state.
+
+`admin/` serves operators: reports, health, and actions on jobs and dead letters.
+"""

@@ -6,17 +6,18 @@ is connected to.
 """
 
 import asyncio
-import shlex
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from broker.disks.page_loader import wait_for_loads
-from broker.groups.share.coordinator import NAME_SHOWN_MAX
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import SharedPartition, Verdict
-from broker.health.conditions import Condition, Finding
+from broker.shares.admin.job_actions import cancel_job, run_jobs_now
+from broker.shares.admin.job_reports import find_job, list_jobs
+from broker.shares.admin.letter_review import discard_all, review_letters
+from broker.shares.admin.queue_health import blocked_findings, is_full_of_blocked, troubles_of
 from broker.shares.budget import Budget
 from broker.shares.calls import (
     OPEN_WAIT_S,
@@ -52,11 +53,8 @@ from broker.shares.calls import (
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import append_letters, read_letters
 from broker.shares.deliveries import forget_unused
-from broker.shares.job_actions import cancel_job, run_jobs_now
 from broker.shares.job_log import KeptReads
-from broker.shares.job_reports import find_job, list_jobs
-from broker.shares.letter_review import discard_all, review_letters
-from broker.shares.partition import BLOCKED, NEVER_MS
+from broker.shares.partition import NEVER_MS
 from broker.shares.permits import Permits
 from broker.shares.queue import Queue, in_rotation
 from broker.shares.state_writer import StateWriter
@@ -64,10 +62,10 @@ from broker.shares.tracebacks import Tracebacks
 from broker.steps import Pace, collect, runs
 from metadata.broker_reports import QUEUES_NAMED_MAX, QueueTrouble
 from metadata.delta import Delta
-from metadata.group_configs import SHARE_LOCKS_MAX
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
+    from broker.health.conditions import Finding
     from broker.shares.job_finder import Acquired
 
 SWEEP_S: Final = 2.0
@@ -80,13 +78,8 @@ DISK_WAIT_S: Final = 0.5
 """How long a call or a sweep waits in all for records that are not in the page cache, before it does without them."""
 PERMIT_WAIT_S: Final = 0.5
 """How long a call that does not wait for jobs waits for the coordinator to say whether it has permits."""
-REASON_SHOWN_MAX: Final = 1_000
 UNUSED_MS: Final = 120_000
 """A queue is closed if no worker or coordinator has used it for this time, because its group must have been deleted."""
-EXPIRY_SHOWN_MS: Final = 3_600_000
-"""How long health warns of records that left the log unfinished, or were dropped."""
-BLOCKED_SHOWN_AFTER_MS: Final = 300_000
-"""How long blocked jobs must fill a partition's limit before health warns. A burst of one key is no reason to warn."""
 OPENINGS_MAX: Final = 100
 """How many queues of a group ask for their state at a time. Their answers are handled in the same loop iteration."""
 LOCK_ENDED: Final = "its lock has ended: the record is given out again, or has been"
@@ -110,7 +103,7 @@ class _Group:
                 del self.queues[queue.partition]
             else:
                 queue.current_http_workers()  # forgets ended locks, also while no coordinator asks
-                queue.blocked_since_ms = min(queue.blocked_since_ms, now_ms) if _is_full_of_blocked(queue) else NEVER_MS
+                queue.blocked_since_ms = min(queue.blocked_since_ms, now_ms) if is_full_of_blocked(queue) else NEVER_MS
 
 
 class ShareLeader:
@@ -426,8 +419,8 @@ class ShareLeader:
                 group.sweep(partitions, self._context.node.clock.monotonic_ms())
             if not group.queues and self._groups.get(group_id) is group:
                 del self._groups[group_id]
-            troubles += _troubles_of(group.queues.values(), self._context.node.clock.wall_ms())
-            findings += _blocked_findings(group.queues.values(), self._context.node.clock.monotonic_ms())
+            troubles += troubles_of(group.queues.values(), self._context.node.clock.wall_ms())
+            findings += blocked_findings(group.queues.values(), self._context.node.clock.monotonic_ms())
             await pace.pause_if_due()
         self.troubles, self.findings = tuple(troubles[:QUEUES_NAMED_MAX]), findings[:QUEUES_NAMED_MAX]
         queues = [queue for group in self._groups.values() for queue in group.queues.values()]
@@ -459,58 +452,6 @@ def _note_worker(queue: Queue, call: SettleJobs, settlement: Settlement, traceba
         ):
             for offset in offsets:
                 tracebacks.note((queue.group_id, queue.partition, offset, lock_id), call.traceback)
-
-
-def _troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
-    """Return up to three troubles of one group's queues, each for the first partition that has it.
-
-    The troubles are dead letters that can't be written, recently expired jobs, and recently dropped jobs.
-    """
-    waiting = (
-        QueueTrouble(one.group_id[:NAME_SHOWN_MAX], one.name, one.copy_failure[:REASON_SHOWN_MAX])
-        for one in queues
-        if one.copy_failure
-    )
-    lost = (
-        QueueTrouble(
-            one.group_id[:NAME_SHOWN_MAX],
-            one.name,
-            expired_count=one.core.expired_count,
-            expired_count_min=one.expired_count_min,
-        )
-        for one in queues
-        if one.core.expired_count and abs(wall_ms - one.core.expired_at_ms) < EXPIRY_SHOWN_MS
-    )
-    dropped = (
-        QueueTrouble(queue.group_id[:NAME_SHOWN_MAX], queue.name, dropped_count=queue.core.dropped_count)
-        for queue in queues
-        if queue.core.dropped_count and abs(wall_ms - queue.dropped_at_ms) < EXPIRY_SHOWN_MS
-    )
-    return [trouble for trouble in (next(waiting, None), next(lost, None), next(dropped, None)) if trouble is not None]
-
-
-def _is_full_of_blocked(queue: Queue) -> bool:
-    """Return whether later jobs wait because the partition is at its limit, mostly with blocked jobs.
-
-    Nine tenths of the limit count as full, because a busy key frees a slot with each job that it finishes.
-    """
-    core, limit = queue.core, queue.core.limits.unfinished_max
-    is_full = 2 * core.counts[BLOCKED] >= limit and 10 * core.unfinished_count >= 9 * limit
-    return is_full and core.next_offset < queue.replica.high_watermark and not queue.settings.is_paused
-
-
-def _blocked_findings(queues: Collection[Queue], now_ms: float) -> list[Finding]:
-    """Return a finding for the first of one group's queues that blocked jobs have filled for long, if there is any."""
-    for queue in queues:
-        if now_ms - queue.blocked_since_ms >= BLOCKED_SHOWN_AFTER_MS:
-            name = queue.group_id[:NAME_SHOWN_MAX]
-            text = (
-                f"jobs of queue {name!r} that wait for their key have filled {SHARE_LOCKS_MAX} of {queue.name} for "
-                f"over {BLOCKED_SHOWN_AFTER_MS // 60_000} min, so other keys wait too: `kraft group jobs "
-                f"{shlex.quote(name)}` shows the jobs in their way"
-            )
-            return [Finding(Condition.JOBS_BLOCKED, text)]
-    return []
 
 
 async def _look_ahead(queues: list[Queue], reads_max: int, pace: Pace) -> None:

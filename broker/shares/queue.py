@@ -1,15 +1,14 @@
 """The driver of `SharePartition`: one share group in one partition that this broker leads, for one leadership.
 
-A queue opens the stored state, keeps the timer for locks and delays, wakes the workers that wait, and has dead letters
-copied. Every change gets a sequence number, and a request is answered when the coordinator has stored the state with
-that number.
+A queue opens the stored state, keeps the timer for locks and delays, and wakes the workers that wait. Every change
+gets a sequence number, and a request is answered when the coordinator has stored the state with that number.
+`opening.py` finds where the queue begins in the log, and `letter_writer.py` copies its failed jobs.
 
 Invariants:
 - Q1, Q3: a worker gets records, or the success of a verdict, only after the state with that change is stored. So a
   leader that has been replaced, or whose group was reset, gives out nothing.
 - Q8: no record is locked while the group is paused, or without a permit if the group has a rate limit.
 - Q9: the write that locks a job also has the end of the previous job with its key, so no failover reverses the two.
-- A record is copied to the dead letters only after the state that gives it up is stored.
 """
 
 import asyncio
@@ -21,32 +20,29 @@ from msgspec import UNSET, UnsetType, structs
 from broker.disks.page_loader import wait_for_loads
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.settings import Presets, ShareSettings
-from broker.groups.share.state import NOT_STARTED, HttpUse, Opened, RecordState, SavedShare, SharedPartition, ShareState
-from broker.replication.epoch_search import find_epoch_end
+from broker.groups.share.state import NOT_STARTED, HttpUse, Opened, SavedShare, SharedPartition, ShareState
 from broker.replication.replica import Replica
 from broker.shares.budget import SPANS_MAX, Budget
 from broker.shares.calls import HttpWorker, OpenShare, ShareProgress
 from broker.shares.context import ShareContext
-from broker.shares.dead_letters import Facts, Letter, Origin, letter_of, send_letters
 from broker.shares.http_workers import HttpWorkers
-from broker.shares.job_finder import KEYS_AT_ONCE, READS_MAX, Acquired, JobFinder
+from broker.shares.job_finder import KEYS_AT_ONCE, Acquired, JobFinder
 from broker.shares.job_log import JobLog, KeptReads
 from broker.shares.letter_book import LetterBook
+from broker.shares.letter_writer import LetterWriter
 from broker.shares.next_write import NextWrite
+from broker.shares.opening import find_shared_end, find_start_offset
 from broker.shares.partition import (
     ACQUIRED,
     AVAILABLE,
     BLOCKED,
     DELAYED,
-    EXHAUSTED,
     NEVER_MS,
-    REJECTED,
     Limits,
     SharePartition,
 )
 from broker.shares.permits import OFFER_S, Permits, Waiter
 from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
-from broker.shares.tracebacks import Delivery
 from metadata.group_configs import SHARE_UNFINISHED_MAX
 from runtime.background.backoff import Backoff
 from runtime.background.timer import Timer
@@ -59,12 +55,8 @@ if TYPE_CHECKING:
 READ_PAUSE_S: Final = 0.2
 """How long a queue gives out no records after a read of its log has failed."""
 TIMER_MS_MIN: Final = 5.0
-COPY_PAUSE_S: Final = 1.0
 RANGES_WITHOUT_PAUSE_MAX: Final = 50
 """A state with more ranges is loaded in a loop iteration of its own, because many queues open at the same time."""
-LETTERS_MAX: Final = 500
-LETTER_BYTES_MAX: Final = 512 * 1024
-"""The size at which a batch of dead letters takes no further letter. Its last letter may take it beyond this size."""
 RETRY_SLOTS: Final = 100
 """How many unfinished jobs of the largest possible state an ordered queue leaves to retried dead letters."""
 _served_counter: Final = itertools.count(1)
@@ -108,7 +100,6 @@ class Queue:
         """Set while the queue gives out nothing, because its next records are loaded or its keys are read."""
         self.blocked_since_ms = NEVER_MS
         """Since when the leader's sweeps have found that blocked jobs fill the limit of unfinished jobs."""
-        self.copy_failure: str | None = None
         self.letters = LetterBook(ShareState())
         self.http_workers = HttpWorkers()
         self.dropped_at_ms = -1
@@ -125,13 +116,13 @@ class Queue:
         self.settings = self._settings()
         self.core = SharePartition(ShareState(), self._limits(), self.used_ms)
         self._finder = JobFinder(self.core, replica, self._log)
+        self.letter_writer = LetterWriter(context, self, self._finder, self.letters)
         self._timer = Timer(context.node.loop)
         self._timer_ms = NEVER_MS
         self._wake: asyncio.Handle | None = None
         self._offer = Timer(context.node.loop)
         self._has_read_failed = False
         self._catching_up: asyncio.Task[None] | None = None
-        self._copying: asyncio.Task[None] | None = None
         self.opening = context.tasks.start(self._open(openings), "opening of a queue")
         context.node.purgatory.watch(replica.high_watermark_key, self._on_log_change)
 
@@ -150,14 +141,7 @@ class Queue:
                     if opened is None and not self.is_closed:
                         opened = await self._context.ask_coordinator(self.group_id, call)
                 if opened is not None and not self.is_closed:
-                    self.presets = self.presets if opened.presets is None else opened.presets
-                    self.apply_settings()
-                    start_offset = await self._start_offset() if opened.state.next_offset == NOT_STARTED else None
-                    if len(opened.state.ranges) > RANGES_WITHOUT_PAUSE_MAX:
-                        await self._context.wait_for_own_iteration()
-                    end_offset = await self._shared_end_offset(opened.state)
-                    if not self.is_closed:
-                        self._load(opened.state, start_offset, end_offset)
+                    await self._take_over(opened)
             except (RefusedError, OutcomeUnknownError) as error:
                 self._failure = error.message
                 if error.code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.FENCED_LEADER_EPOCH):
@@ -165,6 +149,22 @@ class Queue:
             if self.is_open or self.is_closed:
                 return
             await backoff.pause()
+
+    async def _take_over(self, opened: Opened) -> None:
+        """Compare the stored state with the log, and load it. Raises RefusedError while the log can't answer."""
+        state, start_offset = opened.state, None
+        self.presets = self.presets if opened.presets is None else opened.presets
+        self.apply_settings()
+        if state.next_offset == NOT_STARTED:
+            start_offset = await find_start_offset(self.replica, self.settings, self._clock.wall_ms())
+        if len(state.ranges) > RANGES_WITHOUT_PAUSE_MAX:
+            await self._context.wait_for_own_iteration()
+        topic = self._context.node.image.topics.get(self.partition.topic_id)
+        end_offset = await find_shared_end(
+            self.replica, topic, log_epoch=state.log_epoch, leader_epoch=self.leader_epoch
+        )
+        if not self.is_closed:
+            self._load(state, start_offset, end_offset)
 
     def _load(self, state: ShareState, start_offset: int | None, end_offset: int) -> None:
         """Build the core from the stored state, and open the queue.
@@ -187,6 +187,7 @@ class Queue:
         self._set_order()
         self._finder.note_whole_offsets()
         self.letters = LetterBook(state)
+        self.letter_writer = LetterWriter(self._context, self, self._finder, self.letters)
         self.dropped_at_ms, self._noted_dropped_count = state.dropped_at_ms, state.dropped_count
         self.sequence = self._saved_sequence = state.sequence
         self.is_open, self._failure = True, None
@@ -194,35 +195,7 @@ class Queue:
             self.changed()
         self.look_ahead()
         self._on_progress()
-        self._copy_dead_letters()
-
-    async def _shared_end_offset(self, state: ShareState) -> int:
-        """Return the offset up to which this log has the same records as the log of the leader that wrote `state`.
-
-        After a log loss, as in a recovery, other records may have the later offsets. Raises RefusedError if this
-        replica does not lead, or if the store is needed and fails.
-        """
-        replica, (topic_id, index) = self.replica, self.replica.key
-        end_offset = replica.end_offset_for_epoch(state.log_epoch).end_offset
-        end_offset = replica.log.log_end_offset if end_offset < 0 else end_offset
-        if state.log_epoch < 0 or (topic := self._context.node.image.topics.get(topic_id)) is None:
-            return end_offset
-        if any(state.log_epoch < loss_epoch <= self.leader_epoch for loss_epoch in topic.loss_epochs_of(index)):
-            end_offset = await find_epoch_end(replica, state.log_epoch)
-        return topic.before_forks(index, state.log_epoch, end_offset)
-
-    async def _start_offset(self) -> int:
-        """Return the offset at which the group's settings make it start in a partition that it has not read yet.
-
-        Raises RefusedError while the log can't answer that.
-        """
-        age_ms, committed_only = self.settings.start_age_ms, self.settings.committed_only
-        if age_ms is None:
-            return self.replica.earliest_offset
-        latest = self.replica.latest_offset(committed_only=committed_only)
-        since_ms = max(0, self._clock.wall_ms() - age_ms)
-        found = await self.replica.find_timestamp(since_ms, committed_only=committed_only) if age_ms else None
-        return latest if found is None else found.offset
+        self.letter_writer.start()
 
     @property
     def is_closed(self) -> bool:
@@ -243,7 +216,7 @@ class Queue:
         self.error, self.is_open = error, False
         self._context.node.purgatory.unwatch(self.replica.high_watermark_key, self._on_log_change)
         self._log.forget()
-        for handle in (self._timer, self._wake, self._offer, self._copying):
+        for handle in (self._timer, self._wake, self._offer, self.letter_writer):
             if handle is not None:
                 handle.cancel()
         for waiter in list(self.waiters):
@@ -307,7 +280,10 @@ class Queue:
 
         It writes even if nothing has changed, because only a write proves that no later leader has opened the state.
         """
-        sequence = self.changed()
+        await self.wait_until_stored(self.changed())
+
+    async def wait_until_stored(self, sequence: int) -> None:
+        """Wait until the change with this sequence number is stored, or raise RefusedError."""
         await self.writer.wait_until_saved()
         if not self.is_saved(sequence):
             raise self.unavailable_error()
@@ -336,7 +312,7 @@ class Queue:
         if self._failure is not None:
             self._failure = None
             self._on_progress()
-        self._copy_dead_letters()
+        self.letter_writer.start()
 
     def on_save_failed(self, reason: str) -> None:
         self._failure = reason
@@ -345,7 +321,8 @@ class Queue:
         reason = f"another leader has opened {self.replica.name} for the group, or the group was reset: try again"
         self.close(RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))
 
-    def _store_if_changed(self) -> None:
+    def store_if_changed(self) -> None:
+        """Schedule a write if the last step of the `JobFinder` has changed the state."""
         if self._finder.has_changed:
             self._finder.has_changed = False
             self.changed()
@@ -380,7 +357,7 @@ class Queue:
     def has_job(self) -> bool:
         """Finish the offsets without a job, such as markers, and return whether a permit would still be of use."""
         self._finder.pass_gaps(self._clock.wall_ms())
-        self._store_if_changed()
+        self.store_if_changed()
         return self._has_records()
 
     def _has_records(self) -> bool:
@@ -408,7 +385,7 @@ class Queue:
             self._context.node.loop.call_later(READ_PAUSE_S, self._resume)
         elif self._finder.is_behind:
             self._begin_catching_up()
-        self._store_if_changed()
+        self.store_if_changed()
         return acquired
 
     def _begin_catching_up(self) -> None:
@@ -422,7 +399,7 @@ class Queue:
             if not self.is_open:
                 return
             self._finder.pass_gaps(self._clock.wall_ms(), SPANS_MAX)
-            self._store_if_changed()
+            self.store_if_changed()
             if not self._finder.is_behind:
                 return
 
@@ -562,10 +539,6 @@ class Queue:
     # ---- dead letters
 
     @property
-    def _dying_count(self) -> int:
-        return self.core.counts[REJECTED] + self.core.counts[EXHAUSTED]
-
-    @property
     def unsealed_count(self) -> int:
         """The number of waiting dead letters that have no seal that this queue can check.
 
@@ -576,92 +549,6 @@ class Queue:
     @property
     def keeps_tracebacks(self) -> bool:
         return self.settings.copies_record and self.core.limits.has_dead_letters and self._context.has_version_9
-
-    def _last_delivery(self, offset: int) -> Delivery | None:
-        """Name the delivery in which a dying job was given up, if this leader has seen that."""
-        if (run := self.core.run_at(offset)) is None or (lock := run.past.last_lock) is None:
-            return None
-        return self.group_id, self.partition, offset, (lock.epoch, lock.number)
-
-    def _copy_dead_letters(self) -> None:
-        if self._copying is None and self.is_open and self._dying_count:
-            self._copying = self._context.tasks.start(self._copy_all(), "dead letters")
-
-    async def _copy_all(self) -> None:
-        while self._dying_count:
-            try:
-                await self._copy_some()
-                self.copy_failure = None
-            except (RefusedError, OutcomeUnknownError) as error:
-                self.copy_failure = error.message
-                await asyncio.sleep(COPY_PAUSE_S)
-        self._copying = self.copy_failure = None
-
-    async def _copy_some(self) -> None:
-        """Copy one batch of the rejected and exhausted records to the dead letters, and then finish these records."""
-        if self._context.has_version_5 and self.letters.begin_sealing(self._random_number(), self._random_number()):
-            self.changed()  # the key is stored before a letter has its seal
-        # Take the list before the wait, so that only records are copied whose failure is in the stored state.
-        sequence, dying = self.sequence, self.core.dead_letters()
-        await self.writer.wait_until_saved()
-        if not self.is_saved(sequence):
-            raise self.unavailable_error()
-        if not self.core.limits.has_dead_letters:  # an operator has removed the setting
-            for span, _ in dying:
-                self.core.drop(span.first, span.end)
-            self.changed()
-            return
-        origin = Origin(self.group_id, self.replica.topic, self.partition.partition)
-        letters = self._read_letters(origin, [(*span, state) for span, state in dying])
-        self._store_if_changed()
-        if letters:
-            await send_letters(self._context, self.settings, origin, list(letters.values()))
-            for offset, letter in letters.items():
-                if letter.number is not None and self.core.is_unfinished(offset):
-                    self.letters.add(letter.number, offset)
-                self._context.tracebacks.forget(self._last_delivery(offset))
-                self.core.finish_dead_letters(offset, offset + 1)
-            self.changed()
-        elif self._log.loading is not None:
-            await wait_for_loads([self._log.loading])
-        elif self._finder.failure is not None:
-            raise self._finder.failure
-
-    def _random_number(self) -> int:
-        """Return a random positive number, made of the low 61 bits of a new UUID, which are all random."""
-        return self._context.node.machine.new_id().int % 2**61 + 1
-
-    def _read_letters(self, origin: Origin, dying: list[tuple[int, int, int, RecordState]]) -> dict[int, Letter]:
-        """Read the first of the `dying` records, as many as fit into one batch, and return their letters by offset."""
-        jobs, wall_ms, copies_record = self._finder, self._clock.wall_ms(), self.settings.copies_record
-        jobs.failure, self._log.loading, reads_max = None, None, self._log.read_count + READS_MAX
-        jobs.count_lost(wall_ms)
-        letters: dict[int, Letter] = {}
-        size_bytes = 0
-        for first, end, delivery_count, state in dying:
-            for offset in range(max(first, self.replica.earliest_offset), end):
-                is_full = len(letters) >= LETTERS_MAX or size_bytes >= LETTER_BYTES_MAX
-                if is_full or jobs.failure is not None or self._log.read_count >= reads_max:
-                    return letters
-                if (found := jobs.find(offset, end, wall_ms)) is not None:
-                    try:
-                        record = found.batch.record(offset)
-                        seal = self.letters.new_seal(offset, record[1])
-                        reason = self.letters.reason(offset)
-                        facts = Facts(offset, delivery_count, state, reason, seal, *self._last_failure(offset))
-                        letters[offset] = letter_of(record, origin, facts, copies_record=copies_record)
-                        size_bytes += len(letters[offset].fields)
-                    except RefusedError as unreadable:
-                        jobs.drop(offset, offset + 1, unreadable)
-        return letters
-
-    def _last_failure(self, offset: int) -> tuple[str | None, int | None, str | None]:
-        """Return the worker, wall time and traceback of a dying job's last failure. A later leader knows none."""
-        if (run := self.core.run_at(offset)) is None or run.past.given_up_ms == NEVER_MS:
-            return None, None, None
-        age_ms = int(self._clock.monotonic_ms() - run.past.given_up_ms)
-        traceback = self._context.tracebacks.get(self._last_delivery(offset))
-        return self.http_workers.holder_text(run.past.last_lock), self._clock.wall_ms() - age_ms, traceback
 
     # ---- for operators
 
@@ -680,7 +567,7 @@ class Queue:
         """
         core, jobs = self.core, self._finder
         jobs.pass_gaps(self._clock.wall_ms(), SPANS_MAX)
-        self._store_if_changed()
+        self.store_if_changed()
         end_offset = max(self.replica.high_watermark, core.next_offset)
         oldest_ms = jobs.oldest_timestamp_ms()
         if not core.unfinished_count and core.next_offset >= end_offset:
@@ -691,12 +578,12 @@ class Queue:
             lag=core.unfinished_count + end_offset - core.next_offset,
             acquired_count=core.counts[ACQUIRED],
             delayed_count=core.counts[DELAYED],
-            dying_count=self._dying_count,
+            dying_count=self.letter_writer.dying_count,
             dead_count=core.dead_count,
             dropped_count=core.dropped_count,
             expired_count=core.expired_count,
             oldest_ms=oldest_ms,
-            copy_failure=self.copy_failure,
+            copy_failure=self.letter_writer.failure,
             http_use=self._http_use(self._clock.monotonic_ms()),
             expired_count_min=core.expired_count_min,
             cleared_count=self.letters.cleared_count,
@@ -709,7 +596,7 @@ class Queue:
     def current_http_workers(self) -> list[HttpWorker]:
         """Return the HTTP workers that hold locks or have asked for records recently, and forget all other workers."""
         locks = self.core.all_http_locks()
-        last_locks = self.core.last_locks() if self._dying_count else ()
+        last_locks = self.core.last_locks() if self.letter_writer.dying_count else ()
         return self.http_workers.forget_ended(locks, last_locks, self._clock.monotonic_ms())
 
     @property

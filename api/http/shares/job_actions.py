@@ -1,8 +1,8 @@
 """`POST Q/jobs:run-now` and `POST Q/jobs:cancel`: an operator's actions on single jobs.
 
-The group's coordinator passes them on to the leaders (`broker/shares/job_actions.py`). A request names each job with
-the delivery count that the operator saw, so a second copy of the request changes nothing (P4).
-A retried dead letter counts from 0 again, so a copy that arrives even after that retry can act again.
+The group's coordinator passes them on to the leaders (`broker/shares/admin/job_actions.py`). A request names each job
+with the delivery count that the operator saw, so a second copy of the request changes nothing (P4). A retried dead
+letter counts from 0 again, so a copy that arrives even after that retry can act again.
 """
 
 from typing import Annotated, Final
@@ -31,7 +31,7 @@ from api.http.shares.dead_letters import find_job_and_letter
 from api.http.shares.partition_calls import CALL_S, call_leader, started_partitions
 from broker.access.changes import LISTED_MAX, Fields, log_change
 from broker.groups.share.state import SharedPartition
-from broker.shares import job_actions
+from broker.shares.admin import job_actions
 from broker.shares.calls import CancelJob, FindJob, RunJobsNow
 from broker.shares.dead_letters import CANCELLED_BY
 from metadata.access.acls import ResourceType

@@ -1,7 +1,7 @@
 """`GET Q/jobs`: lists a queue's running and delayed jobs, or says what state one record has in the group.
 
-The group's coordinator asks the leaders (`broker/shares/job_reports.py`). Nothing is stored for this route, so it can't
-say how or when a finished job has ended, unless the job has a dead letter.
+The group's coordinator asks the leaders (`broker/shares/admin/job_reports.py`). Nothing is stored for this route, so it
+can't say how or when a finished job has ended, unless the job has a dead letter.
 """
 
 import asyncio
@@ -27,8 +27,8 @@ from api.http.shares.dead_letters import DeadLetter, find_job_and_letter
 from api.http.shares.partition_calls import CALL_S
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import NOT_STARTED, SharedPartition
+from broker.shares.admin.job_reports import position_in_list
 from broker.shares.calls import OPEN_WAIT_S, FindJob, JobListing, JobReport, ListJobs
-from broker.shares.job_reports import position_in_list
 from broker.steps import sort
 from metadata.access.acls import Operation, ResourceType
 from metadata.group_configs import SHARE_UNFINISHED_MAX

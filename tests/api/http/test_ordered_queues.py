@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from api.http.shares import job_actions
 from broker.health.conditions import Condition
-from broker.shares import leader
+from broker.shares.admin import queue_health
 from broker.shares.context import ShareContext
 from broker.shares.queue import RETRY_SLOTS
 from cli.jobs import job_actions as commands
@@ -173,7 +173,7 @@ async def test_health_and_a_metric_show_blocked_jobs_that_fill_the_limit(nodes, 
     shares = nodes.cluster.leader(queue.topic).node.shares
     await shares.leader.sweep()
     assert [] == warnings()
-    monkeypatch.setattr(leader, "BLOCKED_SHOWN_AFTER_MS", 0)
+    monkeypatch.setattr(queue_health, "BLOCKED_SHOWN_AFTER_MS", 0)
     await shares.leader.sweep()
     await until(lambda: len(warnings()) == 3)
     await queue.configure(share_order="none")

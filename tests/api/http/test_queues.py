@@ -151,11 +151,11 @@ async def test_one_slow_job_holds_up_no_other_unless_there_is_one_lock(nodes):
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_copy_waits_for_its_topic_and_ignores_its_limits(nodes, monkeypatch):
-    monkeypatch.setattr(queue_module, "COPY_PAUSE_S", 0.02)
+    monkeypatch.setattr("broker.shares.letter_writer.COPY_PAUSE_S", 0.02)
     queue = HttpQueue(nodes)
     await queue.create("x" * 5000, errors_deadletterqueue_topic_name=(name := f"dlq.other-{queue.name}"))
     await queue.acknowledge("reject", await queue.acquire())
-    await until(lambda: leader_queue(queue).copy_failure)
+    await until(lambda: leader_queue(queue).letter_writer.failure)
     await nodes.cluster.leader(queue.topic).node.shares.leader.sweep()
     node = nodes.cluster.running_nodes[0]
     await until(lambda: any(f"kraft topic create {name}" in reason for reason in node.health().reasons))

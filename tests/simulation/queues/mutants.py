@@ -9,7 +9,7 @@ from msgspec import structs
 
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import RecordState, Verdict
-from broker.shares import context, queue
+from broker.shares import context, letter_writer, queue
 from broker.shares.job_log import JobLog
 from broker.shares.key_order import KeyOrder
 from broker.shares.partition import Form, SharePartition
@@ -51,13 +51,13 @@ def verdicts_before_the_commit() -> Iterator[None]:
 
 @mutant("a record is finished although its copy to the dead letters has failed", "Q2", kind=QUEUES)
 def failed_copies_count() -> Iterator[None]:
-    send = queue.send_letters
+    send = letter_writer.send_letters
 
     async def send_once(*args: Any) -> None:
         with contextlib.suppress(RefusedError, OutcomeUnknownError):
             await send(*args)
 
-    with patch.object(queue, "send_letters", send_once):
+    with patch.object(letter_writer, "send_letters", send_once):
         yield
 
 

@@ -1,0 +1,154 @@
+"""Turns the rejected and exhausted jobs of one queue into dead letters, one batch at a time, in a task of its own.
+
+Invariant (Q2): a record is copied only after the state that gives it up is stored, and is finished only after its copy
+is committed.
+"""
+
+import asyncio
+from typing import Final, Protocol
+
+from broker.disks.page_loader import wait_for_loads
+from broker.errors import OutcomeUnknownError
+from broker.groups.share.settings import ShareSettings
+from broker.groups.share.state import RecordState, SharedPartition
+from broker.replication.replica import Replica
+from broker.shares.context import ShareContext
+from broker.shares.dead_letters import Facts, Letter, Origin, letter_of, send_letters
+from broker.shares.http_workers import HttpWorkers
+from broker.shares.job_finder import READS_MAX, JobFinder
+from broker.shares.letter_book import LetterBook
+from broker.shares.partition import EXHAUSTED, NEVER_MS, REJECTED
+from broker.shares.tracebacks import Delivery
+from wire.errors import RefusedError
+
+COPY_PAUSE_S: Final = 1.0
+LETTERS_MAX: Final = 500
+LETTER_BYTES_MAX: Final = 512 * 1024
+"""The size at which a batch of dead letters takes no further letter. Its last letter may take it beyond this size."""
+
+
+class LetterSource(Protocol):
+    """What `LetterWriter` needs of a queue: the facts that a letter names, and a way to store changes."""
+
+    group_id: str
+    partition: SharedPartition
+    replica: Replica
+    settings: ShareSettings
+    http_workers: HttpWorkers
+    is_open: bool
+    sequence: int
+
+    def changed(self) -> int: ...
+
+    def store_if_changed(self) -> None: ...
+
+    async def wait_until_stored(self, sequence: int) -> None: ...
+
+
+class LetterWriter:
+    """Writes the dead letters of one queue, and retries until they are committed. Used on the node's loop."""
+
+    def __init__(self, context: ShareContext, queue: LetterSource, finder: JobFinder, book: LetterBook) -> None:
+        self.failure: str | None = None
+        """Why the last attempt to write dead letters has failed, or None."""
+        self._context = context
+        self._clock = context.node.clock
+        self._queue = queue
+        self._finder = finder
+        self._core = finder.core
+        self._book = book
+        self._copying: asyncio.Task[None] | None = None
+
+    @property
+    def dying_count(self) -> int:
+        """The number of jobs that wait for their dead letters."""
+        return self._core.counts[REJECTED] + self._core.counts[EXHAUSTED]
+
+    def start(self) -> None:
+        """Begin to write, unless that is under way or no job is dying."""
+        if self._copying is None and self._queue.is_open and self.dying_count:
+            self._copying = self._context.tasks.start(self._copy_all(), "dead letters")
+
+    def cancel(self) -> None:
+        if self._copying is not None:
+            self._copying.cancel()
+
+    async def _copy_all(self) -> None:
+        while self.dying_count:
+            try:
+                await self._copy_some()
+                self.failure = None
+            except (RefusedError, OutcomeUnknownError) as error:
+                self.failure = error.message
+                await asyncio.sleep(COPY_PAUSE_S)
+        self._copying = self.failure = None
+
+    async def _copy_some(self) -> None:
+        """Copy one batch of the rejected and exhausted records to the dead letters, and then finish these records."""
+        if self._context.has_version_5 and self._book.begin_sealing(self._random_number(), self._random_number()):
+            self._queue.changed()  # the key is stored before a letter has its seal
+        # Take the list before the wait, so that only records are copied whose failure is in the stored state.
+        sequence, dying = self._queue.sequence, self._core.dead_letters()
+        await self._queue.wait_until_stored(sequence)
+        if not self._core.limits.has_dead_letters:  # an operator has removed the setting
+            for span, _ in dying:
+                self._core.drop(span.first, span.end)
+            self._queue.changed()
+            return
+        origin = Origin(self._queue.group_id, self._queue.replica.topic, self._queue.partition.partition)
+        letters = self._read_letters(origin, [(*span, state) for span, state in dying])
+        self._queue.store_if_changed()
+        if letters:
+            await send_letters(self._context, self._queue.settings, origin, list(letters.values()))
+            for offset, letter in letters.items():
+                if letter.number is not None and self._core.is_unfinished(offset):
+                    self._book.add(letter.number, offset)
+                self._context.tracebacks.forget(self._last_delivery(offset))
+                self._core.finish_dead_letters(offset, offset + 1)
+            self._queue.changed()
+        elif self._finder.log.loading is not None:
+            await wait_for_loads([self._finder.log.loading])
+        elif self._finder.failure is not None:
+            raise self._finder.failure
+
+    def _random_number(self) -> int:
+        """Return a random positive number, made of the low 61 bits of a new UUID, which are all random."""
+        return self._context.node.machine.new_id().int % 2**61 + 1
+
+    def _read_letters(self, origin: Origin, dying: list[tuple[int, int, int, RecordState]]) -> dict[int, Letter]:
+        """Read the first of the `dying` records, as many as fit into one batch, and return their letters by offset."""
+        jobs, wall_ms, copies_record = self._finder, self._clock.wall_ms(), self._queue.settings.copies_record
+        jobs.failure, self._finder.log.loading, reads_max = None, None, self._finder.log.read_count + READS_MAX
+        jobs.count_lost(wall_ms)
+        letters: dict[int, Letter] = {}
+        size_bytes = 0
+        for first, end, delivery_count, state in dying:
+            for offset in range(max(first, self._queue.replica.earliest_offset), end):
+                is_full = len(letters) >= LETTERS_MAX or size_bytes >= LETTER_BYTES_MAX
+                if is_full or jobs.failure is not None or self._finder.log.read_count >= reads_max:
+                    return letters
+                if (found := jobs.find(offset, end, wall_ms)) is not None:
+                    try:
+                        record = found.batch.record(offset)
+                        seal = self._book.new_seal(offset, record[1])
+                        reason = self._book.reason(offset)
+                        facts = Facts(offset, delivery_count, state, reason, seal, *self._last_failure(offset))
+                        letters[offset] = letter_of(record, origin, facts, copies_record=copies_record)
+                        size_bytes += len(letters[offset].fields)
+                    except RefusedError as unreadable:
+                        jobs.drop(offset, offset + 1, unreadable)
+        return letters
+
+    def _last_failure(self, offset: int) -> tuple[str | None, int | None, str | None]:
+        """Return the worker, wall time and traceback of a dying job's last failure. A later leader knows none."""
+        if (run := self._core.run_at(offset)) is None or run.past.given_up_ms == NEVER_MS:
+            return None, None, None
+        age_ms = int(self._clock.monotonic_ms() - run.past.given_up_ms)
+        traceback = self._context.tracebacks.get(self._last_delivery(offset))
+        return self._queue.http_workers.holder_text(run.past.last_lock), self._clock.wall_ms() - age_ms, traceback
+
+    def _last_delivery(self, offset: int) -> Delivery | None:
+        """Name the delivery in which a dying job was given up, if this leader has seen that."""
+        if (run := self._core.run_at(offset)) is None or (lock := run.past.last_lock) is None:
+            return None
+        return self._queue.group_id, self._queue.partition, offset, (lock.epoch, lock.number)
