@@ -198,14 +198,14 @@ class Condition(Enum):
     JOBS_EXPIRED = (
         "notice",
         "Jobs were removed from the log before they were finished.",
-        "guides/queues.md#dropped-and-expired-jobs",
+        "guides/operating-queues.md#dropped-and-expired-jobs",
     )
     JOBS_DROPPED = (
         "notice",
         "Failed jobs were dropped without a dead letter.",
-        "guides/queues.md#dropped-and-expired-jobs",
+        "guides/operating-queues.md#dropped-and-expired-jobs",
     )
-    QUEUE_PAUSED = ("notice", "A queue is paused.", "guides/queues.md#pause-a-queue")
+    QUEUE_PAUSED = ("notice", "A queue is paused.", "guides/operating-queues.md#pause-a-queue")
     SCHEDULES_OVERDUE = ("warning", "Scheduled records are late.", "guides/schedules.md#when-a-record-is-overdue")
     SCHEDULES_AHEAD = (
         "warning",
