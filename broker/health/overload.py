@@ -10,7 +10,7 @@ from collections import defaultdict
 from typing import Final
 
 from broker.health.conditions import Condition, Finding
-from runtime.background.work_queue import Flow, QueueUsage
+from runtime.background.work_queue import CORE, Flow, QueueUsage
 
 WINDOW_S: Final = 1.0
 """How often `OverloadWatch.on_usage` must be called."""
@@ -47,13 +47,14 @@ class OverloadWatch:
     def __init__(self, node_id: int) -> None:
         self._node_id = node_id
         self._waiting, self._suffering = _Spell(), _Spell()
-        self._busiest = ""
+        self._busiest, self._awaited = "", CORE
 
     def on_usage(self, usage: QueueUsage, now_s: float, *, busy_share: float = 1.0) -> None:
         """Take note of what the queue has done in the last `WINDOW_S`."""
         has_refused = usage.refusals > 0 and busy_share >= BUSY_SHARE_MIN
         if has_refused or usage.wait_s_max >= NOTICED_WAIT_S:
             self._waiting.on_seen(now_s)
+            self._awaited = usage.awaited
             self._busiest = _describe_busiest(usage.cpu_s) or self._busiest
         if has_refused or usage.wait_s_max > LONG_WAIT_S:
             self._suffering.on_seen(now_s)
@@ -68,7 +69,7 @@ class OverloadWatch:
             condition = Condition.NODE_OVERLOADED
             effect = "requests have been refused or have waited for over a second, for more than a minute"
         else:
-            condition, effect = Condition.NODE_OVERLOADED_NOTICE, "requests wait for its core"
+            condition, effect = Condition.NODE_OVERLOADED_NOTICE, f"requests wait for {self._awaited}"
         advice = "set a quota, let clients send larger batches, balance the leaders, or add nodes"
         return [Finding(condition, f"node {self._node_id} is overloaded, and {effect}{self._busiest}: {advice}")]
 

@@ -18,7 +18,6 @@ refused before it has begun.
 import asyncio
 import heapq
 import math
-from collections import OrderedDict, deque
 from collections.abc import Callable
 from contextvars import copy_context
 from enum import Enum, auto
@@ -27,6 +26,7 @@ from operator import attrgetter
 from time import perf_counter, thread_time
 from typing import Final, NamedTuple
 
+from runtime.background.rotation import Rotation
 from runtime.background.tasks import raise_bug
 
 ITERATION_S: Final = 0.05
@@ -62,6 +62,7 @@ PROGRAM_LENGTH_MAX: Final = 60
 """The names that a client gives itself are truncated to this length."""
 SKIP_S: Final = 0.00003
 """The cost of dropping a piece of work, or of passing it on to the refusals."""
+CORE: Final = "its core"
 
 
 class Flow(NamedTuple):
@@ -99,8 +100,8 @@ class _Kind:
 
     def __init__(self, shares: float) -> None:
         self.shares = shares
-        self.new = OrderedDict[Flow, deque[_Work]]()
-        """The work that has not begun. The first flow is served next, and then becomes the last."""
+        self.new = Rotation[_Work]()
+        """The work that has not begun."""
         self.paused: list[tuple[int, int, _Work]] = []
         """A heap of the requests that have paused, with the oldest request first."""
         self.is_paused_next = False
@@ -113,9 +114,7 @@ class _Kind:
         """When a client was last found to have gone while its request waited."""
 
     def add(self, work: _Work) -> None:
-        if (waiting := self.new.get(work.flow)) is None:
-            waiting = self.new[work.flow] = deque()
-        waiting.append(work)
+        self.new.add(work.flow, work)
 
     def is_late(self, work: _Work, now_s: float) -> bool:
         return work.may_refuse and now_s - work.since_s > (HURRIED_LATE_S if self.is_hurried(now_s) else LATE_S)
@@ -128,16 +127,13 @@ class _Kind:
         self.is_paused_next = not self.is_paused_next
         if self.paused and (self.is_paused_next or not self._may_take_new(now_s)):
             return heapq.heappop(self.paused)[-1]
-        flow, waiting = self.new.popitem(last=False)
-        if len(waiting) > 1:
-            self.new[flow] = waiting
-        return waiting.pop() if newest and not _has_gone(waiting[0]) else waiting.popleft()
+        return self.new.take(newest=newest and not _has_gone(self.new.peek()))
 
     def _may_take_new(self, now_s: float) -> bool:
         """Late work is taken even while many requests are paused, because it is only refused."""
         if not self.new:
             return False
-        return len(self.paused) < PAUSED_MAX or self.is_late(next(iter(self.new.values()))[0], now_s)
+        return len(self.paused) < PAUSED_MAX or self.is_late(self.new.peek(), now_s)
 
 
 def _has_gone(work: _Work) -> bool:
@@ -147,12 +143,14 @@ def _has_gone(work: _Work) -> bool:
 class QueueUsage:
     """What a queue has done since `WorkQueue.take_usage` was last called."""
 
-    __slots__ = ("cpu_s", "refusals", "wait_s_max")
+    __slots__ = ("awaited", "cpu_s", "refusals", "wait_s_max")
 
     def __init__(self) -> None:
         self.cpu_s: dict[Flow, float] = {}
         self.refusals = 0
         self.wait_s_max = 0.0
+        self.awaited = CORE
+        """What the longest wait was for."""
 
     def add(self, flow: Flow, cpu_s: float) -> None:
         self.cpu_s[flow] = self.cpu_s.get(flow, 0.0) + cpu_s
@@ -250,6 +248,16 @@ class WorkQueue:
         self._usage.refusals += 1
         self._usage.add(flow, SKIP_S)
 
+    def count_wait(self, awaited: str, waited_s: float) -> None:
+        """Count a wait in this or another queue of the node. `awaited` continues health's "requests wait for"."""
+        self.on_waited(waited_s)
+        if waited_s > self._usage.wait_s_max:
+            self._usage.wait_s_max, self._usage.awaited = waited_s, awaited
+
+    def count_load(self, flow: Flow, used_s: float) -> None:
+        """Count the time for which a client has used a thread, or all slots of a kind, as if it were CPU time."""
+        self._usage.add(flow, used_s)
+
     def take_usage(self) -> QueueUsage:
         """Return the usage since the last call. Call it regularly, because the usage grows with each new flow."""
         usage, self._usage = self._usage, QueueUsage()
@@ -328,8 +336,7 @@ class WorkQueue:
         return None if kind.is_late(work, now_s) else Admission.BEGIN
 
     def _note(self, work: _Work, admission: Admission, now_s: float) -> None:
-        self.on_waited(waited_s := now_s - work.since_s)
-        self._usage.wait_s_max = max(self._usage.wait_s_max, waited_s)
+        self.count_wait(CORE, waited_s := now_s - work.since_s)
         if work.may_refuse and waited_s > BACKLOG_S:
             self._backlogged_until_s = now_s + 5 * BACKLOG_S
         if admission is Admission.LATE:

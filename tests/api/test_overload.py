@@ -189,7 +189,7 @@ async def test_forwarded_writes_wait_but_replication_does_not(tmp_path):
 @pytest.mark.ci
 async def test_searches_beyond_the_limit_are_refused_until_one_has_reached_the_end(api, monkeypatch):
     await api.produce("t", 0, "needle")
-    monkeypatch.setattr(search, "LATE_S", 0.05)
+    monkeypatch.setattr(stream, "LATE_S", 0.05)
     may_scan, scan = asyncio.Event(), stream.batches_to_parse
 
     async def scan_later(*arguments):
@@ -201,7 +201,7 @@ async def test_searches_beyond_the_limit_are_refused_until_one_has_reached_the_e
     endless = [await api.cluster.client.get(api.cluster.url(path)) for _ in range(search.AT_ONCE)]
     assert 429 == (await api("GET", f"{path}&timeout=0")).status
     assert 1 == node_of(api).work_queue.refusals_count
-    monkeypatch.setattr(search, "LATE_S", 30)
+    monkeypatch.setattr(stream, "LATE_S", 30)
     may_scan.set()
     assert b"needle" in (await api("GET", f"{path}&timeout=0")).body
     for response in endless:

@@ -29,6 +29,7 @@ from api.http.protocol.bodies import read_body
 from api.http.protocol.errors import RECORD_ERRORS, RETRIABLE, ApiError, Outcome, from_refusal, from_unknown_outcome
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
+from api.http.routing.overload import claim_of, take_slot
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.route import SecondCopy
 from api.http.writes.records_v3 import A_RECORD, ProduceBatchResponseSuccessEntry, fields_of
@@ -46,6 +47,8 @@ from broker.transactions.transaction import TransactionPartition
 from metadata.access.acls import ResourceType
 from wire.errors import RefusedError
 
+WAITING_SHARE: Final = 1 / 3
+"""The part of its `timeout` for which a batch may wait for a slot. A batch that begins has the time to finish."""
 _LATE: Final = {
     Outcome.NOT_WRITTEN: "this request could not commit the batch ({}): retry it",
     Outcome.UNKNOWN: "the batch may or may not be committed ({}): a retry is safe if it has writer or offsets",
@@ -82,12 +85,16 @@ async def post_atomic_batch(request: web.Request, context: Context, query: Atomi
     body_bytes = len(body) + (await _encode_by_schemas(context, batch) if isinstance(batch, SchemaAtomicBatch) else 0)
     deadline_s = asyncio.get_running_loop().time() + query.timeout / 1000
     retries = Retries(partial(_should_give_up, context, request), context.node.leader_changes)
-    write = AtomicWrite(context, request.app[TRANSACTIONAL_IDS], batch, client_rights().identity.principal, retries)
-    try:
-        async with asyncio.timeout_at(deadline_s):
-            receipt = await write.run(body_bytes=body_bytes, transaction_timeout_ms=query.transaction_timeout)
-    except (ApiError, RefusedError, OutcomeUnknownError, TimeoutError) as failure:
-        raise _as_api_error(failure, batch, write.outcome, retries.reason) from None
+    ids = request.app[TRANSACTIONAL_IDS]
+    attempt_ms = query.transaction_timeout if "transaction_timeout" in request.query else None
+    with claim_of(request, ids.slots) as claim:
+        await take_slot(claim, WAITING_SHARE * query.timeout / 1000)
+        write = AtomicWrite(context, ids, batch, client_rights().identity.principal, retries)
+        try:
+            async with asyncio.timeout_at(deadline_s):
+                receipt = await write.run(claim, body_bytes=body_bytes, transaction_timeout_ms=attempt_ms)
+        except (ApiError, RefusedError, OutcomeUnknownError, TimeoutError) as failure:
+            raise _as_api_error(failure, batch, write.outcome, retries.reason) from None
     successes = await in_thread_if(has_long_keys(batch.entries), partial(successes_of, context, batch, receipt))
     is_readable = await _wait_until_readable(context.node, successes, retries, deadline_s)
     # `run` sets WRITTEN only if this request has committed. Otherwise it has found the receipt of an earlier request.

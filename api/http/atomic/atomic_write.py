@@ -9,6 +9,7 @@ An attempt that times out or is aborted is followed by another attempt, until th
 """
 
 import asyncio
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -21,14 +22,22 @@ from api.http.atomic.receipts import Receipt, find_repeat, identity_of
 from api.http.atomic.transactional_ids import TransactionalId, TransactionalIds
 from api.http.protocol.errors import RETRIABLE, ApiError, Outcome
 from api.http.routing.context import Context
+from api.http.routing.overload import take_slot
 from api.http.routing.paths import check_partition
-from broker.appends.in_transaction import append_all, wait_until_writable
+from broker.appends.in_transaction import append_all, check_writable, wait_until_writable
 from broker.appends.retries import Retries
+from broker.appends.transaction_calls import TRANSACTION_TIMEOUT_MS
 from broker.producer import Producer
 from broker.transactions.calls import AddPartitions, EndTransaction
 from metadata.versions import check_transactions
+from runtime.background.slots import Claim
 from wire.errors import ErrorCode, RefusedError
 
+OVERLOADED_TIMEOUT_MS: Final = 5 * TRANSACTION_TIMEOUT_MS
+"""The default timeout of an attempt while a node is overloaded.
+
+Beside a flood, each step can take over a second, and another attempt would be as slow and add to the load (L9).
+"""
 _NEEDS_NEW_ATTEMPT: Final = frozenset(
     {
         ErrorCode.INVALID_PRODUCER_EPOCH,
@@ -59,11 +68,11 @@ class AtomicWrite:
         self._identity = identity_of(batch)
         self._writer = None if batch.writer is None else ids.of_writer(batch.writer, principal)
 
-    async def run(self, *, body_bytes: int, transaction_timeout_ms: int) -> Receipt:
+    async def run(self, claim: Claim, *, body_bytes: int, transaction_timeout_ms: int | None) -> Receipt:
         """Write the batch, and return its receipt when the transaction's markers are committed.
 
         If the batch repeats a committed batch, return the stored receipt of that batch and leave `outcome` unchanged.
-        Raise ApiError, RefusedError, OutcomeUnknownError or TimeoutError.
+        `claim` must have its slot. Raise ApiError, RefusedError, OutcomeUnknownError or TimeoutError.
         """
         check_transactions(self._node.image)
         transactions = self._node.transactions
@@ -73,14 +82,27 @@ class AtomicWrite:
         await self._check_consumed_partitions()
         if not transactions.has_topic:
             await self._retries.run(transactions.make_topic)
-        timeout_ms = min(transaction_timeout_ms, transactions.settings.timeout_ms_max)
         while True:
-            async with asyncio.timeout(self._context.settings.leader_wait_s):
-                await wait_until_writable(self._node, plan.batches, self._retries)
+            await self._wait_until_writable(claim, plan)
+            timeout_ms = min(transaction_timeout_ms or self._default_timeout_ms(), transactions.settings.timeout_ms_max)
             async with self._ids.use(self._writer, self._retries) as own:
                 if (receipt := await self._attempt(own, plan, timeout_ms)) is not None:
                     return receipt
             await self._retries.pause()
+
+    def _default_timeout_ms(self) -> int:
+        is_busy = self._node.work_queue.is_in_use or self._node.reporter.is_any_node_overloaded()
+        return OVERLOADED_TIMEOUT_MS if is_busy else TRANSACTION_TIMEOUT_MS
+
+    async def _wait_until_writable(self, claim: Claim, plan: Plan) -> None:
+        """Wait for offline partitions without a slot, so that they do not stop the batches for other partitions."""
+        while True:
+            with suppress(RefusedError):
+                return check_writable(self._node, plan.batches)
+            claim.free()
+            async with asyncio.timeout(self._context.settings.leader_wait_s):
+                await wait_until_writable(self._node, plan.batches, self._retries)
+            await take_slot(claim, None)
 
     async def _find_repeat(self) -> Receipt | None:
         """Return the stored receipt if this batch repeats the writer's last batch, otherwise None.

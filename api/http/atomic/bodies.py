@@ -34,7 +34,8 @@ class AtomicQuery(Query):
     transaction_timeout: Annotated[int, Meta(ge=100, le=TIMEOUT_MS_MAX)] = TRANSACTION_TIMEOUT_MS
     """After how many ms one attempt's transaction is aborted, even if the node has died.
 
-    While the transaction is open, readers of committed records wait in its partitions.
+    While the transaction is open, readers of committed records wait in its partitions. The default is five times as
+    long while a node is overloaded.
     """
 
 

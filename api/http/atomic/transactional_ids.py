@@ -23,10 +23,14 @@ from broker.node import Node
 from broker.producer import Producer
 from broker.transactions.calls import AwaitEnd, EndTransaction, InitProducer
 from broker.transactions.transaction import HTTP_ID_PREFIX, State, Transaction
+from runtime.background.slots import Slots
 from wire.errors import ErrorCode, RefusedError
 
 AT_ONCE: Final = 16
-"""How many batches without a writer a node runs at the same time."""
+"""How many batches a node runs at the same time.
+
+A batch's calls to coordinators and leaders wait in no queue, so this is their only bound (L9, the flood `atomic`).
+"""
 POOL_SIZE: Final = 64
 """How many transactional ids a node's pool has.
 
@@ -99,7 +103,7 @@ class TransactionalIds:
         """
         self._used_count = 0
         """How many ids of the pool, counted from number 0, requests have used since the node started."""
-        self._slots = asyncio.Semaphore(AT_ONCE)
+        self.slots = Slots(node.work_queue, AT_ONCE, "atomic batches")
         self._tasks = node.tasks.child()
         self._recovery = self._start(self._recover())
 
@@ -120,19 +124,18 @@ class TransactionalIds:
                 if writer.is_busy and writer.producer is not None:
                     self._start(self._abort_in_time(writer, writer.producer))
             return
-        async with self._slots:
-            while not self._free:
-                retries.reason = f"{POOL_SIZE} earlier atomic batches of this node are still ending"
-                await retries.pause()
-            number = heapq.heappop(self._free)
-            self._used_count = max(self._used_count, number + 1)
-            try:
-                yield self._pool[number]
-            finally:
-                if self._pool[number].is_busy:
-                    self._start(self._reclaim(number))
-                else:
-                    heapq.heappush(self._free, number)
+        while not self._free:
+            retries.reason = f"{POOL_SIZE} earlier atomic batches of this node are still ending"
+            await retries.pause()
+        number = heapq.heappop(self._free)
+        self._used_count = max(self._used_count, number + 1)
+        try:
+            yield self._pool[number]
+        finally:
+            if self._pool[number].is_busy:
+                self._start(self._reclaim(number))
+            else:
+                heapq.heappush(self._free, number)
 
     async def close(self) -> None:
         """Wait briefly for the aborts that are under way. Transactions that stay open will end by their timeouts."""

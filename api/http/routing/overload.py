@@ -12,6 +12,7 @@ from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.sending import LARGE_BYTES
 from api.http.routing.context import context_of
 from api.http.routing.route import route_of
+from runtime.background.slots import Claim, Slots
 from runtime.background.work_queue import PROGRAM_LENGTH_MAX, URGENT_SHARES, Admission, Flow
 
 if TYPE_CHECKING:
@@ -69,6 +70,19 @@ async def wait_for_admission(request: web.Request, *, is_forwarded: bool) -> Non
         raise overloaded()
 
 
+def claim_of(request: web.Request, slots: Slots) -> Claim:
+    return Claim(slots, flow_of(request), lambda: request.transport is None)
+
+
+async def take_slot(claim: Claim, wait_s_max: float | None) -> None:
+    """Wait for a slot. Raise 429 after `wait_s_max`, and ConnectionError if the client has gone."""
+    admission, slots = await claim.take(wait_s_max), claim.slots
+    if admission is Admission.GONE:
+        raise ConnectionResetError("the client has closed the connection")
+    if admission is Admission.LATE:
+        raise overloaded(f"runs {slots.count} other {slots.purpose}, which is its limit")
+
+
 def reserve_large_read(request: web.Request, size_bytes: int) -> None:
     """Count the fetched batches of a read that changes nothing. Raise 429 if too many others wait to become responses.
 
@@ -81,9 +95,9 @@ def reserve_large_read(request: web.Request, size_bytes: int) -> None:
     request_bytes().reserve_answer(size_bytes)
 
 
-def overloaded() -> ApiError:
+def overloaded(state: str = "is overloaded") -> ApiError:
     return ApiError(
         429,
         THROTTLED,
-        "this node is overloaded, and the request has changed nothing: retry after the time in Retry-After",
+        f"this node {state}, and the request has changed nothing: retry after the time in Retry-After",
     )

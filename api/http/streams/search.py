@@ -12,28 +12,26 @@ from __future__ import annotations
 
 import asyncio
 import struct
-from functools import cache
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
 
-from api.http.protocol.errors import THROTTLED, ApiError
 from api.http.reads.batch_records import RecordRuns, records_in
-from api.http.routing.overload import flow_of
 from broker.steps import Pace
 from metadata.integers import MAX_INT64
 from runtime.background.client_tasks import pause
-from runtime.background.work_queue import LATE_S, WorkQueue
+from runtime.background.slots import Slots
 from wire.compression import Compression, decompress_stored
 from wire.errors import RefusedError
 from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, LENGTH_END, RecordBatch, iterate_batches
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
     from api.http.reads.leader_reads import Batches
     from api.http.streams.record_filter import RecordFilter
     from broker.metrics import BrokerCounts
+    from runtime.background.work_queue import WorkQueue
     from wire.records import Record
 
 AT_ONCE: Final = 8
@@ -65,23 +63,9 @@ class Searches:
 
     def __init__(self, queue: WorkQueue, counts: BrokerCounts) -> None:
         self._queue, self._counts = queue, counts
-        self._requests_count = self._waiting_count = 0
+        self._requests_count = 0
         self._quiet_from_s = self._next_step_s = 0.0
-        self._free = asyncio.Semaphore(AT_ONCE)
-
-    async def take_slot(self, request: web.Request) -> Callable[[], None]:
-        """Wait for a slot, and return the function that frees it, which may be called often. Raise 429 without one."""
-        self._waiting_count += 1
-        try:
-            async with asyncio.timeout(LATE_S):
-                await self._free.acquire()
-        except TimeoutError:
-            self._queue.count_refusal(flow_of(request))
-            message = f"this node runs {AT_ONCE} other searches, which is its limit: retry later, or ask another node"
-            raise ApiError(429, THROTTLED, message) from None
-        finally:
-            self._waiting_count -= 1
-        return cache(self._free.release)
+        self.slots = Slots(queue, AT_ONCE, "searches")
 
     async def pause(self) -> Pace:
         """Pause between two steps of a search, and return the `Pace` of the next step."""
@@ -89,7 +73,7 @@ class Searches:
         if (requests_count := self._counts.client_requests) != self._requests_count:
             self._requests_count, self._quiet_from_s = requests_count, now_s + QUIET_S
         # A rest would waste the core while searches wait for a slot, or while the queue divides the core anyway.
-        if now_s < self._quiet_from_s and not (self._waiting_count or self._queue.is_in_use):
+        if now_s < self._quiet_from_s and not (self.slots.has_waiters or self._queue.is_in_use):
             self._next_step_s = max(self._next_step_s, now_s) + REST_S
             await asyncio.sleep(self._next_step_s - now_s)
         else:

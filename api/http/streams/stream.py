@@ -34,6 +34,7 @@ from api.http.reads.record_shapes import JsonShape
 from api.http.reads.schema_decoding import RecordDecoder
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import Details, route
+from api.http.routing.overload import claim_of, take_slot
 from api.http.routing.path_templates import PARTITION, TOPIC
 from api.http.routing.paths import ABOUT_TOPIC_ID, check_topic_id, find_partition, topic_id_header
 from api.http.streams import events
@@ -46,6 +47,7 @@ from api.http.streams.tails import PIECE_BYTES, TAILS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
 from runtime.background.client_tasks import current_request, pause
+from runtime.background.work_queue import LATE_S
 
 HEARTBEAT_S: Final = 15.0
 PROGRESS_S: Final = 1.0
@@ -159,15 +161,14 @@ async def _stream(request: web.Request, context: Context, topic: Topic, query: S
     answer = web.StreamResponse(headers={"Content-Type": media_type, **events.HEADERS, **topic_id_header(topic)})
     # A stream can be interrupted at any point, so its connection can't be used for another request.
     answer.force_close()
-    free_slot = await request.app[SEARCHES].take_slot(request) if query.is_search else lambda: None
-    try:
+    with claim_of(request, request.app[SEARCHES].slots) as claim:
+        if query.is_search:
+            await take_slot(claim, LATE_S)
         await answer.prepare(request)
         if request.method != "HEAD":
             tails = request.app[TAILS]
             reader = StreamReader(context, tails, topic, offsets, isolation=query.isolation, grows=is_whole)
-            await RecordStream(request, answer, reader, topic, options, on_wait=free_slot).run()
-    finally:
-        free_slot()
+            await RecordStream(request, answer, reader, topic, options, on_wait=claim.free).run()
     await answer.write_eof()
     return answer
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from api.http.atomic.transactional_ids import AT_ONCE
+from api.http.atomic.transactional_ids import AT_ONCE, TRANSACTIONAL_IDS
 from broker.calls.broker_calls import BrokerCalls
 from broker.errors import OutcomeUnknownError
 from broker.transactions.calls import AbortTransaction
@@ -180,6 +180,58 @@ async def test_the_answer_waits_for_an_older_transaction_but_not_for_a_long_one(
     assert not (await api.atomic(*both(out, "y"))).body["is_readable"]
     await older.end(commits=False)
     assert [["x", "y"]] * 2 == await values(api, out)
+
+
+# -- overload (L9) ----------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def one_slot(api, monkeypatch):
+    monkeypatch.setattr(api.cluster.members[1].http._app[TRANSACTIONAL_IDS].slots, "count", 1)
+
+
+@pytest.mark.usefixtures("one_slot")
+async def test_a_writers_batch_that_gets_no_slot_is_refused_and_keeps_its_sequence(api, out, after):
+    second, refusals = {"writer": f"{out}-2", "sequence": 1}, []
+
+    async def send_second(_):
+        refusals.append(refusal(await api.atomic(*both(out, "y"), query={"timeout": 30}, **second)))
+
+    after("AppendInTransaction", send_second)
+    await api.atomic(*both(out), writer=out, sequence=1)
+    assert [(429, 42901, "not_written")] == refusals
+    assert not (await api.atomic(*both(out, "y"), **second)).body["duplicate"]
+    assert [["x", "y"]] * 2 == await values(api, out)
+
+
+@pytest.mark.usefixtures("one_slot")
+async def test_a_batch_that_waits_for_an_offline_partition_holds_no_slot(api, out, monkeypatch):
+    node, is_waiting = api.cluster.members[1].node, asyncio.Event()
+    leader_of = node.presumed_leader
+    with monkeypatch.context() as offline:
+        offline.setattr(
+            node,
+            "presumed_leader",
+            lambda *named: is_waiting.set() if named[1].name == out and named[2] else leader_of(*named),
+        )
+        waiting = asyncio.create_task(api.atomic(*both(out, "y")))
+        await is_waiting.wait()
+        assert 200 == (await api.atomic(both(out)[0])).status
+    assert 200 == (await waiting).status
+    assert [["x", "y"], ["y"]] == await values(api, out)
+
+
+@pytest.mark.parametrize(
+    ("is_overloaded", "query", "timeout_ms"),
+    [(False, {}, 3000), (True, {}, 15_000), (True, {"transaction_timeout": 3000}, 3000)],
+)
+async def test_overload_extends_only_the_default_timeout(
+    api, out, after, monkeypatch, is_overloaded, query, timeout_ms
+):
+    monkeypatch.setattr(api.cluster.members[1].node.reporter, "is_any_node_overloaded", lambda: is_overloaded)
+    after("InitProducer", (calls := asyncio.Queue()).put)
+    assert 200 == (await api.atomic(*both(out), writer=out, sequence=1, query=query)).status
+    assert timeout_ms == calls.get_nowait().timeout_ms
 
 
 # -- lost answers -----------------------------------------------------------------------------------------------------
