@@ -92,6 +92,8 @@ class TransactionCoordinator:
         self._uncommitted: dict[str, _Uncommitted] = {}
         self._waiting: dict[str, list[_Request]] = {}
         """The requests of each id that wait, either for a write to be appended or for the last transaction to end."""
+        self._retiring: set[str] = set()
+        """The ids that were ending at a log loss. Their Complete record retires their producer id (T4)."""
 
     # ---- requests
 
@@ -154,11 +156,7 @@ class TransactionCoordinator:
 
     def abort(self, call: Call[TransactionAnswer], asked: AbortTransaction, now: Now) -> None:
         def rule(known: Transaction, _: Now) -> Transaction:
-            if known.state is State.ONGOING:
-                return transitions.fence(known, self._new_producer)
-            # No transaction is ongoing. The request succeeds as a repeat if the last one was aborted, and fails
-            # otherwise.
-            return transitions.end_in_epoch(known, known.next_producer, commits=False)
+            return transitions.abort(known, self._new_producer)
 
         self._handle(asked.transactional_id, _Request(call, rule, now.monotonic_ms, always_writes=True), now)
 
@@ -172,6 +170,10 @@ class TransactionCoordinator:
             self._answer(name, request.call, RefusedError(ErrorCode.INVALID_PRODUCER_ID_MAPPING, reason))
             return
         try:
+            # A repeated EndTxn must wait too. It may mean a later transaction, and its write would hide the log loss
+            # from the next coordinator.
+            if name in self._retiring:
+                transitions.check_not_ending(known)
             changed = request.rule(known, now)
         except RefusedError as refused:
             if refused.code is not ErrorCode.CONCURRENT_TRANSACTIONS:
@@ -203,8 +205,16 @@ class TransactionCoordinator:
 
     # ---- the log
 
-    def load(self, transaction: Transaction) -> None:
-        """Take the state of an id that was read from the log. Call it for all records before `start`."""
+    def load(self, transaction: Transaction, *, is_before_loss: bool = False) -> None:
+        """Take the state of an id that was read from the log. Call it for all records before `start`.
+
+        `is_before_loss` says that the log may have lost later records of the id. Its producers are then fenced (T4).
+        That needs no write, because every coordinator concludes the same until the id has a new record.
+        """
+        if is_before_loss and transaction.state in ENDING:
+            self._retiring.add(transaction.transactional_id)
+        elif is_before_loss:
+            transaction = transitions.retire(transaction)
         self.transactions[transaction.transactional_id] = transaction
 
     def start(self, now: Now) -> None:
@@ -272,6 +282,7 @@ class TransactionCoordinator:
         name = changed.transactional_id
         self.transactions[name] = changed
         if is_new_state:
+            self._retiring.discard(name)
             for timer in (Timer.TIMEOUT, Timer.COMPLETION, Timer.EXPIRY):
                 self.effects.deadlines.clear((timer, name))
         if changed.state is State.DEAD:
@@ -308,7 +319,8 @@ class TransactionCoordinator:
             return
         known = self.transactions[name]
         if timer is Timer.COMPLETION:
-            self._write(transitions.complete(known), now)
+            completed = transitions.complete(known)
+            self._write(transitions.retire(completed) if name in self._retiring else completed, now)
         elif timer is Timer.EXPIRY:
             self._write(replace(known, state=State.DEAD), now)
         else:

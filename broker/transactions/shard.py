@@ -5,6 +5,7 @@ of a former coordinator.
 """
 
 from collections import Counter
+from collections.abc import Mapping
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.coordination.effects import Now
@@ -17,6 +18,7 @@ from broker.transactions.coordinator import TransactionCoordinator
 from broker.transactions.marker_delivery import MarkerDelivery
 from broker.transactions.records import read_transaction
 from broker.transactions.transaction import COMMITTED, Transaction
+from wire.record_batch import RecordBatch
 
 
 class TransactionShard(Shard[TransactionCoordinator]):
@@ -43,11 +45,20 @@ class TransactionShard(Shard[TransactionCoordinator]):
         self._broker_calls = calls
         self._counts = counts
         self._deliveries = node.tasks.child()
+        self._current_keys: set[bytes] = set()
+        """While loading, the keys with a record after the partition's last log loss, if it has had any."""
+
+    def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
+        changes = super()._changes_of(batch)
+        if batch.partition_leader_epoch >= self.replica.loss_epoch:
+            self._current_keys.update(changes)
+        return changes
 
     def _load_record(self, key: bytes, value: bytes, now: Now) -> None:  # noqa: ARG002 - timers start with `_on_loaded`
-        self.core.load(read_transaction(key, value))
+        self.core.load(read_transaction(key, value), is_before_loss=key not in self._current_keys)
 
     def _on_loaded(self) -> None:
+        self._current_keys = set()
         # While the wall clock may be wrong, `deletion_ms` returns 0, so every id gets its whole lifetime again (S20).
         self.core.start(self.now()._replace(wall_ms=self._node.clock_check.deletion_ms()))
 

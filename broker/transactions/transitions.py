@@ -8,6 +8,7 @@ The functions are pure. A producer ends its transactions in one of two ways (KIP
 Invariants
 - T2: the only way out of Prepare* is Complete* of the same decision.
 - T4: a new producer gets a higher epoch, and only after the transaction of its predecessor is complete.
+- T4: an id whose later records may be lost never uses its producer id again (`retire`).
 - A client that repeats its last InitProducerId or EndTxn gets the same producer id and epoch as the first time.
 """
 
@@ -99,11 +100,16 @@ def fence(known: Transaction, new: NewProducer) -> Transaction:
     return replace(
         known,
         state=State.PREPARE_ABORT,
-        producer=Producer(producer.producer_id, producer.epoch + 1),
+        producer=Producer(producer.producer_id, min(producer.epoch + 1, EPOCH_MAX)),
         previous=producer,
         next_producer_id=new().producer_id if producer.epoch >= LAST_EPOCH else None,
         raised_epoch=True,
     )
+
+
+def abort(known: Transaction, new: NewProducer) -> Transaction:
+    """Abort the ongoing transaction for an operator; returns `known` if the last transaction was aborted already."""
+    return fence(known, new) if known.state is State.ONGOING else _repeat(known, commits=False)
 
 
 def complete(known: Transaction) -> Transaction:
@@ -111,6 +117,18 @@ def complete(known: Transaction) -> Transaction:
     assert known.state in ENDING, known
     state = State.COMPLETE_COMMIT if known.state in COMMITTED else State.COMPLETE_ABORT
     return replace(known, state=state, producer=known.next_producer, next_producer_id=None, partitions=frozenset())
+
+
+def retire(known: Transaction) -> Transaction:
+    """Return the state with its epochs used up, which fences all producers. The next one gets a new producer id.
+
+    The lost records of a log may have given out any later epoch. If a new producer got such an epoch again, partitions
+    would refuse its batches, or acknowledge and drop them as duplicates of its predecessor's.
+
+    The transaction must not be ending. With a higher epoch, its markers would also end a later transaction (T1).
+    """
+    assert known.state not in ENDING, known
+    return replace(known, producer=Producer(known.producer.producer_id, EPOCH_MAX), previous=None)
 
 
 def check_current(known: Transaction, producer: Producer) -> None:
@@ -132,7 +150,7 @@ def concurrent_error(known: Transaction) -> RefusedError:
 
 
 def _check_producer(known: Transaction, producer: Producer) -> None:
-    if producer == known.next_producer:
+    if producer == known.next_producer and producer.epoch <= LAST_EPOCH:
         return
     if producer.producer_id in (known.producer.producer_id, known.next_producer_id) or producer == known.previous:
         raise _fenced_error(known)
@@ -163,6 +181,6 @@ def _state_error(known: Transaction, *, commits: bool) -> RefusedError:
 def _fenced_error(known: Transaction) -> RefusedError:
     return RefusedError(
         ErrorCode.PRODUCER_FENCED,
-        f"this producer of {known.transactional_id!r} is fenced: a newer one has started, or its transaction timed out "
-        "or was aborted",
+        f"this producer of {known.transactional_id!r} is fenced: a newer one has started, its transaction timed out or "
+        "was aborted, or the coordinator's log may have lost records",
     )

@@ -63,13 +63,13 @@ class Driven:
         self._numbers = itertools.count(100)
         self.fail_over()
 
-    def fail_over(self):
+    def fail_over(self, *, is_after_loss=False):
         """Writes that are not committed are lost."""
         self.unsynced = deque()
         self.open_calls = set()
         self.core = TransactionCoordinator(SETTINGS, lambda: Producer(next(self._numbers), 0))
         if self.durable is not None:
-            self.core.load(self.durable)
+            self.core.load(self.durable, is_before_loss=is_after_loss)
         self.core.start(self.now)
 
     @property
@@ -124,6 +124,53 @@ def ongoing():
     driven = Driven()
     driven.ask(add(FIRST))
     return driven
+
+
+@pytest.mark.parametrize("stored_epoch", [0, LAST_EPOCH])
+@pytest.mark.parametrize("is_ongoing", [False, True])
+def test_t4_a_log_loss_fences_every_epoch_and_the_next_producer_gets_a_new_id(stored_epoch, is_ongoing):
+    driven = Driven(Producer(1, stored_epoch))
+    if is_ongoing:
+        driven.ask(add(Producer(1, stored_epoch)))
+    driven.fail_over(is_after_loss=True)
+    for survivor in (FIRST, SECOND, Producer(1, LAST_EPOCH)):
+        for asked in (add(survivor), end(survivor), end(survivor, raises_epoch=False), init(survivor)):
+            assert ErrorCode.PRODUCER_FENCED is driven.ask(asked), asked
+    assert ErrorCode.PRODUCER_FENCED is driven.ask(add(Producer(1, LAST_EPOCH + 1)))
+    if is_ongoing:
+        assert State.PREPARE_ABORT is driven.ask(init()).state
+        assert Producer(1, LAST_EPOCH + 1) == driven.write_markers().producer
+    assert 1 != driven.ask(init()).producer.producer_id
+
+
+@pytest.mark.parametrize("producer", [FIRST, Producer(1, LAST_EPOCH)])
+@pytest.mark.parametrize("raises_epoch", [False, True])
+def test_t1_markers_keep_their_epoch_after_a_log_loss_and_complete_retires_the_id(producer, raises_epoch):
+    driven = Driven(producer)
+    driven.ask(add(producer))
+    decided = driven.ask(end(producer, raises_epoch=raises_epoch, receipt=b"receipt"))
+    driven.fail_over(is_after_loss=True)
+    repeat = driven.send(end(producer, raises_epoch=raises_epoch))
+    assert not driven.unsynced, "a new record would hide the loss from the next coordinator"
+    assert decided.producer == driven.write_markers().producer
+    driven.replicate()
+    assert driven.answers[repeat] in (ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+    driven.fail_over()
+    assert ErrorCode.PRODUCER_FENCED is driven.ask(add(decided.next_producer))
+    started = driven.ask(init())
+    assert started.producer.producer_id not in (1, decided.next_producer.producer_id)
+    assert b"receipt" == started.receipt
+
+
+def test_t4_a_log_loss_retires_only_one_producer_id(ongoing):
+    ongoing.ask(end(FIRST))
+    ongoing.fail_over(is_after_loss=True)
+    ongoing.write_markers()
+    producer = ongoing.ask(init()).producer
+    ongoing.ask(add(producer))
+    following = ongoing.ask(end(producer)).next_producer
+    ongoing.write_markers()
+    assert State.ONGOING is ongoing.ask(add(following)).state
 
 
 def test_neither_answer_nor_marker_leaves_before_the_decision_is_durable(ongoing):

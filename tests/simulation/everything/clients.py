@@ -53,14 +53,7 @@ class Producer(Unhurried, IdempotentProducer):
 class Pipeline(Application):
     """Transactions whose producer is started again whenever it gives up, as a supervisor would do."""
 
-    def __init__(self, cluster: WholeCluster, outcomes: Counter[str]) -> None:
-        super().__init__(cluster, cluster.ledger.history, cluster.seed // 4, outcomes)
-        self._ledger = cluster.ledger
-        self._started_in: dict[TransactionalProducer, int | None] = {}
-        """The era in which each instance was started."""
-
     async def _work(self, producer: TransactionalProducer) -> None:
-        self._started_in[producer] = self._ledger.era
         try:
             await super()._work(producer)
         except RefusedError:
@@ -69,16 +62,7 @@ class Pipeline(Application):
                 self.start(producer.instance.transactional_id)
 
     async def _transact(self, producer: TransactionalProducer, partitions: list) -> bool:
-        if producer is self._current:
-            self._stop_forgotten_predecessors(producer)
         return bool(partitions) and await super()._transact(producer, partitions)
-
-    def _stop_forgotten_predecessors(self, current: TransactionalProducer) -> None:
-        """Do as the manual says: after a log loss, the coordinator may give an old instance's epoch out again (T4)."""
-        for producer, era in list(self._started_in.items()):
-            if producer is not current and not self._ledger.is_current(era):
-                del self._started_in[producer]
-                producer.die()
 
     def _check_offset(self, attempt: Attempt, *, is_stable: bool) -> None:
         """Without effect: the offsets of transactions are judged in runs of their own."""
@@ -101,7 +85,7 @@ class Clients:
         self.historian = Historian(cluster, next(self._numbers))
         self.historian.has_rack = False  # it needs the partitions' ends, and those of a follower may be stale
         self._browser = Historian(cluster, next(self._numbers))
-        self._pipeline = Pipeline(cluster, self.outcomes)
+        self._pipeline = Pipeline(cluster, ledger.history, cluster.seed // 4, self.outcomes)
 
     def start(self) -> None:
         self.prober.run(self._find_coordinators(), "coordinators")

@@ -84,6 +84,12 @@ def a_successor_does_not_fence() -> Iterator[None]:
         yield
 
 
+@mutant("a coordinator gives out an epoch again after a log loss", "T4", kind="lost-epoch")
+def lost_epoch_reused() -> Iterator[None]:
+    with patch.object(transitions, "retire", lambda known: known):
+        yield
+
+
 @mutant("a fenced producer gets a new epoch when it recovers", "T4", kind=TRANSACTIONS)
 def a_zombie_recovers() -> Iterator[None]:
     initialize = transitions.initialize

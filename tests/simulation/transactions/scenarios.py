@@ -7,21 +7,28 @@ from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
-from unittest.mock import patch
+from unittest.mock import MagicMock, patch
 
 from broker.calls.connection import CallConnection
 from broker.controller.controller_session import ControllerSession
 from broker.groups.host import OFFSETS_TOPIC
 from broker.transactions.host import TRANSACTIONS_TOPIC
-from metadata.requests import PartitionReassignment, ReassignPartitionsRequest
+from metadata.requests import ElectLeadersRequest, PartitionReassignment, ReassignPartitionsRequest
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.process import FETCH_WAIT_MS, SESSION_TIMEOUT_MS
 from tests.simulation.transactions.course import TransactionCourse
 from tests.simulation.transactions.faults import calling_end, hold
 from tests.simulation.transactions.history import Attempt
+from tests.simulation.transactions.producer import TransactionalProducer
 from tests.simulation.transactions.reader import CommittedReader
-from tests.simulation.transactions.topics import coordinator_of, data_partitions, leader_of, state_partition
+from tests.simulation.transactions.topics import (
+    COORDINATORS,
+    coordinator_of,
+    data_partitions,
+    leader_of,
+    state_partition,
+)
 from tests.simulation.transport import Transport
 from wire.errors import RefusedError
 
@@ -61,9 +68,16 @@ class Scenario(TransactionCourse):
     async def _end(self, attempt: Attempt, *, commits: bool) -> None:
         await self._do(self._client, self._client.end(attempt, commits=commits))
 
-    async def _try_to_write(self, attempt: Attempt) -> None:
+    async def _try_to_write(self, attempt: Attempt, producer: TransactionalProducer | None = None) -> None:
         with suppress(RefusedError):
-            await self._client.write(attempt, self._partition)
+            await (producer or self._client).write(attempt, self._partition)
+
+    async def _move(self, controller: int, name: str, partition: int, node_ids: set[int]) -> None:
+        cluster = self._cluster
+        move = PartitionReassignment(name=name, partition=partition, replicas=tuple(sorted(node_ids)))
+        cluster.ask(controller, ReassignPartitionsRequest(assignments=(move,)))
+        await cluster.run_for(READ_S)
+        assert leader_of(cluster, name, partition) in node_ids
 
     def _calling_end(self, caller: int, callee: int) -> Transport:
         end = calling_end(self._cluster, caller, callee)
@@ -151,6 +165,51 @@ class IdleZombie(Scenario):
         await self._do(self._client, self._try_to_write(self._client.begin()))
 
 
+class LostEpoch(Scenario):
+    """An unclean election loses the start of a producer, which keeps running beside its successor."""
+
+    def __init__(self, cluster: SimulatedCluster, nemesis: Nemesis) -> None:
+        super().__init__(cluster, nemesis)
+        cluster.settings += ("transaction.state.log.min.isr=1",)
+
+    async def _play(self) -> None:
+        cluster, partition = self._cluster, state_partition(NAME)
+        (lagging,) = set(cluster.node_ids) - {self._coordinator, self._leader}
+        await self._move(self._leader, TRANSACTIONS_TOPIC, partition, {self._coordinator, lagging})
+        # The checkers of replication allow no lone replica and no loss, so they must leave this topic alone.
+        for index in range(COORDINATORS):
+            cluster.watch.partitions[cluster.watch.image.topic_ids[TRANSACTIONS_TOPIC], index] = MagicMock()
+        cluster.kill(lagging)
+        await self._start_successor()
+        await self._end(await self._open(), commits=True)
+        await cluster.run_for(READ_S)
+        cluster.kill(self._coordinator)
+        await self._elect_uncleanly(lagging)
+        survivor = self._client
+        await self._start_successor()
+        attempt = self._client.begin()
+        await self._do(self._client, self._client.add([self._partition]))
+        await self._do(survivor, self._try_to_write(survivor.begin(), survivor))
+        await self._do(self._client, self._client.write(attempt, self._partition))
+        await self._end(attempt, commits=True)
+
+    def check_set_aside(self) -> None:
+        """Without effect: the former coordinator rightly sets aside the records that the election has lost."""
+
+    async def _start_successor(self) -> None:
+        self._client = self._producer(NAME, raises_epochs=False)
+        await self._do(self._client, self._client.init())
+
+    async def _elect_uncleanly(self, node_id: int) -> None:
+        cluster, watch = self._cluster, self._cluster.watch
+        cluster.start(node_id)
+        await cluster.until(
+            lambda: coordinator_of(cluster, NAME) == -1 and not watch.image.brokers[node_id].fenced, "no leader", 10
+        )
+        cluster.ask(self._leader, ElectLeadersRequest(election="UNCLEAN", leader=None))
+        await cluster.until(lambda: coordinator_of(cluster, NAME) == node_id, "an unclean election", 15)
+
+
 class StaleOffsets(Scenario):
     """The group's coordinator is paused and replaced; a consumer asks it after a commit that it has missed."""
 
@@ -202,13 +261,6 @@ class MovedOffsets(Scenario):
         await self._end(attempt, commits=True)
         await self._do(reader, reader.fetch_offset(NAME, is_stable=True, node_id=former))
 
-    async def _move(self, controller: int, name: str, partition: int, node_ids: set[int]) -> None:
-        cluster = self._cluster
-        move = PartitionReassignment(name=name, partition=partition, replicas=tuple(sorted(node_ids)))
-        cluster.ask(controller, ReassignPartitionsRequest(assignments=(move,)))
-        await cluster.run_for(READ_S)
-        assert leader_of(cluster, name, partition) in node_ids
-
 
 class NoSessions(Scenario):
     """No broker has a session, but all replicate: transactions commit, and consumers get stable offsets."""
@@ -228,6 +280,7 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
     "lost-decision": LostDecision,
     "silent-producer": SilentProducer,
     "idle-zombie": IdleZombie,
+    "lost-epoch": LostEpoch,
     "stale-offsets": StaleOffsets,
     "moved-offsets": MovedOffsets,
     "no-sessions": NoSessions,
