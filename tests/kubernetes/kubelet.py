@@ -29,7 +29,8 @@ IMAGE_COMMAND = ["/etc/kafka/docker/run"]
 IMAGE_VARIABLES = {"PATH": "/opt/kraft/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/home/appuser"}
 SERVICE_VARIABLES = {"KUBERNETES_SERVICE_HOST": "127.0.0.1"}
 """Every container gets the address of the API server, even without `enableServiceLinks`. Here it leads nowhere."""
-IMAGE_FOLDERS = ("etc", "opt", "mnt", "var/lib")
+IMAGE_FOLDERS = ("etc", "mnt", "var/lib")
+COVER_OPT = Path(__file__).parents[1] / "machines/cover_opt.sh"
 IMAGE = "kraft:8"
 REGISTRY = "registry.example.com/kraft"
 """The name of the image in the manual's commands."""
@@ -194,6 +195,7 @@ class Pod:
         ):
             self._plane.run("ip", *words.split())
         steps = [["hostname", self._specification.get("hostname", self.name)]]
+        steps += [[str(COVER_OPT), str(self._kubelet.image / "opt")]]
         steps += [["mount", "--bind", str(self._kubelet.image / folder), f"/{folder}"] for folder in IMAGE_FOLDERS]
         volumes = {volume["name"]: volume for volume in self._specification["volumes"]}
         for mount in self._container["volumeMounts"]:

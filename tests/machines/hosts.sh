@@ -18,7 +18,7 @@ start_host() {
     cp -a /etc/{passwd,group,nsswitch.conf,login.defs,localtime,ssl,ld.so.cache} "$root/etc/" 2>/dev/null || true
     mkfifo "$root/started"
     unshare --net --mount --uts bash -c "
-        mount --bind '$root/etc' /etc && mount --bind '$root/opt' /opt && mount --bind '$root/lib' /var/lib &&
+        mount --bind '$root/etc' /etc && '$here/cover_opt.sh' '$root/opt' && mount --bind '$root/lib' /var/lib &&
         mount --bind '$root/disk' /var/lib/kraft &&
         hostname '$name' && ip link set lo up && echo \$\$ >'$root/started' && exec sleep infinity" </dev/null &
     read -r pid <"$root/started"

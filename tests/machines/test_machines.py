@@ -6,6 +6,7 @@ see hosts.sh. Needs root.
 
 import os
 import re
+import shutil
 import subprocess
 import textwrap
 from pathlib import Path
@@ -56,6 +57,7 @@ def follow(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.regression
 def test_three_machines_store_a_first_record(follow, tmp_path):
     printed = follow(
         commands("Install"),
@@ -192,3 +194,15 @@ def test_an_upgrade_from_the_last_release_fails_no_request(follow, tmp_path):
     assert re.search(r"^versions .* metadata version 1 of", printed, re.MULTILINE), "the last release had formed it"
     assert "The cluster has the latest metadata version" in printed
     assert "each written and read once" in printed
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_a_host_sees_an_interpreter_below_opt_but_not_the_machines_kraft(tmp_path):
+    if reason := why_not():
+        pytest.skip(reason)
+    shutil.copy(HERE / "cover_opt.sh", tmp_path)  # the checkout itself may be below /opt
+    story = """mount -t tmpfs tmpfs /opt && mkdir -p /opt/kraft/of-machine /opt/tools/python opt/kraft/of-host
+        ./cover_opt.sh opt && echo /opt/*/*"""
+    ended = subprocess.run([*OWN, "sh", "-ec", story], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "/opt/kraft/of-host /opt/tools/python\n" == ended.stdout, ended.stderr

@@ -8,7 +8,8 @@
 set -euo pipefail
 root=$1 environment=$2
 shift 2
-scripts=$(dirname "$(realpath "$0")")/../../scripts/container/docker
+project=$(dirname "$(realpath "$0")")/../..
+scripts=$project/scripts/container/docker
 export PATH=/opt/kraft/bin:/opt/kafka/bin:/usr/sbin:/usr/bin:/sbin:/bin
 
 mkdir -p "$root"/{etc/{kafka/secrets,confluent},opt/{kraft/bin,kafka},var/lib/kafka/data,home}
@@ -26,7 +27,8 @@ chmod -R g=u "$root"/{etc/kafka,etc/confluent,var/lib/kafka,home}
 hostname 3f1d2c
 ip link set lo up
 ip addr add 10.213.79.2/32 dev lo
-for folder in etc opt var/lib; do mount --bind "$root/$folder" "/$folder"; done
+"$project/tests/machines/cover_opt.sh" "$root/opt"
+for folder in etc var/lib; do mount --bind "$root/$folder" "/$folder"; done
 cd "$root/home"
 # The capability lets the user start an interpreter below /root.
 user=${CONTAINER_USER:-1000:1000}
