@@ -20,6 +20,8 @@ FOLDERS_BY_SUITE: Final = {
     "simulations": ("simulation",),
     "upgrades": ("released",),
 }
+REGRESSION_PATHS: Final = ("tests/cli/jobs/", "tests/schedules/test_deduplication.py")
+"""Their long tests are in `regression` without a mark, because they are the main paths of their features."""
 DEFAULT_SUITE: Final = "features"
 SELECTIONS: Final = {
     **{suite: (suite,) for suite in REGRESSION_SUITES + NAMED_SUITES},
@@ -46,6 +48,8 @@ def suite_of(item: pytest.Item) -> str:
         if named.args[0] not in NAMED_SUITES:
             raise pytest.UsageError(f"{item.nodeid} names the suite {named.args[0]}: choose one of {NAMED_SUITES}")
         return named.args[0]
+    if item.nodeid.startswith(REGRESSION_PATHS):
+        return "regression"
     folder = item.nodeid.removeprefix("tests/").partition("/")[0]
     return next((suite for suite, folders in FOLDERS_BY_SUITE.items() if folder in folders), DEFAULT_SUITE)
 

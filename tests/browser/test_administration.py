@@ -45,6 +45,7 @@ async def row(tab, table, text):
 # -- topics -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.regression
 async def test_one_creates_a_topic_and_deletes_it_by_typing_its_name(tab, cluster):
     await tab.goto(address(cluster, "/console/topics"))
     await button(tab, "Create topic").click()
@@ -281,6 +282,7 @@ async def test_ten_thousand_topics_scroll(tab, cluster):
 # -- groups -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.regression
 async def test_one_sees_a_lag_and_resets_it_after_a_dry_run(tab, cluster):
     create(cluster, "read", 2)
     group = "team/a b"  # any text is a group's name
@@ -326,6 +328,7 @@ async def test_one_sees_who_reads_what(tab, cluster):
 # -- access -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.regression
 async def test_one_creates_a_user_with_a_right_and_a_quota(tab, cluster):
     await tab.goto(address(cluster, "/console/access"))
     dialog = tab.get_by_role("dialog")

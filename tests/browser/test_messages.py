@@ -64,6 +64,7 @@ async def test_one_reads_from_the_start_an_offset_and_a_time(tab, cluster, order
     await expect(rows(tab).first).to_contain_text("k0")
 
 
+@pytest.mark.regression
 async def test_one_finds_records(tab, cluster, orders):
     await tab.goto(address(cluster, "orders"))
     for kind, wanted, count, found in (
@@ -114,6 +115,7 @@ async def test_a_search_says_how_far_it_is_and_stops(tab, cluster, orders):
     await expect(tab.get_by_text("0 records, stopped")).to_be_visible()
 
 
+@pytest.mark.regression
 async def test_one_writes_a_record_and_one_like_it_while_following(tab, cluster):
     create(cluster, "notes", partitions=2)
     await tab.goto(address(cluster, "notes", "&live=1"))
@@ -235,6 +237,7 @@ HOSTILE = {
 }  # fmt: skip
 
 
+@pytest.mark.regression
 async def test_whatever_a_record_holds_is_shown_as_text(tab, cluster):
     create(cluster, "hostile", max_message_bytes="12000000")
     for key, (value, _) in HOSTILE.items():

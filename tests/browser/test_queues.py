@@ -48,6 +48,7 @@ def row(tab, table, content):
     return tab.get_by_role("grid", name=table, exact=True).locator("tbody tr").filter(has_text=content)
 
 
+@pytest.mark.regression
 async def test_each_queue_says_why_its_jobs_wait(tab, node):
     await tab.goto(f"{address(node)}/queues?search=why-")
     make_queue(node, "why-unread", "ab", acquired=0)

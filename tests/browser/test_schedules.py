@@ -17,6 +17,7 @@ async def answer_without_next_times(route):
     await route.fulfill(response=answer, body=(await answer.text()).replace('"next_times"', '"unknown"'))
 
 
+@pytest.mark.regression
 async def test_schedules_are_found_cancelled_and_made(tab, tmp_path, monkeypatch):
     monkeypatch.setattr(views, "OVERDUE_MS", 0)
     async with scheduling_site(tmp_path) as site:

@@ -38,6 +38,7 @@ def button(container, name):
     return container.get_by_role("button", name=name, exact=True)
 
 
+@pytest.mark.regression
 async def test_one_checks_a_version_registers_it_and_sees_what_changed(tab, cluster):
     create(cluster, "bills")
     register(cluster, "bills-eu-value", '"string"')

@@ -18,6 +18,7 @@ async def abort(tab):
     await expect(tab.get_by_role("dialog")).to_have_count(0)
 
 
+@pytest.mark.regression
 async def test_transactions_are_found_and_aborted(tab, tmp_path, monkeypatch):
     hang_at_once(monkeypatch)
     async with group_cluster(tmp_path, settings=LONG_TIMEOUTS) as api:

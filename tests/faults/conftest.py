@@ -31,12 +31,12 @@ def form(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Form]:
 
 @pytest.fixture(
     params=[
-        pytest.param(commit, marks=[pytest.mark.regression] if version == max(METADATA_VERSIONS.values()) else [])
+        pytest.param(commit, marks=[pytest.mark.ci] if version == max(METADATA_VERSIONS.values()) else [])
         for commit, version in METADATA_VERSIONS.items()
     ]
 )
 def older(tmp_path: Path, request: pytest.FixtureRequest) -> Release:
-    """Each released commit in turn, and in `--long` only the last one. Its nodes take snapshots often."""
+    """Each released commit in turn, and in CI only the last one. Its nodes take snapshots often."""
     folder = tmp_path / "older"
     path = unpack(request.param, folder)
     config = folder / "kraft/quorum_config.py"

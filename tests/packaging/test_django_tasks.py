@@ -90,6 +90,7 @@ def write(folder, files):
         (folder / name).write_text(source, encoding="utf-8")
 
 
+@pytest.mark.regression
 def test_declared_tasks_run_and_nothing_else(python, tmp_path):
     write(tmp_path, FILES)
     with cluster() as nodes, Client(nodes.http_servers) as kraft:

@@ -87,6 +87,7 @@ def test_a_client_of_testcontainers_writes_and_reads(tmp_path, module, script, r
         assert "hello\n" == running.execute(sys.executable, "-P", "-c", ROUND_TRIP, f"localhost:{port}")
 
 
+@pytest.mark.regression
 def test_without_settings_it_says_where_it_listens_is_healthy_and_stops(tmp_path):
     with container(tmp_path, {}, "/etc/kafka/docker/run") as running:
         running.wait_for("Transitioning from RECOVERY to RUNNING")

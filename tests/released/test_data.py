@@ -3,7 +3,8 @@
 The second format also has transactions, a user, ACLs and a quota. The third adds a queue, a group of KIP-848, schemas,
 a topic whose older records are only in the store, and a backup. The fourth has the same as the third. The fifth
 adds schedules, and records that a power cut has left only in the redo logs. The sixth adds a group of
-the Python client, which numbered its requests. The seventh adds a paused queue with a rate limit.
+the Python client, which numbered its requests. The seventh adds a paused queue with a rate limit. The eighth adds an
+ordered queue with an urgent topic, a deduplication id, and the last run of a schedule.
 """
 
 import contextlib
@@ -23,6 +24,7 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, 
 from confluent_kafka.admin import AdminClient, ConfigResource
 from kio.schema.produce.v9.request import PartitionProduceData, ProduceRequest, TopicProduceData
 
+import kraft_log
 from tests.api.http.logins import basic
 from tests.faults import record_batches
 from tests.faults.client import Client
@@ -34,14 +36,14 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4, 5, 6, 7)
+FORMATS = (1, 2, 3, 4, 5, 6, 7, 8)
 LAST_FORMAT_IN_CI = pytest.param(FORMATS[-1], marks=pytest.mark.ci)
-LAST_FORMAT_IN_REGRESSION = pytest.param(FORMATS[-1], marks=pytest.mark.regression)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
     5: record_batches.Producer(800251003, 0, 117),
     6: record_batches.Producer(498737001, 0, 117),
     7: record_batches.Producer(809919003, 0, 117),
+    8: record_batches.Producer(680244002, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 
@@ -240,7 +242,7 @@ def test_committed_transactions_are_there_and_aborted_ones_are_hidden(started, n
 
 @pytest.mark.long
 @pytest.mark.regression
-@pytest.mark.parametrize("number", FORMATS[1:])
+@pytest.mark.parametrize("number", [*FORMATS[1:-1], LAST_FORMAT_IN_CI])
 def test_users_acls_and_quotas_are_there(started, number):
     released = started(number)
     for command, entries in released.manifest["lists"].items():
@@ -278,7 +280,7 @@ def assert_the_queue_goes_on(released: Released) -> None:
 
 @pytest.mark.long
 @pytest.mark.regression
-@pytest.mark.parametrize("number", FORMATS[2:])
+@pytest.mark.parametrize("number", [*FORMATS[2:-1], LAST_FORMAT_IN_CI])
 def test_schemas_queues_and_groups_of_kip_848_are_there(started, number):
     released = started(number)
     assert_schemas_are_whole(released)
@@ -301,7 +303,7 @@ def assert_schedules_are_whole(released: Released) -> None:
 
 @pytest.mark.long
 @pytest.mark.regression
-@pytest.mark.parametrize("number", FORMATS[4:])
+@pytest.mark.parametrize("number", [*FORMATS[4:-1], LAST_FORMAT_IN_CI])
 def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
     released = started(number)
     assert_schedules_are_whole(released)
@@ -311,7 +313,7 @@ def test_schedules_and_the_records_of_the_redo_logs_are_there(started, number):
 
 @pytest.mark.long
 @pytest.mark.regression
-@pytest.mark.parametrize("number", FORMATS[5:])
+@pytest.mark.parametrize("number", [*FORMATS[5:-1], LAST_FORMAT_IN_CI])
 def test_a_group_that_numbered_its_requests_continues_at_its_offset(started, number):
     released = started(number)
     group = released.manifest["own_group"]
@@ -331,6 +333,34 @@ def test_a_paused_queue_keeps_its_pause_its_rate_limit_and_its_jobs(started, num
         wait_until(lambda: len(queue["unfinished"]) == client.get(path).json().get("lag"), "the unfinished jobs wait")
 
 
+@pytest.mark.parametrize("number", FORMATS[7:])
+def test_an_ordered_queue_delivers_the_jobs_of_each_key_in_turn(started, number):
+    released = started(number)
+    queue = released.manifest["ordered_queue"]
+    group, wanted = queue["group"], {"topics": [queue["topic"]], "max_records": 10, "timeout": 20_000}
+    with kraft_log.Client(f"127.0.0.1:{released.http_port}") as kraft:
+        configs = {row["name"]: row["value"] for row in kraft.api.list_group_configs(group)["data"]}
+        assert queue["urgent"] == configs["share.urgent.topics"]
+        released.kraft("group", "resume", group)
+        for offsets in queue["rounds"]:
+            jobs = kraft.api.acquire_share_group_records(group, wanted)["records"]
+            assert offsets == sorted(job["offset"] for job in jobs)
+            kraft.api.acknowledge_share_group_records(group, {"accept": [job["receipt"] for job in jobs]})
+        assert queue["dead"] == [letter.text for letter in kraft.read(f"dlq.{group}")]
+
+
+@pytest.mark.parametrize("number", FORMATS[7:])
+def test_a_deduplication_id_and_the_last_run_of_a_schedule_are_there(started, number):
+    released = started(number)
+    stored = released.manifest["deduplication"]
+    with kraft_log.Client(f"127.0.0.1:{released.http_port}") as kraft:
+        assert kraft.schedule(stored["topic"], "again", deduplication_id=stored["pending_id"], delay_s=60).is_duplicate
+    with Client("127.0.0.1", released.http_port, timeout_s=30) as client:
+        for path, fields in stored["answers"].items():
+            wait_until(lambda path=path: client.get(path).status == 200, "the schedule's coordinator responds")
+            assert fields["last_run"] <= client.get(path).json()["last_run"]  # it has run again if a year has passed
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(("folder", "options"), [("backup", ()), ("kraft-data/remote", ("--take-over",))])
 @pytest.mark.parametrize("number", [*FORMATS[2:-1], LAST_FORMAT_IN_CI])
@@ -348,7 +378,7 @@ def test_the_backup_and_the_store_of_a_release_restore_whole(tmp_path, number, f
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", [*FORMATS[:-1], LAST_FORMAT_IN_REGRESSION])
+@pytest.mark.parametrize("number", [*FORMATS[:-1], LAST_FORMAT_IN_CI])
 def test_r8_the_backups_of_a_released_cluster_go_on_before_and_after_its_upgrade(tmp_path: Path, number: int):
     """The first two formats had no backups, so theirs begin after the upgrade."""
     released, url = Released(tmp_path, number), str(tmp_path / "backup")
@@ -383,7 +413,7 @@ def test_r8_the_backups_of_a_released_cluster_go_on_before_and_after_its_upgrade
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("number", [*FORMATS[:-1], LAST_FORMAT_IN_REGRESSION])
+@pytest.mark.parametrize("number", [*FORMATS[:-1], LAST_FORMAT_IN_CI])
 def test_an_idempotent_producer_goes_on_beside_transactions_after_the_upgrade(tmp_path: Path, number: int):
     released = Released(tmp_path, number)
     try:

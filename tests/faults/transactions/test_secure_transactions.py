@@ -86,6 +86,7 @@ def read_up_to(consumer: Consumer, partition: int, last: str) -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
+@pytest.mark.regression
 def test_a_user_commits_what_is_allowed_while_each_node_is_killed_once(cluster: SecureCluster):
     settings = dict(line.split("=", 1) for line in cluster.settings("librdkafka", *AS_APP).splitlines())
     settings |= {"log_level": 0, "reconnect.backoff.max.ms": 500}
