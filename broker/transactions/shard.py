@@ -46,7 +46,7 @@ class TransactionShard(Shard[TransactionCoordinator]):
         self._counts = counts
         self._deliveries = node.tasks.child()
         self._current_keys: set[bytes] = set()
-        """While loading, the keys with a record after the partition's last log loss, if it has had any."""
+        """While loading, the keys with a record after the partition's last log loss, if it has had any (T4)."""
 
     def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
         changes = super()._changes_of(batch)
