@@ -323,6 +323,12 @@ def validate(name: str, text: str) -> str:
     return validate_value(find_config(name), text)
 
 
+def size_limit_advice(topic_name: str, batch_bytes: int) -> str:
+    """Return the words that tell a user how to let a topic take a batch of this size, with a quarter to spare."""
+    limit_bytes = min((batch_bytes * 5 // 4 // 2**20 + 1) * 2**20, MAX_INT32)
+    return f"raise the topic's limit with `kraft topic config {topic_name} -c max.message.bytes={limit_bytes}`"
+
+
 def validate_value(config: TopicConfig, text: str) -> str:
     """The value of this setting in canonical text; raises RefusedError(INVALID_CONFIG)."""
     value = canonical(config, text.strip())

@@ -13,6 +13,7 @@ from broker.steps import collect
 from logstore.append_rules import check_append
 from logstore.log_config import LogConfig
 from metadata.image import Topic
+from metadata.topic_configs import size_limit_advice
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch
 
@@ -34,11 +35,11 @@ def batch_bytes_max(node: NodeContext, topic: Topic) -> int:
     return _log_config(node, topic).max_message_bytes
 
 
-def check_size(schedule: Schedule, limit_bytes: int) -> None:
+def check_size(schedule: Schedule, limit_bytes: int, advice: str = "raise that setting") -> None:
     if batch_bytes_of(schedule) > limit_bytes:
         reason = (
             f"the record is above max.message.bytes={limit_bytes} of its topic, with its id and {FRAME_BYTES} bytes "
-            "for the headers of its delivery: raise that setting, or schedule a smaller record"
+            f"for the headers of its delivery: {advice}, or schedule a smaller record"
         )
         raise RefusedError(ErrorCode.MESSAGE_TOO_LARGE, reason)
 
@@ -48,7 +49,7 @@ async def check_records(node: NodeContext, schemas: SchemaClient, topic: Topic, 
     config, now_ms = _log_config(node, topic), node.clock.wall_ms()
 
     def batch_of(schedule: Schedule) -> bytearray:
-        check_size(schedule, config.max_message_bytes)
+        check_size(schedule, config.max_message_bytes, size_limit_advice(topic.name, batch_bytes_of(schedule)))
         return build_batch([delivered_record(schedule, Occurrence(now_ms, 0, None), now_ms)])
 
     batches = bytearray().join(await collect(map(batch_of, schedules)))

@@ -25,7 +25,7 @@ from broker.appends.clock_skew import correct_after_clock_change
 from broker.appends.outside_transaction import AppendRecords, append_at
 from broker.schemas.validation import check_at_leader
 from broker.steps import Pace, in_thread_if
-from metadata.topic_configs import in_force
+from metadata.topic_configs import in_force, size_limit_advice
 from wire.compression import DEFAULT_LEVELS
 from wire.errors import RefusedError
 from wire.record_batch import HEADER_BYTES, Compression, build_batch, read_header
@@ -152,7 +152,7 @@ async def build_batches(
         await pace.pause_if_due()
         batch = await in_thread_if(_is_long(size_bytes, packing), partial(build_batch, run, **packing))
         if len(batch) > limit_bytes:
-            raise _record_too_large_error(batch, limit_bytes)
+            raise _record_too_large_error(topic, batch, limit_bytes)
         batches += batch
     await pace.pause_if_due()
     return batches
@@ -176,7 +176,7 @@ async def build_idempotent_batch(
     if len(batch) <= limit_bytes:
         return batch
     if len(records) == 1:
-        raise _record_too_large_error(batch, limit_bytes)
+        raise _record_too_large_error(topic, batch, limit_bytes)
     raise bad_request(
         f"with {PRODUCER_SEQ} the records must fit into one batch, but they make {len(batch)} bytes, above "
         f"max.message.bytes={limit_bytes}: send fewer at once"
@@ -203,11 +203,11 @@ def _packing(context: Context, topic: Topic) -> _Packing:
     return _Packing(compression=codec, compression_level=level)
 
 
-def _record_too_large_error(batch: bytearray, limit_bytes: int) -> ApiError:
+def _record_too_large_error(topic: Topic, batch: bytearray, limit_bytes: int) -> ApiError:
     return too_large_error(
         f"the record (a batch of {len(batch)} bytes)",
         limit_bytes=limit_bytes,
-        fix="send a smaller record, or raise the topic's max.message.bytes",
+        fix=f"send a smaller record, or {size_limit_advice(topic.name, len(batch))}",
     )
 
 
