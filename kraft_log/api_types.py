@@ -138,9 +138,9 @@ class AcknowledgeRequest(TypedDict):
     These jobs are available again at once, and this delivery does not count towards their limit.
     """
     delay_ms: NotRequired[int | None]
-    """How long the released jobs wait before their next delivery. The default is the group's delay."""
+    """How long the released and snoozed jobs wait before their next delivery. The default is the group's delay."""
     reason: NotRequired[str | None]
-    """Why the released and rejected jobs have failed.
+    """Why the released, snoozed and rejected jobs have failed.
 
     A dead letter gets the job's last reason, cut to 500 characters.
     """
@@ -155,6 +155,11 @@ class AcknowledgeRequest(TypedDict):
 
     A job that has only failed in this way need not run alone at its last delivery. This has no effect before
     metadata version 7.
+    """
+    snooze: NotRequired[Sequence[str]]
+    """The receipts of the jobs that are to be delivered again after a delay, without counting this delivery.
+
+    This is for a job that is not at fault, as after another service's 429. It needs metadata version 10.
     """
 
 
@@ -882,13 +887,19 @@ class QueueDeclaration(TypedDict):
     """The topics from which the queue takes jobs, besides those that it has already."""
     configs: NotRequired[Mapping[str, str]]
     """The group settings to set, unless the group has its own value."""
-    overwrite: NotRequired[bool]
-    """Whether `configs` also replaces the group's own values."""
+    overwrite: NotRequired[bool | Literal["declared"]]
+    """Whether `configs` also replaces the group's own values.
+
+    With `declared`, which needs metadata version 10, it replaces or deletes only the values that are still as the
+    last such request has named them.
+    """
 
 
 class DeclaredQueue(TypedDict):
     kept_configs: dict[str, str]
     """The group's own values that differ from `configs`, and were not replaced."""
+    kept_defaults: list[str]
+    """The names in `configs` that were not set, because someone has deleted the value that was declared before."""
 
 
 class AclDataList(TypedDict):

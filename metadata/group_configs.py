@@ -11,8 +11,9 @@ import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
+from urllib.parse import parse_qsl, urlencode
 
-from metadata.image import METADATA_V8, METADATA_V9
+from metadata.image import METADATA_V8, METADATA_V9, METADATA_V10
 from metadata.integers import MAX_INT32
 from metadata.topic_configs import ConfigType, TopicConfig, unknown_config, validate_value
 from wire.errors import ErrorCode, RefusedError
@@ -28,6 +29,7 @@ CONSUMER_ASSIGNMENT_INTERVAL: Final = "consumer.assignment.interval.ms"
 DEAD_LETTER_COPY: Final = "errors.deadletterqueue.copy.record.enable"
 DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
 SHARE_START: Final = "share.auto.offset.reset"
+SHARE_DECLARED: Final = "share.declared.settings"
 SHARE_DELIVERY_LIMIT: Final = "share.delivery.count.limit"
 SHARE_HEARTBEAT_INTERVAL: Final = "share.heartbeat.interval.ms"
 SHARE_ISOLATION: Final = "share.isolation.level"
@@ -115,38 +117,47 @@ _CONFIGS: Final = (
           "they get all records.",
           "read_committed read_uncommitted"),
     replace(_text(SHARE_ORDER, ConfigType.STRING, "none",
-                  "With `key`, the jobs of each key run one at a time, in order. Kafka does not have this setting.",
+                  "With `key`, the jobs of each key run one at a time, in order.",
                   "none key"), metadata_version=METADATA_V9),
     _number(SHARE_LOCKS_MAX, 2_000, (1, SHARE_UNFINISHED_MAX),
             "Maximum records of a partition that are locked, delayed, blocked by their key or becoming dead letters at "
             "once. With 1, jobs run in the partition's order."),
     replace(_text(SHARE_PAUSED, ConfigType.BOOLEAN, "false",
-                  "Pause the queue: it delivers no jobs, but running jobs finish. Kafka does not have this setting."),
+                  "Pause the queue: it delivers no jobs, but running jobs finish."),
             metadata_version=METADATA_V8),
     replace(_text(SHARE_RATE_LIMIT, ConfigType.STRING, "",
                   "The rate limit for deliveries over all workers and partitions, such as `20/s`, `100/min` or "
-                  "`500/h`. Kafka does not have this setting."), metadata_version=METADATA_V8),
+                  "`500/h`."), metadata_version=METADATA_V8),
     _number(SHARE_LOCK_DURATION, 30_000, (TIME_MS_MIN, WAIT_MS_MAX),
             "The visibility timeout: how long a worker has for a record, unless it renews the lock."),
     _text(SHARE_RENEW, ConfigType.BOOLEAN, "true", "Whether members of Kafka's protocol may renew their locks."),
     replace(_text(SHARE_DELAYS, ConfigType.STRING, "",
                   "The retry backoff after a record's first release, its second and so on, separated by commas; the "
-                  "last delay repeats. Kafka does not have this setting."), lists_numbers=True),
+                  "last delay repeats."), lists_numbers=True),
     _number(SHARE_SESSION_TIMEOUT, 45_000, (TIME_MS_MIN, MAX_INT32),
             "Remove a member that sends no heartbeat for this long."),
     replace(_text(SHARE_URGENT_TOPICS, ConfigType.STRING, "",
-                  "The topics whose jobs HTTP workers get first, separated by commas. Kafka does not have this "
-                  "setting."), metadata_version=METADATA_V9),
+                  "The topics whose jobs HTTP workers get first, separated by commas."),
+            metadata_version=METADATA_V9),
 )
 # fmt: on
 
 GROUP_CONFIGS: Final[Mapping[str, TopicConfig]] = {config.name: config for config in _CONFIGS}
-"""All settings of groups by name, in alphabetical order."""
+"""All settings of groups that users choose, by name, in alphabetical order."""
+LAST_DECLARATION: Final = replace(
+    _text(SHARE_DECLARED, ConfigType.STRING, "", "Internal: the settings that the queue's code has last declared."),
+    metadata_version=METADATA_V10,
+)
+"""The setting in which a queue remembers its last declaration, as a URL's query string.
+
+It is a setting so that it changes in one step with the others, and so that backups and mirrors copy it. Only Kafka's
+DescribeConfigs lists it, for mirrors, and only if it is set.
+"""
 
 
 def find_config(name: str) -> TopicConfig:
     """Return the group setting with this name. Raises RefusedError(INVALID_CONFIG), which suggests a similar name."""
-    config = GROUP_CONFIGS.get(name)
+    config = LAST_DECLARATION if name == SHARE_DECLARED else GROUP_CONFIGS.get(name)
     if config is None:
         raise unknown_config(name, GROUP_CONFIGS)
     return config
@@ -183,6 +194,18 @@ def validate(name: str, text: str) -> str:
     if allowed is not None:
         raise RefusedError(ErrorCode.INVALID_CONFIG, f"config {name!r} can't be {value[:60]!r}: it must be {allowed}")
     return value
+
+
+def follow_declaration(own: Mapping[str, str], wanted: Mapping[str, str]) -> dict[str, str | None]:
+    """Return the changes that make a group's `own` settings follow a declaration. None deletes a setting.
+
+    A setting follows only if it is still as the last declaration has named it. Otherwise someone else has set, changed
+    or deleted it, and it stays.
+    """
+    last = dict(parse_qsl(own.get(SHARE_DECLARED, ""), keep_blank_values=True))
+    values = {name: wanted.get(name) for name in GROUP_CONFIGS if own.get(name) == last.get(name)}
+    values[SHARE_DECLARED] = urlencode(sorted(wanted.items()), safe="/,") or None
+    return {name: value for name, value in values.items() if own.get(name) != value}
 
 
 def topic_to_write(group_id: str, own: Mapping[str, str], name: str, text: str | None) -> str | None:

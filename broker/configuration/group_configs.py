@@ -6,7 +6,7 @@ from typing import Final
 from broker.configuration.broker_configs import describe_setting
 from broker.configuration.config_keys import KEYS
 from broker.configuration.node_config import NodeConfig
-from metadata.group_configs import GROUP_CONFIGS
+from metadata.group_configs import GROUP_CONFIGS, LAST_DECLARATION
 from metadata.image import Image
 from metadata.topic_configs import ConfigEntry, ConfigSource, ConfigSynonym, TopicConfig
 
@@ -18,7 +18,8 @@ def describe_group(group_id: str, presets: Mapping[str, str], config: NodeConfig
     """Describe all settings of a group, even if the group does not exist. `presets` come from `Shares.presets_of`."""
     own = image.group_configs.get(group_id, {})
     entries = []
-    for setting in GROUP_CONFIGS.values():
+    internal = [LAST_DECLARATION] if LAST_DECLARATION.name in own else []
+    for setting in (*GROUP_CONFIGS.values(), *internal):
         synonyms = _defaults(setting, config)
         if (preset := presets.get(setting.name)) is not None:
             name = PRESET_PREFIX + setting.name

@@ -274,7 +274,7 @@ class ShareLeader:
             queue = queues[partition]
             if isinstance(queue, Queue) and queue.is_open:
                 now_ms = queue.end_due_locks()
-                if verdict in (Verdict.RENEW, Verdict.RELEASE, Verdict.REJECT):
+                if verdict in (Verdict.RENEW, Verdict.RELEASE, Verdict.REJECT, Verdict.SNOOZE):
                     settlement = Settlement(partition, lock_id, verdict, first, end)
                     _note_worker(queue, call, settlement, self._context.tracebacks, now_ms)
                 judgement = (first, end), lock_id, Verdict(verdict), now_ms, call.delay_ms

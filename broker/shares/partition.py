@@ -38,6 +38,7 @@ _OUTCOMES: Final = {
     Verdict.RELEASE: Outcome.RELEASED,
     Verdict.REJECT: Outcome.REJECTED,
     Verdict.GIVE_BACK: Outcome.GIVEN_BACK,
+    Verdict.SNOOZE: Outcome.GIVEN_BACK,
 }
 LOST_DELIVERIES_MAX: Final = 10
 """How often a record's lock may expire before its promised first renewal, until that counts as a delivery too.
@@ -470,6 +471,11 @@ class SharePartition:
             self._give_up(runs, REJECTED, now_ms)
         elif verdict is Verdict.GIVE_BACK:
             self._give_back(runs)
+        elif verdict is Verdict.SNOOZE:
+            for run in runs:
+                wait_ms = self._retry_delay_ms(run, delay_ms)
+                run.delivery_count -= 1
+                self._set(run, DELAYED if wait_ms else AVAILABLE, now_ms + wait_ms if wait_ms else NEVER_MS)
         else:
             for run in runs:
                 assert run.lock is not None
@@ -484,20 +490,21 @@ class SharePartition:
                 self.deliveries.add(outcome, run.end - run.first, now_ms - run.locked_ms)
 
     def _release(self, runs: list[Run], now_ms: float, delay_ms: int | None) -> None:
-        """Make the runs available again after their delay, or give them up if they have used all their deliveries.
-
-        If `delay_ms` is None, the group's delay for the run's delivery count applies.
-        """
-        delays_ms, exhausted = self.limits.delays_ms, []
+        """Make the runs available again after their delay, or give them up if they have used all their deliveries."""
+        exhausted = []
         for run in runs:
             if run.delivery_count >= self.limits.deliveries_max:
                 exhausted.append(run)
                 continue
-            wait_ms = delay_ms or 0
-            if delay_ms is None and delays_ms:
-                wait_ms = delays_ms[min(run.delivery_count, len(delays_ms)) - 1]
+            wait_ms = self._retry_delay_ms(run, delay_ms)
             self._set(run, DELAYED if wait_ms else AVAILABLE, now_ms + wait_ms if wait_ms else NEVER_MS)
         self._give_up(exhausted, EXHAUSTED, now_ms)
+
+    def _retry_delay_ms(self, run: Run, chosen_ms: int | None) -> int:
+        """Return the delay that the worker has chosen, or else the group's delay for the run's delivery count."""
+        if chosen_ms is None and (delays_ms := self.limits.delays_ms):
+            return delays_ms[min(run.delivery_count, len(delays_ms)) - 1]
+        return chosen_ms or 0
 
     def _give_up(self, runs: list[Run], state: RecordState, now_ms: float) -> None:
         """Let the runs wait for their dead letters in `state`, or drop them if the group has no dead letters."""

@@ -19,7 +19,7 @@ from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.session import CALLS
-from metadata.group_configs import GROUP_CONFIGS, SHARE_START
+from metadata.group_configs import SHARE_START, find_config
 from metadata.topic_configs import ConfigSource
 from wire.errors import ErrorCode
 from wire.messages import ApiKey, config_resources
@@ -115,7 +115,7 @@ class GroupSettingsFollower:
         """Return the settings to write for a group, and warn of each different value that the group keeps instead."""
         earlier, changes = self._followed.get(group_id, {}), {}
         for key, value in wanted.values.items():
-            here = values_here.get(key, _ValueHere(GROUP_CONFIGS[key].default, ConfigSource.DEFAULT))
+            here = values_here.get(key, _ValueHere(find_config(key).default, ConfigSource.DEFAULT))
             if here.source in _OF_THE_GROUP and here.value not in (value, earlier.get(key)):
                 self._troubles.warn_once(
                     f"group {group_text(group_id)} keeps {key}={here.value}, which it has here already, but at the "

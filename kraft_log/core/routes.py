@@ -47,7 +47,7 @@ class Routes:
     def acknowledge_share_group_records(
         self, group: str, body: api_types.AcknowledgeRequest
     ) -> Call[api_types.AcknowledgeResponse]:
-        """Accept, release, reject or give back acquired records, or renew their locks.
+        """Accept, release, reject, snooze or give back acquired records, or renew their locks.
 
         Each receipt has its own outcome. The request is safe to retry, at any node.
         """
@@ -400,7 +400,9 @@ class Routes:
         `ALTER_CONFIGS` on the group only if it changes a setting. After a failure the settings may be changed
         already, and a retry is safe.
         """
-        return build(f"PUT /v3/clusters/-/share-groups/{segment(group)}", body=body, shapes=("kept_configs",))
+        return build(
+            f"PUT /v3/clusters/-/share-groups/{segment(group)}", body=body, shapes=("kept_configs kept_defaults",)
+        )
 
     @route
     def delete_acls(

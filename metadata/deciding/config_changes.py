@@ -132,7 +132,7 @@ def alter_group_configs(request: AlterGroupConfigsRequest, image: Image) -> Alte
         request.changes,
         type_of=lambda name: group_configs.find_config(name).type,
         validate=group_configs.validate,
-        in_force=lambda name: configs.get(name, group_configs.GROUP_CONFIGS[name].default),
+        in_force=lambda name: configs.get(name, group_configs.find_config(name).default),
     )
     if request.replaces:
         changes = _delete_unnamed(changes, configs)

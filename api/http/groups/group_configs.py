@@ -30,7 +30,7 @@ from broker.groups.share.settings import safe_presets
 from broker.node import Node
 from broker.shares.presets import UndecidedPresets
 from metadata.access.acls import Operation
-from metadata.group_configs import find_config, topic_to_write
+from metadata.group_configs import LAST_DECLARATION, find_config, topic_to_write
 from metadata.requests import AlterGroupConfigsRequest
 
 _DESCRIBE: Final = (on_group(Operation.DESCRIBE_CONFIGS),)
@@ -68,6 +68,7 @@ class GroupConfigs(ConfigRoutes[str, GroupConfigData]):
                 group_id=owner, future_preset=future.get(entry.config.name), **fields_of(links, path, entry)
             )
             for entry in entries
+            if entry.config is not LAST_DECLARATION
         ]
 
     def admin_request(self, node: Node, /, owner: str, alteration: Alteration) -> AlterGroupConfigsRequest:

@@ -1,7 +1,7 @@
 """`PUT Q`: creates a queue before its first worker, and gives it the settings that an application declares."""
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 from aiohttp import web
 from msgspec import Meta, Struct
@@ -24,10 +24,10 @@ from api.http.shares.enlistment import check_group_type, enlist, make_dead_lette
 from broker.errors import OutcomeUnknownError
 from metadata.access.acls import Operation, ResourceType
 from metadata.bounds import MAX_CONFIGS
-from metadata.group_configs import validate
-from metadata.image import Topic
+from metadata.group_configs import SHARE_DECLARED, follow_declaration, validate
+from metadata.image import METADATA_V10, Topic
 from metadata.requests import ConfigChange
-from metadata.versions import check_groups
+from metadata.versions import check_groups, check_version
 from wire.errors import ErrorCode, RefusedError
 
 _CHANGE_SETTINGS: Final = on_group(Operation.ALTER_CONFIGS)
@@ -40,13 +40,19 @@ class QueueDeclaration(Struct, forbid_unknown_fields=True, omit_defaults=True):
         dict[str, Annotated[str, Meta(max_length=MAX_VALUE_CHARACTERS)]], Meta(max_length=MAX_CONFIGS)
     ] = {}
     """The group settings to set, unless the group has its own value."""
-    overwrite: bool = False
-    """Whether `configs` also replaces the group's own values."""
+    overwrite: bool | Literal["declared"] = False
+    """Whether `configs` also replaces the group's own values.
+
+    With `declared`, which needs metadata version 10, it replaces or deletes only the values that are still as the last
+    such request has named them.
+    """
 
 
 class DeclaredQueue(Answer):
     kept_configs: dict[str, str]
     """The group's own values that differ from `configs`, and were not replaced."""
+    kept_defaults: list[str]
+    """The names in `configs` that were not set, because someone has deleted the value that was declared before."""
 
 
 @route(
@@ -67,6 +73,8 @@ async def put_queue(request: web.Request, context: Context, body: QueueDeclarati
     """
     client_rights().check(ResourceType.TOPIC, body.topics)
     check_groups(context.node.image, "a share group")
+    if body.overwrite == "declared":
+        check_version(context.node.image, METADATA_V10, "overwrite='declared'")
     wanted = {name: validate(name, text) for name, text in body.configs.items()}
     topics = [await topic_by_name_soon(context, name) for name in dict.fromkeys(body.topics)]
     budget = context.retry_budget()
@@ -86,13 +94,19 @@ async def put_queue(request: web.Request, context: Context, body: QueueDeclarati
 
 
 async def _declare(
-    request: web.Request, topics: Sequence[Topic], wanted: Mapping[str, str], *, overwrite: bool
+    request: web.Request, topics: Sequence[Topic], wanted: Mapping[str, str], *, overwrite: bool | Literal["declared"]
 ) -> DeclaredQueue:
     """Change the settings and then set up the group, because they decide its start and its dead-letter queue."""
     context, group_id = context_of(request), group_of(request)
 
     def changes() -> tuple[ConfigChange, ...]:
         own = context.node.image.group_configs.get(group_id, {})
+        if overwrite == "declared":
+            values = follow_declaration(own, wanted)
+            may_change = client_rights().may(Operation.ALTER_CONFIGS, ResourceType.GROUP, group_id)
+            if values.keys() == {SHARE_DECLARED} and not may_change:
+                return ()  # an operator has made the changes for this client
+            return tuple(ConfigChange(name=name, value=value) for name, value in values.items())
         names = (name for name in wanted if name not in own or (overwrite and own[name] != wanted[name]))
         return tuple(ConfigChange(name=name, value=wanted[name]) for name in names)
 
@@ -107,5 +121,6 @@ async def _declare(
         await make_dead_letter_topic(context, group_id)  # it may have been deleted since the group got its presets
     own = context.node.image.group_configs.get(group_id, {})
     return DeclaredQueue(
-        kept_configs={name: own[name] for name, value in wanted.items() if own.get(name, value) != value}
+        kept_configs={name: own[name] for name, value in wanted.items() if own.get(name, value) != value},
+        kept_defaults=[name for name in wanted if name not in own],
     )

@@ -54,6 +54,8 @@ class Verdict(IntEnum):
 
     Only HTTP workers have this verdict, and only from metadata version 6 on.
     """
+    SNOOZE = 6
+    """Like GIVE_BACK, but the record waits for a delay, as after a release. From metadata version 10 on."""
 
 
 class StoredRange(Message, frozen=True):

@@ -82,11 +82,10 @@ class Walk:
             job.due_ms, job.is_stored = self.now_ms + job.lock.duration_ms, job.lock.member_id is None
         elif verdict is Verdict.GIVE_BACK:
             self.jobs[offset] = Job(count=job.count - 1)
-        elif verdict is Verdict.RELEASE and job.count < self.limits.deliveries_max:
+        elif verdict is Verdict.SNOOZE or (verdict is Verdict.RELEASE and job.count < self.limits.deliveries_max):
             wait_ms = delays_ms[min(job.count, len(delays_ms)) - 1] if delay_ms is None else delay_ms
-            self.jobs[offset] = (
-                Job(DELAYED, job.count, None, self.now_ms + wait_ms) if wait_ms else Job(count=job.count)
-            )
+            count = job.count - 1 if verdict is Verdict.SNOOZE else job.count
+            self.jobs[offset] = Job(DELAYED, count, None, self.now_ms + wait_ms) if wait_ms else Job(count=count)
         elif self.limits.has_dead_letters:
             self.jobs[offset] = Job(REJECTED if verdict is Verdict.REJECT else EXHAUSTED, job.count)
         else:

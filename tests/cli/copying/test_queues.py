@@ -163,3 +163,26 @@ async def test_a_repeat_asks_before_it_moves_a_group_forward(source, target, kra
     assert restored == await target.offsets()
     await source.commit("g", 1)
     await kraft(source, "restore", folder, "-y", code=4)  # the original topic was never restored
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("command", ["restore", "mirror"])
+async def test_a_copied_queue_still_follows_its_declarations(source, target, kraft, folder, command):
+    async def declare(site, limit):
+        configs = {"share.delivery.count.limit": limit, "share.partition.max.record.locks": limit}
+        return await site.http("PUT", Q, json={"topics": ["t"], "configs": configs, "overwrite": "declared"})
+
+    await source.create("t")
+    await source.write(records(b"job"))
+    await declare(source, "3")
+    await kraft(source, "group", "config", "q", "-c", "share.delivery.count.limit=9")
+    await acknowledge(source, snooze=list((await acquire(source)).values()), delay_ms=600_000)
+    if command == "restore":
+        await kraft(source, "backup", folder)
+        await kraft(target, "restore", folder)
+        (job,) = (await target.http("GET", f"{Q}/jobs"))["jobs"]
+        assert ("delayed", 0) == (job["state"], job["delivery_count"])
+    else:
+        await kraft(target, "mirror", "--from", source.cluster.bootstrap, "--once")
+    assert {"share.delivery.count.limit": "9"} == (await declare(target, "4"))["kept_configs"]
