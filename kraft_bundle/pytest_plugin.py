@@ -29,6 +29,9 @@ class _Wanted(NamedTuple):
 
 _WANTED = pytest.StashKey[_Wanted]()
 """Of the running test."""
+_TEST = pytest.StashKey[pytest.Item]()
+_CLUSTERS = pytest.StashKey[list[object]]()
+"""The values of the fixtures named `kraft_cluster` that are set up, the latest last. A project may define its own."""
 _PARAMETERS = pytest.StashKey[dict[_Wanted, _Wanted]]()
 _END_CHOICE = pytest.StashKey["Callable[[], None]"]()
 """Makes pytest set up `kraft_cluster` again, if no parameter has chosen its value."""
@@ -75,13 +78,38 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if wanted != stash.get(_WANTED, _Wanted()) and _END_CHOICE in stash:
         stash[_END_CHOICE]()
         del stash[_END_CHOICE]
-    stash[_WANTED] = wanted
+    stash[_WANTED], stash[_TEST] = wanted, item
 
 
-def pytest_fixture_setup(fixturedef: "pytest.FixtureDef[object]", request: "SubRequest") -> None:
-    """Note how to end the plugin's `kraft_cluster`; its processes go on."""
-    if fixturedef.argname == "kraft_cluster" and "_kraft_clusters" in fixturedef.argnames:
-        request.config.stash[_END_CHOICE] = lambda: None if hasattr(request, "param") else fixturedef.finish(request)
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(
+    fixturedef: "pytest.FixtureDef[object]", request: "SubRequest"
+) -> Generator[None, object, object]:
+    """Note how to end the plugin's `kraft_cluster`, and redirect clients to any fixture with that name."""
+    if fixturedef.argname != "kraft_cluster":
+        return (yield)
+    from kraft_log.core.access import redirection  # noqa: PLC0415 - see the module
+
+    stash = request.config.stash
+    if "_kraft_clusters" in fixturedef.argnames:  # its processes keep running when it ends
+        stash[_END_CHOICE] = lambda: None if hasattr(request, "param") else fixturedef.finish(request)
+    if _CLUSTERS not in stash:
+        former, stash[_CLUSTERS] = redirection.find_test_servers, []  # a test may run pytest in its own process
+        redirection.find_test_servers = lambda: _test_servers(stash)
+        request.config.add_cleanup(lambda: setattr(redirection, "find_test_servers", former))
+    stash[_CLUSTERS].append(cluster := (yield))
+    request.addfinalizer(lambda: stash[_CLUSTERS].remove(cluster))
+    return cluster
+
+
+def _test_servers(stash: pytest.Stash) -> str | None:
+    """Return the HTTP listeners of the running test's `kraft_cluster`, or None if the test does not use one."""
+    item, clusters = stash.get(_TEST, None), stash[_CLUSTERS][-1:]
+    # Only the request knows the fixtures of `getfixturevalue`. Between two tests, the former test still counts.
+    if not clusters or "kraft_cluster" not in getattr(getattr(item, "_request", None) or item, "fixturenames", ()):
+        return None
+    values = getattr(item, "funcargs", None) or {}
+    return getattr(values.get("kraft_cluster", clusters[0]), "http_servers", None)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 from kraft_log._durations import in_seconds
 from kraft_log.api import AsyncApi
 from kraft_log.core import scheduler
-from kraft_log.core.batch import OpenBatch
+from kraft_log.core.batch import OpenBatch, check_commit
 from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.member import Member, check_max_records, checked_wait_s
 from kraft_log.core.parts import Parts, topic_names
@@ -65,22 +65,23 @@ class AsyncClient(BaseClient):
     async def close(self) -> None:
         """Wait for the sends in flight, and close the connections. A later call opens new ones."""
         await asyncio.sleep(0)  # a task that was created to send may not have begun yet
-        if (parts := self._parts_by_owner.pop((os.getpid(), asyncio.get_running_loop()), None)) is not None:
+        for parts in self._pop_parts(os.getpid(), asyncio.get_running_loop()):
             await parts.close()
 
     @property
     def _parts(self) -> Parts:
+        settings = self._present_settings()
         # A forked child keeps its parent's parts untouched: closing them would change the parent's selector too.
-        owned, owner = self._parts_by_owner, (os.getpid(), asyncio.get_running_loop())
+        owned, owner = self._parts_by_owner, (os.getpid(), asyncio.get_running_loop(), settings)
         parts: Parts | None = owned.get(owner)
         if parts is None:
             from kraft_log.core.async_runtime import AsyncRuntime  # noqa: PLC0415 - see above
 
             # A program that runs a new loop for each call would otherwise keep the connections of all its loops.
-            for pid, loop in list(owned):
+            for pid, loop, former in list(owned):
                 if pid == os.getpid() and loop.is_closed():
-                    owned.pop((pid, loop), None)
-            parts = owned[owner] = Parts(self._settings, AsyncRuntime())
+                    owned.pop((pid, loop, former), None)
+            parts = owned[owner] = Parts(settings, AsyncRuntime())
         return parts
 
     @property
@@ -223,6 +224,7 @@ class AsyncClient(BaseClient):
 
         `Client.atomic` explains the batch and the argument `commit`.
         """
+        check_commit(commit, AsyncConsumer)
         return AsyncBatch(self._parts.writers, None if commit is None else commit._member)  # noqa: SLF001 - this module's
 
     async def declare_queue(
@@ -237,7 +239,7 @@ class AsyncClient(BaseClient):
         order: Literal["none", "key"] | None = None,
         urgent_topics: str | Sequence[str] | None = None,
         configs: Mapping[str, object] | None = None,
-        overwrite: bool = False,
+        overwrite: bool | Literal["declared"] = False,
     ) -> None:
         """Create a queue with its topics and settings. See `Client.declare_queue`."""
         settings = QueueSettings(max_deliveries, retry_delays_s, rate_limit, order, urgent_topics, configs)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 import socket
 import sys
-from typing import TYPE_CHECKING, Generic, Literal, Self
+from typing import TYPE_CHECKING, ClassVar, Generic, Literal, Self
 
 from kraft_log._durations import in_seconds
 from kraft_log.api import Api
 from kraft_log.core import scheduler
-from kraft_log.core.batch import OpenBatch
+from kraft_log.core.batch import OpenBatch, check_commit
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.member import Member, check_max_records, checked_wait_s
@@ -50,7 +50,7 @@ class Client(BaseClient):
 
     def close(self) -> None:
         """Wait for the sends in flight, and close the connections. A later call opens new ones."""
-        if (parts := self._parts_by_owner.pop(_owner(), None)) is not None:
+        for parts in self._pop_parts(*_owner()):
             run(parts.close())
 
     def __del__(self, _is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
@@ -62,8 +62,9 @@ class Client(BaseClient):
 
     @property
     def _parts(self) -> Parts:
-        owned, owner = self._parts_by_owner, _owner()
-        parts: Parts = owned.get(owner) or owned.setdefault(owner, Parts(self._settings, BlockingRuntime()))
+        settings = self._present_settings()
+        owned, owner = self._parts_by_owner, (*_owner(), settings)
+        parts: Parts = owned.get(owner) or owned.setdefault(owner, Parts(settings, BlockingRuntime()))
         return parts
 
     @property
@@ -86,6 +87,7 @@ class Client(BaseClient):
 
         `configs` has the topic's settings, such as `{"retention.ms": 60_000}`. If the topic exists, the call raises
         `Refused`. With `exist_ok`, it leaves the topic as it is instead, even if it has other partitions or settings.
+        It then logs a warning for each setting that differs from `configs`.
         """
         run(self._parts.session.create_topic(name, partitions, replicas, configs or {}, exist_ok=exist_ok))
 
@@ -281,6 +283,7 @@ class Client(BaseClient):
         these records have meanwhile gone to another member of the group, they are delivered again. The batch then
         writes nothing and raises nothing, and its `is_written` stays False.
         """
+        check_commit(commit, Consumer)
         return Batch(self._parts.writers, None if commit is None else commit._member)  # noqa: SLF001 - this module's
 
     def declare_queue(
@@ -295,7 +298,7 @@ class Client(BaseClient):
         order: Literal["none", "key"] | None = None,
         urgent_topics: str | Sequence[str] | None = None,
         configs: Mapping[str, object] | None = None,
-        overwrite: bool = False,
+        overwrite: bool | Literal["declared"] = False,
     ) -> None:
         """Create a queue with its presets, and its missing topics with `partitions`. Call it at every start.
 
@@ -306,7 +309,9 @@ class Client(BaseClient):
         The jobs of `urgent_topics` go first. `configs` has any other group settings.
 
         A setting that the group has already keeps its value, with a warning in the log if that differs, so a restart
-        does not undo an operator's change. `overwrite` replaces it. Only a change needs the permission `alter-configs`.
+        does not undo an operator's change. `overwrite=True` replaces it. With `overwrite="declared"`, a setting follows
+        your code, also when you remove it there, unless someone else has changed it since the last such declaration.
+        Only a change needs the permission `alter-configs`.
         """
         settings = QueueSettings(max_deliveries, retry_delays_s, rate_limit, order, urgent_topics, configs)
         run(
@@ -357,6 +362,12 @@ class Client(BaseClient):
 
         order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, in_seconds(time_limit_s), accept_late)
         return run(work(self._parts.lasting_session(), order, handler, stop))
+
+
+class _OpenClient(Client):
+    """A client of a test's cluster. It ignores the application's KRAFT_ variables, which describe another cluster."""
+
+    _environment: ClassVar[Mapping[str, str]] = {}
 
 
 def _owner() -> tuple[int, type]:

@@ -24,6 +24,7 @@ from django.utils import timezone
 
 from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
+from kraft_log.core.queues.task_calls import TaskRecord
 
 _CLIENT_OPTIONS = tuple(inspect.signature(Client).parameters)
 _clients: dict[str, tuple[dict[str, Any], Client]] = {}
@@ -32,14 +33,9 @@ these share one client, so that they share its connections and batches."""
 _checked_modules: set[str] = set()
 
 
-class TaskCall(msgspec.Struct, kw_only=True):
-    """The value of a task's record. Only `task` is required, so that `kraft schedule create` can make one easily."""
+class TaskCall(TaskRecord, kw_only=True):
+    """The record of a Django task, in which `task` is the dotted path, such as `shop.tasks.send_receipt`."""
 
-    task: str
-    """The task's module and name, such as `shop.tasks.send_receipt`."""
-    args: list[Any] = []
-    kwargs: dict[str, Any] = {}
-    id: str | None = None
     backend: str = DEFAULT_TASK_BACKEND_ALIAS
     enqueued_at: dt.datetime | None = None
     run_after: dt.datetime | None = None

@@ -18,14 +18,15 @@ from traceback import format_exception
 import django
 from django.apps import apps
 from django.db import close_old_connections, reset_queries
-from django.tasks import TaskContext, TaskResult, TaskResultStatus, task_backends
+from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus, task_backends
 from django.tasks.base import TaskError
 from django.tasks.signals import task_finished, task_started
 from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
 from kraft_log._django_modules import application_modules, declares_tasks
-from kraft_log.core.handlers import enable_log, escape_traceback, escaped, job_name, log
+from kraft_log.core.handlers import enable_log, escape_traceback, escaped, job_name, log, signature_of
+from kraft_log.core.queues.task_calls import bind_arguments, call_task, resolve_call
 from kraft_log.django_tasks import TaskCall, configured_imports, declared_task
 from kraft_log.errors import Reject, Retry
 from kraft_log.records import Job
@@ -40,7 +41,9 @@ def run(job: Job) -> None:
     translation.deactivate()
     timezone.deactivate()
     try:
-        running = _running_result(job)
+        running = _running_result(job, *resolve_call(job, TaskCall, _find_task))
+    except Retry:
+        raise
     except Exception as error:
         # Django logs the failures of a task at its signal, which needs the task. Its errors are mailed to the admins.
         if job.is_last_delivery or isinstance(error, Reject):
@@ -50,23 +53,26 @@ def run(job: Job) -> None:
     reset_queries()
     close_old_connections()
     try:
-        _attempt(running, is_last=job.is_last_delivery)
+        call_task(job, lambda: _attempt(running, is_last=job.is_last_delivery))
     finally:
         close_old_connections()
 
 
-def _running_result(job: Job) -> TaskResult:
-    """Return Django's description of the attempt that begins. Raises an exception if the job names no usable task."""
-    try:
-        call = job.json(TaskCall)
-    except ValueError as error:
-        raise Reject(f"the record is not a call of a Django task: {error}") from None
+def _find_task(call: TaskCall) -> tuple[TaskCall, Task]:
+    """Return the call with its task. Raises LookupError for an unknown task, and TypeError for unfitting arguments."""
     if (task := declared_task(call.task)) is None:
-        # The job is tried again, because during a deployment a newer worker may know the task.
         raise LookupError(
             f"this worker has no task {call.task!r}: declare it with @task in an installed application, or name its "
             'module in the option "imports" of the backend'
         )
+    # A decorator may add or take arguments, so only the outermost function shows for certain what does not fit.
+    signature = signature_of(task.func, follow_wrapped=False)
+    bind_arguments(call.task, signature, [None, *call.args] if task.takes_context else call.args, call.kwargs)
+    return call, task
+
+
+def _running_result(job: Job, call: TaskCall, task: Task) -> TaskResult:
+    """Return Django's description of the attempt that begins. Raises an exception if the backend is unknown."""
     queue_name = job.topic.removeprefix(getattr(task_backends[call.backend], "topic_prefix", ""))
     task = task.using(backend=call.backend, queue_name=queue_name, run_after=call.run_after)
     now = timezone.now()
@@ -92,7 +98,8 @@ def _attempt(running: TaskResult, *, is_last: bool) -> None:
         path, trace = f"{type(error).__module__}.{type(error).__qualname__}", "".join(format_exception(error))
         errors = [TaskError(exception_class_path=path, traceback=trace)]
         # Django logs FAILED as an error. READY is its status for a task that is to run again.
-        status = TaskResultStatus.READY if isinstance(error, Retry) and not is_last else TaskResultStatus.FAILED
+        runs_again = isinstance(error, Retry) and not (is_last and error.uses_delivery)
+        status = TaskResultStatus.READY if runs_again else TaskResultStatus.FAILED
         failed = replace(running, status=status, finished_at=timezone.now(), errors=errors)
         task_finished.send_robust(sender, task_result=failed)
         raise

@@ -82,10 +82,19 @@ class Reject(Exception):  # noqa: N818 - a verdict, not a fault
 
 
 class Retry(Exception):  # noqa: N818 - as above
-    """Raise this in a handler to run the job again later. The current attempt counts as one of the job's deliveries."""
+    """Raise this in a task or a handler to run the job again later."""
 
-    def __init__(self, reason: str = "", *, delay_s: float | dt.timedelta | None = None) -> None:
-        """`delay_s` is the wait before the job runs again, up to 12 hours. The default is the group's retry delay."""
+    uses_delivery: bool = True
+    """Whether the current attempt counts as one of the job's deliveries."""
+
+    def __init__(
+        self, reason: str = "", *, delay_s: float | dt.timedelta | None = None, uses_delivery: bool = True
+    ) -> None:
+        """`delay_s` is the wait before the job runs again, up to 12 hours. The default is the group's retry delay.
+
+        Pass `uses_delivery=False`, together with `delay_s`, if the job is not at fault, as after another service's 429.
+        A job that always does so never becomes a dead letter, but expires with its topic's retention.
+        """
         if isinstance(reason, int | float) or hasattr(reason, "total_seconds"):
             raise TypeError(f"the first argument of Retry is the reason, not {reason!r}: write Retry(delay_s=SECONDS)")
         seconds = in_seconds(delay_s)
@@ -93,5 +102,8 @@ class Retry(Exception):  # noqa: N818 - as above
             raise TypeError(f"delay_s must be a number of seconds or a timedelta, not a {type(delay_s).__name__}")
         if seconds is not None and not 0 <= seconds <= DELAY_S_MAX:
             raise ValueError(f"delay_s must be from 0 to {DELAY_S_MAX}, not {delay_s}")
+        if seconds is None and not uses_delivery:
+            raise TypeError("a Retry with uses_delivery=False needs delay_s, because it can repeat without end")
         super().__init__(reason)
         self.delay_s = seconds
+        self.uses_delivery = uses_delivery

@@ -148,6 +148,11 @@ class Job(Record, gc=False, kw_only=True):
     """
     is_overdue: bool = False
     """Whether the job has run past its time limit. The handler should then give up by raising an exception."""
+    is_stopping: bool = False
+    """Whether the worker is shutting down, after a signal or because its event `stop` is set.
+
+    A long job can then save its progress, and raise `Retry(delay_s=0, uses_delivery=False)`.
+    """
 
 
 class JobCounts(NamedTuple):
@@ -155,7 +160,7 @@ class JobCounts(NamedTuple):
 
     accepted: int
     released: int
-    """The deliveries that have failed, even a last delivery, after which the job becomes a dead letter."""
+    """The deliveries that have failed or raised `Retry`, even a last one, after which the job is a dead letter."""
     rejected: int
 
 

@@ -24,9 +24,9 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mappin
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from datetime import timedelta
 from pathlib import Path
-from typing import Any, ClassVar, Final, NamedTuple, ParamSpec, TypeVar
+from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 
-from kraft_log.client import Client
+from kraft_log.client import Client, _OpenClient
 from kraft_log.core.session import setting_text
 from kraft_log.errors import KraftError
 
@@ -64,12 +64,6 @@ class Node(NamedTuple):
     """`host:port` of its Kafka listener."""
     http_url: str
     """`http://host:port` of its HTTP API."""
-
-
-class _OpenClient(Client):
-    """A client that ignores the application's KRAFT_ variables, because they describe another cluster."""
-
-    _environment: ClassVar[Mapping[str, str]] = {}
 
 
 class _NodeClient(_OpenClient):

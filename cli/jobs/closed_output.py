@@ -32,7 +32,7 @@ class OutputCheck:
         return self._handler.start(job, lambda verdict: on_end(self._checked(job, verdict)))
 
     def _checked(self, job: Job, verdict: JobOutcome) -> JobOutcome:
-        if verdict.name in ("accept", "give_back"):
+        if verdict.name in ("accept", "give_back", "snooze"):
             return verdict
         # Only a function writes to the worker's standard error itself, and the worker's log does so without an error.
         if _is_closed(STDOUT) or ((verdict.reason or "").startswith("BrokenPipeError") and _is_closed(STDERR)):

@@ -1,4 +1,4 @@
-"""The program that imports the function of `kraft work --call`, and calls it for the jobs that the command sends it.
+"""The program that imports the function of `kraft work --call` or the queue of `--tasks`, and runs the jobs.
 
 The command runs this file as a script in a new interpreter, because the application may have packages with the same
 names as Kraft's. So the file imports only `kraft_log` and msgspec. The command imports the messages from here.
@@ -34,8 +34,21 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from kraft_log._clock import monotonic
 from kraft_log.core.blocking_runtime import JobThreads
-from kraft_log.core.handlers import JobOutcome, await_function, call_function, check_function, enable_log, job_name, log
+from kraft_log.core.handlers import (
+    JobOutcome,
+    await_function,
+    call_function,
+    check_function,
+    enable_log,
+    job_name,
+    jobs_log,
+    log,
+    signature_of,
+)
+from kraft_log.core.queues.delivery_log import JsonFormatter, application_prints_json, log_delivery
+from kraft_log.core.queues.task_declaration import Declaration
 from kraft_log.records import Job
 
 SIZE_BYTES: Final = 4
@@ -45,6 +58,17 @@ WAKE_S: Final = 1.0
 """How often the main thread wakes, because only then does it handle a signal that another thread has received."""
 LEFTOVERS_S: Final = 0.05
 """How often a coroutine that has ended past its time limit checks whether what it may have started has ended too."""
+
+
+class HostOptions(Struct, frozen=True, kw_only=True):
+    """The options of the command that this process needs. It gets them as JSON in its last argument."""
+
+    runs_tasks: bool
+    slots_count: int
+    """How many jobs may run at a time, in a process and in the processes that it replaces together."""
+    accepts_late: bool
+    is_quiet: bool
+    prints_json: bool
 
 
 class Message(Struct, tag=True, array_like=True):
@@ -62,8 +86,16 @@ class InterruptJob(Message):
     is_overdue: bool
 
 
+class Stopping(Message):
+    """The command is shutting down, which the jobs should know."""
+
+
 class Ready(Message):
-    """The function was imported."""
+    """The function or the queue was imported."""
+
+    prints_json: bool
+    """Whether the process prints its log as JSON, so that the command must do the same."""
+    declaration: Declaration | None
 
 
 class Unusable(Message):
@@ -83,7 +115,8 @@ class Signalled(Message):
     """The process has got one of the `STOP_SIGNALS`, and asks to be ended when its jobs have finished."""
 
 
-_decode: Final = msgspec.msgpack.Decoder(StartJob | InterruptJob | Ready | Unusable | JobEnded | Signalled).decode
+_AnyMessage = StartJob | InterruptJob | Stopping | Ready | Unusable | JobEnded | Signalled
+_decode: Final = msgspec.msgpack.Decoder(_AnyMessage).decode
 
 
 def frame_of(message: Message) -> bytes:
@@ -97,7 +130,7 @@ def read_messages(link: socket.socket) -> Iterator[list[Message]]:
     with contextlib.suppress(ConnectionError):
         while chunk := link.recv(READ_BYTES):
             unread += chunk
-            messages = []
+            messages: list[Message] = []
             while len(unread) >= (end := SIZE_BYTES + int.from_bytes(unread[:SIZE_BYTES])):
                 messages.append(_decode(unread[SIZE_BYTES:end]))
                 del unread[:end]
@@ -108,6 +141,7 @@ def read_messages(link: socket.socket) -> Iterator[list[Message]]:
 class _RunningJob:
     number: int
     job: Job
+    started_s: float
     task: asyncio.Task[None] | None = None
     is_interrupted: bool = False
 
@@ -130,7 +164,7 @@ class _Host:
     """Runs the jobs that arrive on the socket, and sends their verdicts."""
 
     def __init__(
-        self, function: Callable[[Job], object], link: socket.socket, runner: asyncio.Runner, slots_count: int
+        self, function: Callable[[Job], object], link: socket.socket, runner: asyncio.Runner, options: HostOptions
     ) -> None:
         self._function = function
         self._is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
@@ -138,7 +172,9 @@ class _Host:
         self._sending = threading.Lock()
         self._runner = runner
         self._loop = runner.get_loop()
-        self._uses_threads = slots_count > 1
+        self._uses_threads = options.slots_count > 1
+        self._accepts_late = options.accepts_late
+        self._is_stopping = False
         self._needs_loop = False
         self._is_closed = False
         self._main_jobs: deque[_RunningJob] = deque()
@@ -148,15 +184,15 @@ class _Host:
         self._loop_has_news = asyncio.Event()
         self._executor = _Executor()
         self._loop.set_default_executor(self._executor)
-        self._threads = JobThreads(slots_count)
+        self._threads = JobThreads(options.slots_count)
         self._jobs: dict[int, _RunningJob] = {}
 
-    def serve(self) -> None:
+    def serve(self, ready: Ready) -> None:
         """Run jobs until the command closes the socket."""
         # The handler may have interrupted `_send`, so another thread sends. `threading` would wait for that thread.
         _handle_signals(lambda: _thread.start_new_thread(self._send, (Signalled(),)))
         threading.Thread(target=self._read_all, daemon=True).start()
-        self._send(Ready())
+        self._send(ready)
         while not self._is_closed:
             if self._main_jobs:
                 self._call(self._main_jobs.popleft())
@@ -183,9 +219,12 @@ class _Host:
     def _read_all(self) -> None:
         try:
             for messages in read_messages(self._link):
-                self._start([_RunningJob(one.number, one.job) for one in messages if isinstance(one, StartJob)])
+                now_s = monotonic()
+                self._start([_RunningJob(one.number, one.job, now_s) for one in messages if isinstance(one, StartJob)])
                 for message in messages:
-                    if isinstance(message, InterruptJob) and (running := self._jobs.get(message.number)) is not None:
+                    if isinstance(message, Stopping):
+                        self._announce_stop()
+                    elif isinstance(message, InterruptJob) and (running := self._jobs.get(message.number)) is not None:
                         running.job.has_lock, running.job.is_overdue = message.has_lock, message.is_overdue
                         if self._needs_loop:
                             self._on_loop(self._interrupt, running)
@@ -199,6 +238,11 @@ class _Host:
         self._is_closed = True
         self._wake_main_thread()
 
+    def _announce_stop(self) -> None:
+        self._is_stopping = True
+        for running in self._jobs.copy().values():
+            running.job.is_stopping = True
+
     def _on_loop(self, function: Callable[..., object], *arguments: object) -> None:
         self._loop.call_soon_threadsafe(function, *arguments)
         if not self._needs_loop:
@@ -206,7 +250,8 @@ class _Host:
             self._has_news.set()
 
     def _start(self, jobs: list[_RunningJob]) -> None:
-        self._jobs.update((running.number, running) for running in jobs)
+        for running in jobs:
+            self._jobs[running.number], running.job.is_stopping = running, self._is_stopping
         if self._is_async:
             self._on_loop(self._call_on_loop, jobs)
         elif self._uses_threads:
@@ -264,6 +309,8 @@ class _Host:
             )
 
     def _end(self, running: _RunningJob, verdict: JobOutcome) -> None:
+        is_too_late = running.job.is_overdue and not (self._accepts_late and verdict.name == "accept")
+        log_delivery(running.job, "release" if is_too_late else verdict.name, monotonic() - running.started_s)
         # What the job has printed would be lost if the process is killed later because of another job.
         with contextlib.suppress(Exception):
             sys.stdout.flush()
@@ -326,56 +373,83 @@ def _handle_signals(on_signal: Callable[[], object]) -> None:
 
 
 def _load(name: str) -> Any:
-    """Import the function that `module:function` names. Return it, or else an `Unusable`."""
+    """Import the object that `module:name` names. Return it, or else an `Unusable`."""
     module_name, _, path = name.partition(":")
     try:
-        function: Any = importlib.import_module(module_name)  # noqa: TID251 - the user's module
+        found: Any = importlib.import_module(module_name)  # noqa: TID251 - the user's module
     except (Exception, SystemExit) as error:  # noqa: BLE001 - shown to the user
         if isinstance(error, ModuleNotFoundError) and f"{module_name}.".startswith(f"{error.name}."):
             return Unusable(f"there is no module {error.name} in {Path.cwd()} or {sys.prefix}", is_missing=True)
         shown = traceback.format_exc().encode(errors="backslashreplace").decode()
         return Unusable(f"the import of {module_name} has failed", traceback=shown)
     for attribute in path.split("."):
-        if (function := getattr(function, attribute, None)) is None:
+        if (found := getattr(found, attribute, None)) is None:
             return Unusable(f"{module_name} has no {path}", is_missing=True)
+    return found
+
+
+def _handler_of(found: Any, *, runs_tasks: bool) -> tuple[Callable[[Job], object], Declaration | None] | Unusable:
+    """Return the handler for the imported object, and its declaration if it is a queue."""
+    tasks = sys.modules.get("kraft_log.tasks")
     try:
-        inspect.signature(function).bind("job")
-    except TypeError:  # otherwise every job would fail, and end in the dead letters
-        return Unusable("it must be a function that takes one argument, the job")
-    except ValueError:  # a built-in function without a signature
-        pass
-    try:
-        check_function(function)
+        if runs_tasks:
+            if tasks is None or not isinstance(found, tasks.Queue):
+                return Unusable("it must be a kraft_log.tasks.Queue. For a function that takes a job, use --call.")
+            if not found._tasks:  # noqa: SLF001 - these parts of a queue exist for this program
+                return Unusable("the queue has no tasks: its module must import the modules that define them")
+            return found._run, found._declaration()  # noqa: SLF001 - as above
+        if tasks is not None and isinstance(found, tasks.Queue | tasks.Task):
+            return Unusable("to run tasks, name their queue: kraft work --tasks MODULE:QUEUE")
+        _check_takes_job(found)
     except TypeError as error:
         return Unusable(str(error))
-    return function
+    return found, None
+
+
+def _check_takes_job(function: Any) -> None:
+    try:
+        signature_of(function).bind("job")
+    except TypeError:  # otherwise every job would fail, and end in the dead letters
+        raise TypeError("it must be a function that takes one argument, the job") from None
+    except ValueError:  # a built-in function without a signature
+        pass
+    check_function(function)
+
+
+def _print_log(options: HostOptions, *, as_json: bool) -> None:
+    """Print the worker's log to standard error, unless the application has chosen where it goes."""
+    enable_log()
+    if log.hasHandlers():
+        return
+    log.addHandler(handler := logging.NullHandler() if options.is_quiet else logging.StreamHandler())
+    handler.setFormatter(JsonFormatter() if as_json else logging.Formatter("kraft: %(message)s"))
+    if jobs_log.handlers:
+        handler.addFilter(lambda record: record.name != jobs_log.name)
+    elif options.runs_tasks and not (options.is_quiet or jobs_log.level or log.level):
+        jobs_log.setLevel(logging.INFO)
 
 
 def main() -> None:
-    """Serve the command.
-
-    The arguments are the function's name, the socket's descriptor, `quiet` or `loud`, and the number of slots.
-    """
-    name, descriptor, is_quiet = sys.argv[1], int(sys.argv[2]), sys.argv[3] == "quiet"
-    slots_count = int(sys.argv[4])
+    """Serve the command. The arguments are `module:name`, the socket's descriptor, and the `HostOptions`."""
+    name, descriptor, options = sys.argv[1], int(sys.argv[2]), msgspec.json.decode(sys.argv[3], type=HostOptions)
     del sys.argv[1:]
     os.set_inheritable(descriptor, False)  # noqa: FBT003 - the function takes no keyword
     sys.path.insert(0, str(Path.cwd()))
-    function = _load(name)
+    found = _load(name)
+    loaded = found if isinstance(found, Unusable) else _handler_of(found, runs_tasks=options.runs_tasks)
     # The socket gets its object only now, because the application may have replaced that class, as gevent does.
     with socket.socket(fileno=descriptor) as link:
         link.settimeout(None)
-        if isinstance(function, Unusable):
-            link.sendall(frame_of(function))
+        if isinstance(loaded, Unusable):
+            link.sendall(frame_of(loaded))
             return
+        function, declaration = loaded
         os.register_at_fork(after_in_child=link.close)  # only this process may report the end of a job
-        enable_log()
-        if not log.hasHandlers():  # else the application has chosen where its log goes
-            log.addHandler(handler := logging.NullHandler() if is_quiet else logging.StreamHandler())
-            handler.setFormatter(logging.Formatter("kraft: %(message)s"))
+        ready = Ready(options.prints_json or application_prints_json(), declaration)
+        _print_log(options, as_json=ready.prints_json)
         # With a factory, the loop does not become the thread's current loop, which a blocking function might close.
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-            _Host(function, link, runner, slots_count).serve()
+            _Host(function, link, runner, options).serve(ready)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The handler of `kraft work --call`: a Python process that calls the function, and its replacement when it has ended.
+"""The handler of `kraft work --call` and `--tasks`: a Python process that runs the jobs, and its replacement.
 
 `function_host.py` is the program of that process. Python can't stop a thread, so a function that ignores its time limit
 is ended together with its process.
@@ -14,12 +14,23 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
+import msgspec
 
 from cli.jobs import function_host
-from cli.jobs.function_host import InterruptJob, JobEnded, Message, Ready, Signalled, StartJob, Unusable
+from cli.jobs.function_host import (
+    HostOptions,
+    InterruptJob,
+    JobEnded,
+    Message,
+    Ready,
+    Signalled,
+    StartJob,
+    Stopping,
+    Unusable,
+)
 from cli.jobs.guarded_processes import GRACE_S, GuardedProcess, exit_text
 from cli.jobs.worker_pool import WorkerPool
 from cli.terminal.failure import ExitCode, Failure
@@ -27,6 +38,9 @@ from kraft_log.core.handlers import GIVE_BACK, JobOutcome, UnusableHandlerError,
 from kraft_log.core.worker import WATCH_S
 from kraft_log.records import Job
 from runtime.system import IS_LINUX
+
+if TYPE_CHECKING:
+    from kraft_log.core.queues.task_declaration import Declaration
 
 FIRST_PAUSE_S: Final = 0.25
 PAUSE_S_MAX: Final = 30.0
@@ -38,15 +52,16 @@ EXIT_S: Final = 30.0
 
 
 class Call(NamedTuple):
-    """The function as `module:function`, and the environment of the processes that call it."""
+    """The function or the queue as `module:name`, and the environment of the processes that run its jobs."""
 
-    function: str
+    name: str
     environment: Mapping[bytes, bytes]
-    is_quiet: bool
-    slots_count: int
-    """How many jobs may run at a time, in a process and in the processes that it replaces together."""
+    options: HostOptions
     jobs_max: int | None
     """After how many jobs a process is replaced."""
+
+    def __str__(self) -> str:
+        return f"{'--tasks' if self.options.runs_tasks else '--call'} {self.name}"
 
 
 def keep_process(pool: WorkerPool, call: Call) -> None:
@@ -67,7 +82,7 @@ def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProc
     pause_s, has_been_ready = 0.0, False
     while not pool.stop.wait(pause_s):
         process = FunctionProcess(pool, call)
-        if process.wait_until_ready():
+        if process.wait_until_ready() and (process.declaration is None or pool.declare(process.declaration)):
             has_been_ready, ready_s = True, time.monotonic()
             _work_until_retired(pool, call, process, threads)
             if not process.retired.is_set():
@@ -84,12 +99,12 @@ def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProc
         if not has_been_ready:
             exit_code = ExitCode.NOT_FOUND if process.crash.is_missing else ExitCode.FAILURE
             # Usually all processes fail in the same way, and only the first should show its traceback.
-            if pool.fail(Failure(f"--call {call.function}: {process.crash.problem}", exit_code)):
+            if pool.fail(Failure(f"{call}: {process.crash.problem}", exit_code)):
                 click.echo(process.crash.traceback, err=True, nl=False)
             return
         pause_s = min(max(2 * pause_s, FIRST_PAUSE_S), PAUSE_S_MAX)
-        click.echo("" if call.is_quiet else process.crash.traceback, err=True, nl=False)
-        log.warning("--call %s: %s; a new process starts in %g s", call.function, process.crash.problem, pause_s)
+        notice = f"{call}: {process.crash.problem}; a new process starts in {pause_s:g} s"
+        pool.notices.print(notice, level="WARNING", traceback=process.crash.traceback)
 
 
 def _work_until_retired(
@@ -109,14 +124,14 @@ def _work_with(pool: WorkerPool, call: Call, process: "FunctionProcess", formers
     """Run the worker of one process, in the slots that the `formers` do not need, and then let the process exit."""
 
     def slots_count() -> int:
-        count = call.slots_count - sum(former.running_count for former in formers)
+        count = call.options.slots_count - sum(former.running_count for former in formers)
         return count if call.jobs_max is None else min(count, call.jobs_max - process.ended_count)
 
     with pool.catching_failure(), contextlib.closing(process):
         try:
             pool.work(process, process.retired, slots_count=slots_count)
         except UnusableHandlerError as error:
-            raise Failure(f"--call {call.function}: {error}") from None
+            raise Failure(f"{call}: {error}") from None
 
 
 class FunctionProcess:
@@ -128,6 +143,7 @@ class FunctionProcess:
         """The event that is set when the process should get no more jobs, because it has ended or is to be replaced."""
         self.crash: Unusable | None = None
         """Why the process has ended, if the command did not want it to end."""
+        self.declaration: Declaration | None = None
         self.has_done_job = False
         self.ended_count = 0
         """How many jobs have ended in the process, with any verdict."""
@@ -149,9 +165,8 @@ class FunctionProcess:
         self._link, other_end = socket.socketpair()
         self._outbox = _Outbox(self._link)
         with other_end:
-            loudness, descriptor = "quiet" if call.is_quiet else "loud", other_end.fileno()
-            arguments = [sys.executable, "-P", function_host.__file__, call.function, str(descriptor), loudness]
-            arguments.append(str(call.slots_count))
+            options, descriptor = msgspec.json.encode(call.options).decode(), other_end.fileno()
+            arguments = [sys.executable, "-P", function_host.__file__, call.name, str(descriptor), options]
             self._process = pool.processes.start(arguments, call.environment, pass_fds=[descriptor])
         if self._process is None:
             self._is_over.set()
@@ -172,7 +187,7 @@ class FunctionProcess:
     @property
     def leaves_slots_unused(self) -> bool:
         """Whether the process is only finishing some jobs, so that its replacement should start beside it."""
-        return self._is_worn_out and not self._is_ending and 0 < self.running_count < self._call.slots_count
+        return self._is_worn_out and not self._is_ending and 0 < self.running_count < self._call.options.slots_count
 
     def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], object]:
         """Prepare the job for the process, and return a function that interrupts the job."""
@@ -194,6 +209,7 @@ class FunctionProcess:
 
     def close(self) -> None:
         """Let the process exit, which has no jobs any more, and wait until it has."""
+        self._pool.stop_listeners.discard(self._announce_stop)
         with self._lock:
             self._is_ending = True
         if self._process is not None:
@@ -213,6 +229,10 @@ class FunctionProcess:
     def _pid(self) -> int:
         assert self._process is not None
         return self._process.run.pid
+
+    def _announce_stop(self) -> None:
+        self._outbox.add(Stopping())
+        self._outbox.flush()
 
     def _retire(self, *, is_worn_out: bool = False) -> None:
         self.retired.set()
@@ -293,7 +313,9 @@ class FunctionProcess:
             if self._stuck_numbers:
                 self._kill_if_only_stuck()
         elif isinstance(message, Ready):
-            self._is_ready = True
+            self._pool.notices.prints_json = message.prints_json
+            self._pool.stop_listeners.add(self._announce_stop)
+            self.declaration, self._is_ready = message.declaration, True
             self._has_reported.set()
         elif isinstance(message, Unusable):
             self.crash = message

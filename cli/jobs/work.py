@@ -1,4 +1,4 @@
-"""`kraft work`: run a command or a Python function for each record of a queue."""
+"""`kraft work`: run a task, a Python function or a command for each record of a queue."""
 
 import math
 import os
@@ -15,6 +15,7 @@ from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
 from cli.jobs.command_handler import CommandHandler
 from cli.jobs.first_process import fork_if_first_process
+from cli.jobs.function_host import HostOptions
 from cli.jobs.function_process import Call, keep_process
 from cli.jobs.worker_pool import WorkerPool
 from cli.jobs.worker_sessions import access_of
@@ -38,15 +39,15 @@ class _WorkCommand(KraftCommand):
         return super().parse_args(ctx, args[:end])
 
     def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
-        return [*super().collect_usage_pieces(ctx), "-g GROUP (--call MODULE:FUNCTION | -- COMMAND [ARGUMENT...])"]
+        options = super().collect_usage_pieces(ctx)[0]
+        return [options, "(--tasks MODULE:QUEUE | TOPIC... -g GROUP (--call MODULE:FUNCTION | -- COMMAND...))"]
 
 
 @command(cls=_WorkCommand)
-@click.argument("topics", metavar="TOPIC...", nargs=-1, required=True, shell_complete=complete_topics)
+@click.argument("topics", metavar="TOPIC...", nargs=-1, shell_complete=complete_topics)
 @click.option(
     *("-g", "--group", "group_id"),
     metavar="GROUP",
-    required=True,
     shell_complete=complete_groups,
     help="The queue (share group) whose jobs to run.",
 )
@@ -76,30 +77,32 @@ class _WorkCommand(KraftCommand):
     metavar="DURATION",
     help="Act as at a second signal if jobs still run this long after the first.  [default: no limit]",
 )
+@click.option("--tasks", "queue", metavar="MODULE:QUEUE", help="Declare this kraft_log.tasks.Queue, and run its tasks.")
 @click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
 @click.option(
     "--processes",
     "processes_count",
     type=click.IntRange(1, PROCESSES_MAX),
     metavar="N",
-    help="With --call, use N processes, each of which runs up to -j jobs at a time.  [default: 1]",
+    help="With --tasks or --call, use N processes, each of which runs up to -j jobs at a time.  [default: 1]",
 )
 @click.option(
     "--max-jobs",
     "jobs_max",
     type=click.IntRange(1),
     metavar="N",
-    help="With --call, replace a process after N jobs, to free leaked memory.  [default: never]",
+    help="With --tasks or --call, replace a process after N jobs, to free leaked memory.  [default: never]",
 )
 @click.option(
     "--accept-late",
     is_flag=True,
-    help="With --call, a job is done if its function returns, even after the time limit.",
+    help="With --tasks or --call, a job is done if its function returns, even after the time limit.",
 )
 def work(
     *,
     topics: tuple[str, ...],
-    group_id: str,
+    group_id: str | None,
+    queue: str | None,
     slots: int,
     drain: bool,
     time_limit_s: float | None,
@@ -109,9 +112,10 @@ def work(
     jobs_max: int | None,
     accept_late: bool,
 ) -> None:
-    """Run a queue's worker: a command or a function for each record. Each record goes to one worker of the group.
+    """Run a queue's worker: a task, a function or a command for each job. Each job goes to one worker of the group.
 
     \b
+      kraft work --tasks app.tasks:mails -j 8
       kraft work mails -g senders -j 4 -- ./send-mail
       kraft work mails -g senders --drain --time-limit 5m -- ./send-mail
       kraft work photos -g resizers --processes 4 --call app.photos:resize
@@ -146,20 +150,25 @@ def work(
     the job becomes a dead letter. Any other exception causes a retry, with the exception's text as the reason. A
     process that crashes is replaced. With -j 1, the function runs in the thread that has imported it.
 
+    With --tasks, the queue names its topics and its group, and each job calls a task as --call would. The module must
+    import all the queue's tasks. Each delivery is logged, as JSON with --format json.
+
     At the time limit, an async function is cancelled. If a function still runs 3 s later, a new process takes the next
     jobs. The old process finishes its other jobs, and is then killed.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, arguments = current(), click.get_current_context().meta[_COMMAND]
-    if function is not None:
+    if queue is not None:
+        _check_queue(queue, is_alone=not (topics or arguments) and group_id is None and function is None)
+        function, topics, group_id = queue, (queue,), queue  # `WorkerPool.declare` sets the real topics and group
+    elif not topics or group_id is None:
+        missing = "option '-g' / '--group'" if topics else "argument 'TOPIC...'"
+        raise click.UsageError(f"Missing {missing}. For a queue of tasks, use --tasks MODULE:QUEUE instead.")
+    elif function is not None:
         _check_function(function, arguments)
-    elif not arguments:
-        raise click.UsageError("Name the command after --, as in: kraft work mails -g senders -- ./send-mail")
-    elif processes_count is not None:
-        raise click.UsageError("--processes needs --call. Each run of a command is a process already: use -j.")
-    elif jobs_max is not None:
-        raise click.UsageError("--max-jobs needs --call. Each run of a command is a new process already.")
+    else:
+        _check_command(arguments, processes_count, jobs_max)
     if accept_late and (function is None or time_limit_s is None):
-        raise click.UsageError("--accept-late needs --call and --time-limit. A command is ended at its limit.")
+        raise click.UsageError("--accept-late needs --time-limit, and --tasks or --call. A command ends at its limit.")
     if not group_id:
         raise click.UsageError("-g is empty: name the group.")
     if arguments and shutil.which(arguments[0]) is None:
@@ -174,7 +183,14 @@ def work(
     if function is None:
         pool.run([partial(pool.work, CommandHandler(pool, arguments))])
     else:
-        call = Call(function, _function_environment(invocation, access.settings), invocation.quiet, slots, jobs_max)
+        options = HostOptions(
+            runs_tasks=queue is not None,
+            slots_count=slots,
+            accepts_late=accept_late,
+            is_quiet=invocation.quiet,
+            prints_json=invocation.is_machine_readable,
+        )
+        call = Call(function, _function_environment(invocation, access.settings), options, jobs_max)
         pool.run([partial(keep_process, pool, call)] * (processes_count or 1))
 
 
@@ -194,9 +210,29 @@ def _function_environment(invocation: Invocation, settings: Settings) -> dict[by
     return os.environb | {name: os.fsencode(text) for name, text in chosen.items() if text is not None}
 
 
+def _check_command(arguments: list[str], processes_count: int | None, jobs_max: int | None) -> None:
+    if not arguments:
+        raise click.UsageError("Name the command after --, as in: kraft work mails -g senders -- ./send-mail")
+    if processes_count is not None:
+        raise click.UsageError("--processes needs --call. Each run of a command is a process already: use -j.")
+    if jobs_max is not None:
+        raise click.UsageError("--max-jobs needs --call. Each run of a command is a new process already.")
+
+
+def _check_queue(queue: str, *, is_alone: bool) -> None:
+    if not is_alone:
+        raise click.UsageError("--tasks takes no TOPIC, -g, --call or command, because the queue has them all.")
+    if not _is_object_name(queue):
+        raise click.UsageError(f"--tasks {queue}: expected module:queue, such as app.tasks:mails for app/tasks.py.")
+
+
 def _check_function(function: str, arguments: list[str]) -> None:
     if arguments:
         raise click.UsageError("Give --call or a command after --, not both.")
-    module, _, path = function.partition(":")
-    if not all(name.isidentifier() for name in (*module.split("."), *path.split("."))) or module.endswith(".py"):
+    if not _is_object_name(function):
         raise click.UsageError(f"--call {function}: expected module:function, such as app.mail:send for app/mail.py.")
+
+
+def _is_object_name(text: str) -> bool:
+    module, _, path = text.partition(":")
+    return all(name.isidentifier() for name in (*module.split("."), *path.split("."))) and not module.endswith(".py")

@@ -12,13 +12,15 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from typing import Final
+
+from msgspec import structs
 
 from cli.client.http_client import RequestFailure
 from cli.jobs.closed_output import OutputCheck
 from cli.jobs.function_host import stop_signals
 from cli.jobs.guarded_processes import GuardedProcesses
+from cli.jobs.task_queue import declare_task_queue
 from cli.jobs.worker_sessions import ClusterAccess, WorkerSession
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
@@ -26,6 +28,8 @@ from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
 from kraft_log.core.blocking_runtime import run
 from kraft_log.core.handlers import Handler, log
+from kraft_log.core.queues.delivery_log import JsonFormatter
+from kraft_log.core.queues.task_declaration import Declaration
 from kraft_log.core.worker import WATCH_S, Worker, WorkOrder
 from kraft_log.errors import KraftError, Refused
 
@@ -48,19 +52,23 @@ class _Either:
         return any(map(threading.Event.is_set, self._events))
 
 
-class _Notices(logging.Handler):
-    """Prints the log of `kraft_log` as the command's notices."""
+class Notices(logging.Handler):
+    """Prints the log of `kraft_log` as the command's notices, in plain text or as lines of JSON."""
 
     def __init__(self, invocation: Invocation) -> None:
         super().__init__()
+        self.prints_json = invocation.is_machine_readable
         self._invocation = invocation
 
     def emit(self, record: logging.LogRecord) -> None:
-        _notify(self._invocation, record.getMessage())
+        self.print(record.getMessage(), level=record.levelname)
 
-
-def _notify(invocation: Invocation, text: str) -> None:
-    invocation.notice(f"kraft: {printable(text)}")
+    def print(self, text: str, *, level: str = "INFO", traceback: str = "") -> None:
+        if self.prints_json:
+            record = logging.makeLogRecord({"name": log.name, "levelname": level, "msg": text, "exc_text": traceback})
+            self._invocation.notice(JsonFormatter().format(record))
+        else:
+            self._invocation.notice(f"{traceback}kraft: {printable(text)}")
 
 
 class WorkerPool:
@@ -74,7 +82,11 @@ class WorkerPool:
         self.stop = threading.Event()
         """The event that lets all workers finish their jobs and end."""
         self.has_signal = threading.Event()
-        self._invocation = invocation
+        self.stop_listeners: set[Callable[[], None]] = set()
+        """The functions that the main thread calls once when `stop` is set."""
+        self.notices = Notices(invocation)
+        self._declaration: Declaration | None = None
+        self._is_declared = threading.Event()
         self._access = access
         self._order = order
         self._lock = threading.Lock()
@@ -93,7 +105,7 @@ class WorkerPool:
         session, stop = WorkerSession(self._access), _Either(self.stop, *stops)
         handler = OutputCheck(handler, self.fail)
         with self._lock:
-            on_ready = None if self._has_advised else partial(_notify, self._invocation)
+            on_ready = None if self._has_advised else self.notices.print
             worker = Worker(session, self._order, handler, stop, on_ready=on_ready, slots_count=slots_count)
             self._workers.add(worker)
             self._has_advised = True
@@ -103,6 +115,25 @@ class WorkerPool:
             with self._lock:
                 self._workers.remove(worker)
             run(session.runtime.close())
+
+    def declare(self, wanted: Declaration) -> bool:
+        """Wait until the queue of `--tasks` is declared, which the first call begins. Return False if the pool stops.
+
+        Another thread sends the requests, so that a signal ends the command even while the cluster is unavailable.
+        """
+
+        def send() -> None:
+            with self.catching_failure():
+                declare_task_queue(self._access, wanted, self._is_declared)
+
+        with self._lock:
+            if self._declaration is None:
+                self._declaration = wanted
+                self._order = structs.replace(self._order, topics=wanted.topics, group=wanted.name)
+                threading.Thread(target=send, daemon=True).start()
+        while not self.stop.is_set() and not self._is_declared.wait(WATCH_S):
+            pass
+        return not self.stop.is_set()
 
     def fail(self, error: BaseException) -> bool:
         """Stop all workers, and return whether this is the first error, which `run` raises when the jobs have ended."""
@@ -168,11 +199,11 @@ class WorkerPool:
                 self.wake()
 
         usual = {number: signal.signal(number, on_signal) for number in stop_signals()}
-        log.addHandler(notices := _Notices(self._invocation))
+        log.addHandler(self.notices)
         try:
             yield
         finally:
-            log.removeHandler(notices)
+            log.removeHandler(self.notices)
             for number, handler in usual.items():
                 # An idle worker stops faster than an echo arrives, which must not kill the command while it exits.
                 signal.signal(number, signal.SIG_IGN if self._signals else handler)
@@ -191,6 +222,9 @@ class WorkerPool:
                 log.warning("waiting for %s; another signal kills them", count(running_count, "running job"))
         for worker in workers:
             worker.stop_waiting()
+        for listener in self.stop_listeners.copy() if self.stop.is_set() else ():
+            self.stop_listeners.discard(listener)
+            listener()
 
     def _abort(self) -> None:
         self.stop.set()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from kraft_log.core.runtime import Background
 from kraft_log.core.writers import to_entry
-from kraft_log.records import Message, Receipt
+from kraft_log.records import Job, Message, Receipt
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -15,6 +15,17 @@ if TYPE_CHECKING:
     from kraft_log.api_types import AtomicBatchRequestEntry
     from kraft_log.core.member import Member
     from kraft_log.core.writers import Writers
+
+
+def check_commit(commit: object, consumer_type: type) -> None:
+    """Raise TypeError unless the argument `commit` of `atomic` is None or a consumer of the client's kind."""
+    if isinstance(commit, Job):
+        raise TypeError(
+            "a batch can't commit a job, which is done when its function returns: leave out commit. The job may run "
+            "twice, so give the jobs that it creates a deduplication_id, or use consume for exactly-once processing."
+        )
+    if commit is not None and not isinstance(commit, consumer_type):
+        raise TypeError(f"commit takes the {consumer_type.__name__} from consume, not this {type(commit).__name__}")
 
 
 class OpenBatch:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import logging
+import sys
 from traceback import format_exception
 from types import CoroutineType
 from typing import TYPE_CHECKING, Final, Literal, Protocol
@@ -27,12 +28,14 @@ REASON_LENGTH_MAX: Final = 2**16
 """The length of a reason until the worker has masked the secrets in it. The worker then shortens it much further."""
 
 log: Final = logging.getLogger("kraft_log")
+jobs_log: Final = logging.getLogger("kraft_log.jobs")
+"""The logger of `queues/delivery_log.py`."""
 
 
 class JobOutcome(Struct, frozen=True, array_like=True):
     """What is to become of a job. `name` is the list of `records:acknowledge` that gets the job's receipt."""
 
-    name: Literal["accept", "release", "reject", "give_back"]
+    name: Literal["accept", "release", "reject", "give_back", "snooze"]
     reason: str | None = None
     delay_ms: int | None = None
     stops_worker: bool = False
@@ -116,6 +119,15 @@ def check_function(function: object) -> None:
         raise TypeError(f"the handler must be a function that takes a job and does not yield, not {function!r}")
 
 
+def signature_of(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Return the function's signature, even if a lazy annotation of Python 3.14 names something that is undefined."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format  # noqa: PLC0415 - older versions lack it
+
+        return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)
+    return inspect.signature(function, follow_wrapped=follow_wrapped)
+
+
 def call_function(function: Callable[[Job], object], job: Job) -> JobOutcome | Awaitable[object]:
     """Call the function and return the verdict. If the function returns an awaitable, return that for `await_function`.
 
@@ -163,11 +175,13 @@ def _verdict_after(error: BaseException, job: Job) -> JobOutcome:
         log.warning("%s: rejected: %s", job_name(job), escaped(text))
         return JobOutcome("reject", text or "rejected", traceback=traceback)
     if isinstance(error, Retry):
-        if job.is_last_delivery:
+        if job.is_last_delivery and error.uses_delivery:
             log.warning("%s: given up, because it has no delivery left for a retry: %s", job_name(job), escaped(text))
         delay_s = in_seconds(getattr(error, "delay_s", None))  # a subclass may not have called `Retry.__init__`
         delay_ms = None if delay_s is None else round(delay_s * 1000)
         reason = text or "its handler asked for a retry"
+        if not error.uses_delivery:
+            return JobOutcome("snooze", reason, delay_ms)
         return JobOutcome("release", reason, delay_ms, is_ordinary_failure=True, traceback=traceback)
     log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=error)
     reason = f"{type(error).__name__}: {text}".removesuffix(": ")
@@ -187,7 +201,7 @@ def enable_log() -> None:
 
     An application that wants less of this log names the logger, and gives it a level.
     """
-    log.disabled = False
+    log.disabled = jobs_log.disabled = False
 
 
 def escaped(text: str) -> str:

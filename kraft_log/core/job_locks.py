@@ -20,7 +20,7 @@ from msgspec import Struct
 from kraft_log._clock import monotonic
 from kraft_log.core.error_codes import RETRIABLE
 from kraft_log.core.foreign_answers import is_from_node
-from kraft_log.core.handlers import ACCEPT, GIVE_BACK, JobOutcome, job_name, log
+from kraft_log.core.handlers import ACCEPT, GIVE_BACK, JobOutcome, fate_after_failure, job_name, log
 from kraft_log.core.runtime import Background
 from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, Refused
@@ -264,6 +264,17 @@ class JobLocks:
 
     def _adapt_to_older_cluster(self, request: AcknowledgeRequest) -> bool:
         """Leave out of the next requests what the cluster may not know. Return False if `request` had no such field."""
+        if snoozed := set(request.get("snooze", ())):
+            # The next job tries the verdict again, so that it takes effect as soon as the cluster is upgraded.
+            for held in self.held_jobs():
+                if held.receipt in snoozed and held.verdict is not None:
+                    held.verdict = msgspec.structs.replace(held.verdict, name="release", is_ordinary_failure=True)
+                    log.warning(
+                        "%s: this delivery counts (%s), because a retry without a delivery needs metadata version 10. "
+                        "Upgrade all nodes to 0.8.0, and run kraft cluster upgrade.",
+                        *(job_name(held.job), fate_after_failure(held.job)),
+                    )
+            return True
         if "give_back" in request:
             self.can_give_back = False
             for held in self.held_jobs():

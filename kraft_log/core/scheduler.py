@@ -144,12 +144,12 @@ def _encode(message: ScheduledMessage, *, schema: bool) -> bytes:
         if not isinstance(at, dt.datetime) or at.utcoffset() is None:
             raise ValueError(f"at must be a datetime with a time zone, such as datetime(..., tzinfo=UTC), not {at!r}")
         entry["at"] = at.astimezone(dt.UTC).isoformat()
-    texts = {"id": message.id, "cron": message.cron, "timezone": _zone_name(message.timezone)}
+    texts = {"id": message.id, "cron": message.cron, "timezone": zone_name(message.timezone)}
     texts["deduplication_id"] = message.deduplication_id
     return msgspec.json.encode(entry | {name: text for name, text in texts.items() if text is not None})
 
 
-def _zone_name(zone: str | dt.tzinfo | None) -> str | None:
+def zone_name(zone: str | dt.tzinfo | None) -> str | None:
     """Return the name by which a node finds the zone's rules. A fixed offset has none, and would ignore summer time."""
     if zone is None or isinstance(zone, str):
         return zone
@@ -168,7 +168,7 @@ def _stored(topic: str, message: ScheduledMessage, receipt: Mapping[str, Any]) -
         due=dt.datetime.fromisoformat(receipt["due"]),
         every_s=in_seconds(message.every_s),
         cron=receipt.get("cron", message.cron),
-        timezone=_zone_name(message.timezone),
+        timezone=zone_name(message.timezone),
         is_replacement=receipt["is_replacement"],
         is_duplicate=receipt.get("is_duplicate", False),  # a node of release 0.6.0 does not have the field
         missed_count=receipt["missed_count"],

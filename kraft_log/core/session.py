@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import math
 import os
+import shlex
 import socket
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
@@ -218,13 +219,30 @@ class Session:
         except (Refused, OutcomeUnknown) as error:
             if not exist_ok or error.status not in (400, 403):  # the status of an existing topic, or of a missing right
                 raise
-            if error.details.get("topic_exists"):
-                return
-            try:
-                # The topic may exist although the user may not create it, or the node is too old to say so.
-                await self.size(name)
-            except Refused:
-                raise error from None
+            if not error.details.get("topic_exists"):
+                try:
+                    # The topic may exist although the user may not create it, or the node is too old to say so.
+                    await self.size(name)
+                except Refused:
+                    raise error from None
+            if settings:
+                await self._warn_of_other_settings(name, settings)
+
+    async def _warn_of_other_settings(self, topic: str, settings: Mapping[str, object]) -> None:
+        """Log each of these settings that the existing topic does not have."""
+        warn = logging.getLogger("kraft_log").warning
+        try:
+            rows = (await self.ask(CALLS.list_topic_configs(topic), timeout_s=self.attempt_s))["data"]
+        except KraftError as error:
+            warn("topic %s exists, and keeps its settings, which may differ from configs: %s", topic, error)
+            return
+        in_force = {row["name"]: row["value"] or "" for row in rows}
+        for key, value in settings.items():
+            if key not in in_force:
+                warn("topic %s exists, and has no setting %s: kraft topic config %s lists them", topic, key, topic)
+            elif _setting_items(in_force[key]) != _setting_items(text := setting_text(value)):
+                command = shlex.join(["kraft", "topic", "config", topic, "-c", f"{key}={text}"])
+                warn("topic %s exists, and keeps %s=%s. To change it, run: %s", topic, key, in_force[key], command)
 
 
 class LastingSession(Session):
@@ -251,6 +269,14 @@ def empty_write(topic: str) -> Call[object]:
 def setting_text(value: object) -> str:
     """Return the value of a setting as the text that nodes take, with `true` and `false` in lower case."""
     return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _setting_items(text: str) -> set[str | float]:
+    """Return the items of a setting's value in a form that is equal for all spellings that a node takes."""
+    try:
+        return {float(text)}
+    except ValueError:
+        return {item.strip().lower() for item in text.split(",")}
 
 
 def usable_nodes(

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
 
 from kraft_log._durations import in_seconds
+from kraft_log.core.access import redirection
 from kraft_log.core.access.addresses import FIRST_HTTP_PORT, Server
 from kraft_log.core.access.client_properties import ClientProperties, read_client_properties
 from kraft_log.core.access.local_cluster import (
@@ -93,7 +94,34 @@ class BaseClient:
             can_await=self._can_await,
         )
         self._parts_by_owner: dict[Any, Any] = {}
-        """The `Parts` of each process, or event loop, that has used the client."""
+        """The `Parts` of each process, or event loop, that has used the client. Each key ends with the `Settings`."""
+        self._follows_tests = servers is None and not config_file
+        self._test_settings: dict[str, Settings] = {}
+        self._has_warned_test = False
+
+    def _present_settings(self) -> Settings:
+        """Return the client's own settings, or those for the cluster to which the running test redirects it."""
+        find, own = redirection.find_test_servers, self._settings
+        if find is None or not self._follows_tests or (servers := find()) is None:
+            return own
+        if redirection.names_cluster(addresses := ",".join(map(str, own.servers)), servers):
+            return own
+        if not redirection.names_cluster(os.environ.get("KRAFT_BOOTSTRAP_SERVER", ""), servers):
+            if not self._has_warned_test:
+                self._has_warned_test = True
+                redirection.warn_of_other_cluster(addresses)
+            return own
+        if servers not in self._test_settings:
+            # The client's login and certificates are meant for its own cluster.
+            unset: Any = dict.fromkeys(("user", "password", "token", "ca_file", "certificate", "tls", "config_file"))
+            settings = Settings(servers, {}, finds_nodes=True, timeout_s=own.timeout_s, **unset)
+            self._test_settings.setdefault(servers, settings)
+        return self._test_settings[servers]
+
+    def _pop_parts(self, *owner: object) -> list[Any]:
+        """Remove and return the parts of this process or event loop, for all clusters that it has used."""
+        keys = [(*owner, settings) for settings in (self._settings, *self._test_settings.values())]
+        return [parts for key in keys if (parts := self._parts_by_owner.pop(key, None)) is not None]
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {','.join(map(str, self._settings.servers))}>"

@@ -33,6 +33,7 @@ from kraft_log.core.handlers import (
     log,
 )
 from kraft_log.core.job_locks import JOBS_MAX, OLD_NODE_S, PAUSE_S, SLOW_ANSWER_S, HeldJob, JobLocks
+from kraft_log.core.queues.delivery_log import log_delivery
 from kraft_log.core.queues.draining import is_drained
 from kraft_log.core.queues.failure_texts import stored_reason, stored_traceback
 from kraft_log.core.reader import JsonRecord, content_of
@@ -219,7 +220,8 @@ class Worker:
             raise
         await working.result()
         counts = self._locks.verdict_counts
-        return JobCounts(accepted=counts["accept"], released=counts["release"], rejected=counts["reject"])
+        released_count = counts["release"] + counts["snooze"]
+        return JobCounts(accepted=counts["accept"], released=released_count, rejected=counts["reject"])
 
     @property
     def running_count(self) -> int:
@@ -267,9 +269,11 @@ class Worker:
             raise self._failure
 
     async def _watch(self, working: Background[None]) -> None:
-        """Wait until the work has ended, and meanwhile interrupt each job that reaches the time limit."""
+        """Wait until the work has ended. Meanwhile tell the jobs of a stop, and interrupt those at the time limit."""
         while not working.ended.is_set():
             self.stop_waiting()
+            for held in self._locks.held_jobs() if self._is_stopping else ():
+                held.job.is_stopping = True
             now_s, wait_s = monotonic(), min(WATCH_S, max(self._time_limit_s, PAUSE_S))
             for held in self._locks.held_jobs() if self._time_limit_s < math.inf else ():
                 if held.started_s is None or held.interrupt is None or held.verdict is not None or held.job.is_overdue:
@@ -494,6 +498,7 @@ class Worker:
             verdict = structs.replace(verdict, reason=reason, traceback=traceback)
         if verdict.name == "release" and verdict.delay_ms is None and not held.job.is_last_delivery:
             self._explain_delay(held.job)
+        log_delivery(held.job, verdict.name, run_s)
         self._locks.settle(held, verdict, now_s)
         if verdict is ACCEPT and self._locks.expects_jobs and self._gathered_job in (None, held):
             self._locks.slot_freed.set()

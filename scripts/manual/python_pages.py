@@ -15,16 +15,16 @@ from types import ModuleType
 from typing import Any, Final, TypeAlias
 
 import kraft_log
-from kraft_log import testing
+from kraft_log import tasks, testing
 from kraft_log.core.calls import CommonOptions, GivenOptions
 from kraft_log.core.routes import Routes
 from scripts.manual.markup import fenced, page, prose, table
 
 Function: TypeAlias = ast.FunctionDef | ast.AsyncFunctionDef
 WIDTH: Final = 88
-MODULES: Final = ("client", "async_client", "records", "errors", "testing")
+MODULES: Final = ("client", "async_client", "records", "errors", "tasks", "testing")
 """The modules that define the public names, in the order of the page."""
-ABOUT_CLASSES: Final = """These are the public names of `kraft_log`, followed by those of `kraft_log.testing`.
+ABOUT_CLASSES: Final = """These are the public names of `kraft_log`, `kraft_log.tasks` and `kraft_log.testing`.
 [The Python client](python-client.md) explains how they behave when something fails."""
 ABOUT_ROUTES: Final = """`Client.api` has a method for each [route](routes.md) of the HTTP API, and `AsyncClient.api`
 has the same methods as coroutines. [Call any route](python-client.md#call-any-route) has examples.
@@ -36,13 +36,14 @@ CLUSTER_PATH: Final = "/v3/clusters/-"
 
 
 def classes() -> str:
-    exported = [getattr(module, name) for module in (kraft_log, testing) for name in module.__all__]
+    exported = [getattr(module, name) for module in (kraft_log, tasks, testing) for name in module.__all__]
     public: list[Any] = sorted(
         filter(callable, exported), key=lambda one: (MODULES.index(one.__module__.split(".")[1]), _node(one).lineno)
     )
     blocks = [ABOUT_CLASSES]
     for one in public:
-        blocks.append(f"## `{'testing.' if one.__name__ in testing.__all__ else ''}{one.__name__}`")
+        prefix = "" if one.__name__ in kraft_log.__all__ else one.__module__.removeprefix("kraft_log.") + "."
+        blocks.append(f"## `{prefix}{one.__name__}`")
         node = _node(one)
         blocks += _class(one, public) if isinstance(node, ast.ClassDef) else _function(node, one, one.__name__)
     return page("Python classes", "the docstrings in kraft_log/", blocks)

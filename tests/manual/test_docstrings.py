@@ -2,6 +2,7 @@
 
 An example is the indented part of a docstring. It can use `asyncio`, the public names of `kraft_log`, a client `kraft`,
 the topic `orders` with two records, and the empty topic `mails`. The comment behind a `print` is what it prints.
+An example in `kraft_log.tasks` also has that module's names, and the queue `mails` with the task `send_mail`.
 """
 
 import ast
@@ -13,7 +14,7 @@ import textwrap
 import pytest
 
 import kraft_log
-from kraft_log import AsyncClient, Client
+from kraft_log import AsyncClient, Client, tasks
 from tests.manual.blocks import blocks_of, pages_that_run
 
 TOPICS_AND_GROUPS = re.compile(r'"(orders|mails|clicks|billing|senders|warehouse)"')
@@ -24,19 +25,20 @@ def example_of(member):
     return textwrap.dedent("\n\n".join(one for one in paragraphs if one.startswith("    ")))
 
 
-CLASSES = [one for name in kraft_log.__all__ if inspect.isclass(one := getattr(kraft_log, name))]
+PUBLIC = [getattr(module, name) for module in (kraft_log, tasks) for name in module.__all__]
+CLASSES = [one for one in PUBLIC if inspect.isclass(one)]
 METHODS = {
     method.__qualname__: method
     for one in CLASSES
     for name, method in inspect.getmembers(one, inspect.isfunction)
     if not name.startswith("_")
 }
-EXAMPLES = {one.__qualname__: example for one in (*CLASSES, *METHODS.values()) if (example := example_of(one))}
+EXAMPLES = {one.__qualname__: example for one in (*PUBLIC, *METHODS.values()) if (example := example_of(one))}
 
 
 def test_each_method_that_a_guide_calls_has_an_example():
     programs = [block.text for page in pages_that_run() for block in blocks_of(page) if "kraft_log" in block.text]
-    called = set(re.findall(r"\b(?:kraft|records?|batch|job)\.(\w+)\(", "\n".join(programs)))
+    called = set(re.findall(r"\b(?:kraft|records?|batch|job|mails|send_\w+)\.(\w+)\(", "\n".join(programs)))
     wanted = {name for name, method in METHODS.items() if method.__name__ in called and not name.startswith("Async")}
     assert "Client.send" in wanted
     assert set() == wanted - EXAMPLES.keys()
@@ -48,7 +50,9 @@ async def test_example_prints_what_its_comments_say(name, kraft_cluster, kraft_t
     monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", kraft_cluster.http_servers)
     source = TOPICS_AND_GROUPS.sub(rf'"{kraft_topic}-\1"', EXAMPLES[name])  # other tests share the cluster
     code = compile(source, name, "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
-    names = {"asyncio": asyncio, **{one.__name__: one for one in CLASSES}}
+    names = {"asyncio": asyncio, **{one.__name__: one for one in PUBLIC}}
+    names["mails"] = tasks.Queue(f"{kraft_topic}-mails")
+    names["send_mail"] = names["mails"].task(name="send_mail")(lambda to: None)
     try:
         with Client() as kraft:
             kraft.create_topic(f"{kraft_topic}-mails", partitions=1)

@@ -91,6 +91,9 @@ def test_without_the_extra_it_is_small_and_says_what_asyncio_and_test_clusters_n
     topic = kraft_cluster.create_topic()
     program = f"from kraft_log import Client; print(Client({kraft_cluster.http_servers!r}).send({topic!r}, 1).offset)"
     assert "0\n" == run(python, "-c", program, cwd=tmp_path)
+    program = f"from kraft_log.tasks import Queue; queue = Queue('{topic}-tasks')\n"
+    program += "@queue.task\nasync def greet(name: str): print(name)\ngreet.enqueue('Zoe'); queue.drain()"
+    assert "Zoe\n" == run(python, "-c", program, cwd=tmp_path, KRAFT_BOOTSTRAP_SERVER=kraft_cluster.http_servers)
     program = "import asyncio; from kraft_log import *; asyncio.run(AsyncClient('127.0.0.1:1').send('t', 1))"
     assert "its extra `async`" in failure_of(python, "-c", program, cwd=tmp_path)
     program = "from kraft_log.testing import cluster\nwith cluster(): pass"

@@ -7,11 +7,12 @@ import json
 import os
 import re
 import subprocess
+import time
 from datetime import timedelta
 
 import pytest
 
-from kraft_log import Client
+from kraft_log import Client, Message
 from kraft_log.testing import cluster
 from tests.packaging.pythons import environment_of_image
 from tests.packaging.wheels import PROJECT, run
@@ -82,6 +83,11 @@ def python(tmp_path_factory):
     python = environment_of_image(folder := tmp_path_factory.mktemp("django"))
     run(python, "-m", "pip", "install", "--quiet", "--no-compile", "-e", PROJECT, "django>=6", cwd=folder)
     return python
+
+
+def after_deployment(calls):
+    """Return the calls as records that are too old to wait for a newer worker."""
+    return [Message(call, timestamp=int(time.time() - 3600) * 1000) for call in calls]
 
 
 def write(folder, files):
@@ -209,6 +215,8 @@ for name in {[*declarations, "outside"]}:
     write(tmp_path, files)
     (warning,) = [line for line in project("enqueue.py").stderr.splitlines() if "Warning" in line]
     assert re.search(r"enqueue.py.*Workers do not import outside,", warning)
+    # The task that no worker finds would otherwise wait for a newer worker.
+    write(tmp_path, {"shop/apps.py": "from kraft_log.core.queues import task_calls\ntask_calls.DEPLOYMENT_S = -1"})
     worker = project()
     assert sorted(declarations.keys() - {"outside"}) == sorted(worker.stdout.split())
     assert not (tmp_path / "sprung").exists()
@@ -247,7 +255,7 @@ def refuse(text): raise Reject(text)
     write(tmp_path, {"settings.py": "from usual import *\nDEBUG = True", "shop/tasks.py": tasks, "lazy.py": TRAP})
     call = {"task": "shop.tasks.refuse", "args": ["plain"]}
     changes = [{"id": "\x1b[1J"}, {"args": ["\x1b[2J"]}, {"backend": "\x1b[3J"}, {"task": "lazy.job"}]
-    kraft_client.send_many(f"{kraft_topic}.default", [call | change for change in changes])
+    kraft_client.send_many(f"{kraft_topic}.default", after_deployment(call | change for change in changes))
     printed = project().stderr
     assert [] == re.findall("\x1b...", printed)
     assert not (tmp_path / "sprung").exists()
@@ -280,7 +288,8 @@ def patient(context, attempts):
     write(tmp_path, {"settings.py": settings, "shop/tasks.py": tasks, "shop/found.py": configures})
     calls = [{"task": f"shop.tasks.{name}"} for name in ("abroad", "awaited", "abroad", "renamed")]
     calls += [{"task": "shop.tasks.patient", "args": [attempts]} for attempts in (2, 3)]
-    kraft_client.send_many(f"{kraft_topic}.default", [*calls, {"task": "shop.tasks.abroad", "backend": "gone"}, "{"])
+    calls += [{"task": "shop.tasks.abroad", "backend": "gone"}, "{"]
+    kraft_client.send_many(f"{kraft_topic}.default", after_deployment(calls))
     worker = project()
     assert ["en UTC"] * 3 == worker.stdout.splitlines()
     assert "has no task 'shop.tasks.renamed'" in worker.stderr
@@ -296,3 +305,26 @@ def test_check_reports_an_unknown_option(project, tmp_path, first_line, code):
     urls = "from django.tasks import task\n@task\ndef job(): pass\nurlpatterns = []"
     write(tmp_path, {"settings.py": settings, "urls.py": urls})
     assert "has the unknown option 'timeout'" in project("-m", "django", "check", code=code).stderr
+
+
+def test_new_tasks_and_arguments_wait_through_a_deployment(project, tmp_path, kraft_cluster, kraft_client, kraft_topic):
+    tasks = """
+import functools
+from django.tasks import task
+from kraft_log.tasks import current_job
+@task(takes_context=True)
+async def changed(context, a): print("changed", current_job().delivery_count)
+def with_user(function): return functools.wraps(function)(lambda: function("user"))
+@task
+@with_user
+def decorated(user): print(user)
+"""
+    drain = "from kraft_log import Client; from kraft_log.django_worker import run\n"
+    drain += f"print(*Client().work('{kraft_topic}.default', run, group={kraft_topic!r}, drain='ready'))"
+    calls = [{"task": f"shop.tasks.{name}"} for name in ("decorated", "added")]
+    kraft_client.send_many(f"{kraft_topic}.default", [*calls, {"task": "shop.tasks.changed", "args": [1, 2]}])
+    write(tmp_path, {"shop/tasks.py": tasks})
+    assert ["user", "1 2 0"] == project("-c", drain).stdout.splitlines()
+    write(tmp_path, {"shop/tasks.py": tasks.replace(", a)", ", a, b)") + "@task\ndef added(): print('added')"})
+    kraft_cluster.move_time(timedelta(seconds=10))
+    assert ["added", "changed 1", "2 0 0"] == project("-c", drain).stdout.splitlines()

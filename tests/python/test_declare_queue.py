@@ -119,3 +119,26 @@ def test_a_group_shows_its_future_presets_until_it_is_a_queue(kraft_client, topi
     presets = kraft_client.api.get_share_group(topic)["presets"]
     del presets["share.retry.delays.ms"]
     assert (presets, {}) == (announced, future_presets())
+
+
+def test_declared_settings_follow_the_code_unless_an_operator_has_changed_them(kraft, topic, caplog):
+    def declare(**settings):
+        caplog.clear()
+        kraft.declare_queue(topic, topics=topic, overwrite="declared", **settings)
+        in_force = kraft.api.get_share_group(topic)["settings"]
+        return [in_force[f"share.{name}"] for name in ("rate.limit", "delivery.count.limit", "order")]
+
+    assert ["8/min", "2", "key"] == declare(rate_limit="8/m", max_deliveries=2, order="key")
+    assert ["9/min", "3", "none"] == declare(rate_limit="9/m", max_deliveries=3)
+    assert [] == caplog.messages
+    assert "share.declared" not in str([kraft.api.list_group_configs(topic), kraft.api.get_share_group(topic)])
+
+    kraft.api.delete_group_config(topic, "share.rate.limit")
+    kraft.api.update_group_config(topic, "share.delivery.count.limit", {"value": "20"})
+    for _ in range(2):
+        assert ["", "20", "none"] == declare(rate_limit="7/s", max_deliveries=4)
+        assert f"kraft group config {topic} -c share.delivery.count.limit=4" in caplog.text
+        assert "keeps the default of share.rate.limit" in caplog.text
+
+    kraft.api.update_group_config(topic, "share.rate.limit", {"value": "7/s"})  # as the warning advises
+    assert ["6/s", "20", "none"] == declare(rate_limit="6/s")

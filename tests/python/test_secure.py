@@ -10,6 +10,7 @@ from jwt.algorithms import ECAlgorithm
 
 from cli.security.authority import Authority
 from kraft_log import Client, Refused, Unavailable
+from kraft_log.tasks import Queue
 from tests.cli.real_cluster import SecureCluster
 from tests.python.both_clients import values
 
@@ -149,3 +150,30 @@ def test_a_declaration_needs_alter_configs_only_to_change_a_setting(admin, as_us
         with pytest.raises(Refused, match="needs ALTER_CONFIGS on group"):
             worker.declare_queue(name, topics=name, **change)
     assert "1/h" == admin.api.get_share_group(name)["settings"]["share.rate.limit"]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_tasks_need_only_write_to_enqueue_and_only_read_to_run(cluster, monkeypatch):
+    monkeypatch.chdir(cluster.folder)
+    address, authority = f"localhost:{cluster.nodes[0]['http_port']}", cluster.folder / "kraft-data/security/ca.pem"
+    with Client() as admin:
+        for user in ("web", "worker"):
+            admin.api.create_user({"user_name": user, "password": PASSWORD})
+        acl = {"resource_name": "tasks", "pattern_type": "LITERAL", "host": "*", "permission": "ALLOW"}
+        for user, kind, right in [("web", "TOPIC", "WRITE"), ("worker", "TOPIC", "READ"), ("worker", "GROUP", "READ")]:
+            entry = acl | {"principal": f"User:{user}", "resource_type": kind, "operation": right}
+            admin.api.batch_create_acls({"data": [entry]})
+        admin.declare_queue("tasks", topics="tasks", max_deliveries=2)
+
+    def queue_of(client, **more):
+        queue = Queue("tasks", max_deliveries=2, client=client, **more)
+        return queue, queue.task(name="idle")(lambda: None)
+
+    with Client(address, user="web", password=PASSWORD, ca_file=authority) as web:
+        queue_of(web)[1].enqueue()
+        queue_of(web)[1].using(delay_s=3600).enqueue()
+    with Client(address, user="worker", password=PASSWORD, ca_file=authority) as worker:
+        assert 1 == queue_of(worker)[0].drain().accepted
+        with pytest.raises(Refused, match="ALTER_CONFIGS"):
+            queue_of(worker, rate_limit="1/s")[0].declare()

@@ -244,3 +244,56 @@ def test_a_wrong_mark_is_refused_with_the_right_one(pytester):
     pytester.makepyfile("import pytest\n@pytest.mark.kraft(3)\ndef test(kraft_cluster): ...")
     result = pytester.runpytest_inprocess(*OPTIONS)
     result.stdout.fnmatch_lines(["*expected @pytest.mark.kraft(nodes=3)*", "*1 error*"])
+
+
+REDIRECTED = """
+import asyncio, pytest
+from kraft_log import AsyncClient, Client
+from kraft_log.tasks import Queue
+
+early, early_async, named = Client(), AsyncClient(), Client(REAL)
+task = Queue(TOPIC).task(name="note")(lambda text: None)
+task.enqueue("at the import")
+
+async def send_async():
+    async with early_async:
+        await early_async.send(TOPIC, task.message("redirected"))
+
+def test_with_the_variable(kraft_cluster, kraft_client, monkeypatch):
+    task.enqueue("redirected")
+    monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", kraft_cluster.http_url.replace("127.0.0.1", "localhost"))
+    early.send(TOPIC, task.message("redirected"))
+    asyncio.run(send_async())
+    named.send(TOPIC, task.message("named"))
+    assert 3 == len(list(kraft_client.read(TOPIC)))
+
+def test_without_the_fixture():
+    task.enqueue("without the fixture")
+
+def test_with_two_clusters(request):
+    request.getfixturevalue("kraft_cluster")
+    task.enqueue("redirected")
+    for _ in range(2):
+        early.send(TOPIC, task.message("on purpose"))
+"""
+OWN_FIXTURE = """
+@pytest.fixture(scope="module")
+def kraft_cluster():
+    from kraft_log.testing import cluster
+    with cluster() as made:
+        yield made
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("more", [pytest.param("", marks=pytest.mark.ci), OWN_FIXTURE], ids=["plugin", "own"])
+def test_a_test_writes_to_the_real_cluster_only_on_purpose(
+    project, kraft_client, kraft_topic, http_url, monkeypatch, more
+):
+    monkeypatch.setenv("KRAFT_BOOTSTRAP_SERVER", http_url)
+    (project / "test_app.py").write_text(f"REAL, TOPIC = {http_url!r}, {kraft_topic!r}{REDIRECTED}{more}")
+    output, _ = start_pytest(project, "-W", "error::UserWarning").communicate(timeout=100)
+    assert "3 passed, 1 warning" in output, output
+    assert "and not this test's kraft_cluster" in output
+    texts = [record.json()["kwargs"]["text"] for record in kraft_client.read(kraft_topic)]
+    assert ["at the import", "named", "without the fixture", "on purpose", "on purpose"] == texts

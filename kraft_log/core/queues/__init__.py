@@ -1,1 +1,1 @@
-"""What the client needs for queues besides the worker's loops: declarations, draining and texts of failures."""
+"""What the client needs for queues besides the worker's loops: declarations, draining, tasks and texts of failures."""

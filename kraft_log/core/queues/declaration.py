@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import logging
 import math
+import shlex
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from kraft_log._durations import in_seconds
 from kraft_log.core.error_codes import TOPIC_NOT_FOUND
@@ -17,7 +18,10 @@ if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Mapping, Sequence
 
+    from kraft_log.api_types import DeclaredQueue, QueueDeclaration
     from kraft_log.core.session import Session
+
+log: Final = logging.getLogger("kraft_log")
 
 
 class QueueSettings(NamedTuple):
@@ -63,11 +67,13 @@ async def declare(
     settings: QueueSettings,
     *,
     partitions: int | None,
-    overwrite: bool,
+    overwrite: bool | Literal["declared"],
 ) -> None:
     """Create the missing topics, declare the queue, and warn of each setting that keeps another value."""
     if not topics or not group:
         raise ValueError("declare_queue needs the name of a group and a topic")
+    if overwrite not in (False, True, "declared"):
+        raise ValueError(f"overwrite must be False, True or 'declared', not {overwrite!r}")
     configs = settings.texts(topics)
     for topic in topics:
         # The topic is looked up first, so that a user who may not create it causes no refusal at each start.
@@ -78,15 +84,30 @@ async def declare(
             if error.code != TOPIC_NOT_FOUND:
                 raise
             await session.create_topic(topic, partitions, None, {}, exist_ok=True)
-    call = CALLS.declare_share_group(group, {"topics": [*topics], "configs": configs, "overwrite": overwrite})
+    declared = await _send(session, group, {"topics": [*topics], "configs": configs, "overwrite": overwrite})
+    kept = {name: f"{name}={value}" for name, value in declared["kept_configs"].items()}
+    kept |= {name: f"the default of {name}" for name in declared.get("kept_defaults", ())}  # 0.7.0 lacks the field
+    for name, setting in kept.items():
+        command = shlex.join(["kraft", "group", "config", group, "-c", f"{name}={configs[name]}"])
+        remedy = f"run: {command}" if overwrite else "use kraft group config or overwrite=True."
+        log.warning(
+            "queue %s keeps %s, although %r is declared. To change it, %s", group, setting, configs[name], remedy
+        )
+
+
+async def _send(session: Session, group: str, declaration: QueueDeclaration) -> DeclaredQueue:
+    """Send the declaration. In a cluster that can't remember declarations yet, it only adds settings."""
     try:
-        kept = (await session.ask(call))["kept_configs"]
+        return await session.ask(CALLS.declare_share_group(group, declaration))
     except Refused as error:
         if error.status == 405:
             raise Refused("declare_queue needs nodes of release 0.7.0: upgrade them", 405, error.details) from None
-        raise
-    for name, value in kept.items():
-        logging.getLogger("kraft_log").warning(
-            "queue %s keeps %s=%s, although %r is declared. To change it, use kraft group config or overwrite=True.",
-            *(group, name, value, configs[name]),
-        )
+        if not (error.status == 400 and declaration["overwrite"] == "declared" and "overwrite" in str(error)):
+            raise
+    declared = await _send(session, group, {**declaration, "overwrite": False})
+    log.warning(
+        "the settings of queue %s do not follow changes in the code, because that needs metadata version 10. Upgrade "
+        "all nodes to 0.8.0, and run kraft cluster upgrade.",
+        group,
+    )
+    return declared

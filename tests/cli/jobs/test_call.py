@@ -92,7 +92,7 @@ def test_failures_are_logged_in_spite_of_dict_config_and_without_the_escape_sequ
         (["api:without_arguments"], 1, "takes one argument"),
         (["api:yields"], 1, "does not yield"),
         (["api:blocking", "--time-limit", "0"], 2, "seconds above 0"),
-        (["api:blocking", "--accept-late"], 2, "needs --call and --time-limit"),
+        (["api:blocking", "--accept-late"], 2, "needs --time-limit"),
         (["api:blocking", "missing-topic"], 3, "does not exist"),
     ],
 )

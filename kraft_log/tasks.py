@@ -1,0 +1,373 @@
+"""Tasks: functions that a queue's workers call, with typed arguments. docs/guides/queues.md explains them.
+
+    mails = Queue("mails")
+
+    @mails.task
+    def send_mail(to: str) -> None: ...
+
+    send_mail.enqueue("alice@example.com")      # and in a shell: kraft work --tasks app:mails
+
+A record can run nothing but a function that its queue has registered. Defining queues and tasks connects to nothing.
+"""
+
+# ruff: noqa: SLF001 - a queue and its tasks use each other's private parts, which keeps the public API small
+
+from __future__ import annotations
+
+import copy
+import functools
+import inspect
+import os
+from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, Self, TypeVar, overload
+
+import msgspec
+from msgspec import Struct, structs
+
+from kraft_log.client import Client, _OpenClient
+from kraft_log.core.access import redirection
+from kraft_log.core.blocking_runtime import run
+from kraft_log.core.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.queues.declaration import QueueSettings
+from kraft_log.core.queues.task_arguments import Parameters
+from kraft_log.core.queues.task_calls import TaskRecord, call_task, resolve_call, running_job
+from kraft_log.core.queues.task_declaration import Declaration, cancel_removed_tasks, declare_tasks
+from kraft_log.core.scheduler import zone_name
+from kraft_log.errors import Refused
+from kraft_log.records import Job, JobCounts, Message
+
+if TYPE_CHECKING:
+    import datetime as dt
+    from collections.abc import Callable, Mapping, Sequence
+
+__all__ = ["Enqueued", "Queue", "Task", "current_job"]
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+class Queue:
+    """A queue of tasks, which `kraft work --tasks module:queue` runs. Its group and its topic both have its name.
+
+        mails = Queue("mails", max_deliveries=4, retry_delays_s=[1, 10, 60])
+
+    The settings follow your code whenever a worker starts, except for those that an operator has changed.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        partitions: int | None = None,
+        max_deliveries: int | None = None,
+        retry_delays_s: Sequence[float | dt.timedelta] | None = None,
+        rate_limit: str | None = None,
+        order: Literal["none", "key"] | None = None,
+        urgent_topic: str | None = None,
+        configs: Mapping[str, object] | None = None,
+        client: Client | None = None,
+    ) -> None:
+        """Describe the queue, without connecting. The settings are those of `Client.declare_queue`.
+
+        `urgent_topic` names a second topic, for the jobs of `using(urgent=True)`. The default `client` is a `Client()`
+        that is created at its first use. `kraft work` does not use `client`, but its own options.
+        """
+        if not name or not isinstance(name, str):
+            raise ValueError(f"a queue needs a name, such as 'mails', not {name!r}")
+        if urgent_topic is not None and (urgent_topic in ("", name) or not isinstance(urgent_topic, str)):
+            raise ValueError(f"urgent_topic must name a second topic, such as '{name}.urgent', not {urgent_topic!r}")
+        if client is not None and not isinstance(client, Client):
+            raise TypeError(f"client must be a kraft_log.Client, also for aenqueue, not {type(client).__name__}")
+        topics = [name] if urgent_topic is None else [name, urgent_topic]
+        settings = QueueSettings(max_deliveries, retry_delays_s, rate_limit, order, urgent_topic, configs)
+        self._wanted = Declaration(name, topics, partitions, settings.texts(topics))
+        """The declaration without the periodic tasks, which a producer must leave alone."""
+        self._given_client = client
+        self._tasks: dict[str, Task[..., Any]] = {}
+
+    def __repr__(self) -> str:
+        return f"<Queue {self._wanted.name}>"
+
+    @overload
+    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    @overload
+    def task(self, /, *, name: str | None = None) -> Callable[[Callable[P, R]], Task[P, R]]: ...
+    @overload
+    def task(
+        self, /, *, name: str | None = None, cron: str, timezone: str | dt.tzinfo
+    ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
+    def task(
+        self,
+        function: Callable[P, R] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        cron: str | None = None,
+        timezone: str | dt.tzinfo | None = None,
+    ) -> Task[P, R] | Callable[[Callable[P, R]], Task[P, R]]:
+        """Register a blocking or async function as a task. Use this as the function's outermost decorator.
+
+            @mails.task(cron="0 3 * * *", timezone="UTC")
+            def send_digests(days: int = 1) -> None: ...
+
+        Jobs find their task by its `name`, which is the function's name by default, and must be unique in the queue.
+        With a `cron` expression and its `timezone`, the task also runs periodically, without arguments.
+        """
+        if (cron is None) != (timezone is None):
+            raise TypeError("a periodic task needs both cron and timezone, such as cron='0 3 * * *', timezone='UTC'")
+        timing = None if cron is None else (cron, zone_name(timezone) or "")
+
+        def register(function: Callable[P, R]) -> Task[P, R]:
+            task = Task(self, function, name, timing)
+            if (known := self._tasks.get(task.name)) is not None and not _is_reloaded(known._function, function):
+                raise ValueError(
+                    f"the queue {self._wanted.name} has a task {task.name} already, from {known.__module__}: rename "
+                    "one of the functions, or pass name="
+                )
+            self._tasks[task.name] = task
+            return task
+
+        return register if function is None else register(function)
+
+    def declare(self) -> None:
+        """Create or update the queue, its topics and its periodic tasks, as a worker does at its start.
+
+            mails.declare()
+
+        Import all the queue's tasks first, because this cancels the periodic tasks that it does not know.
+        """
+        session, wanted = self._client._parts.session, self._declaration()
+        run(declare_tasks(session, wanted))
+        run(cancel_removed_tasks(session, wanted))
+
+    def drain(self) -> JobCounts:
+        """Declare the queue, run its ready jobs one at a time in a thread of this process, and count them. For tests.
+
+            send_mail.enqueue("alice@example.com")
+            print(mails.drain())  # JobCounts(accepted=1, released=0, rejected=0)
+
+        A task's exception is logged, and not raised. Delayed jobs and retries stay until they are due.
+        """
+        import asyncio  # noqa: PLC0415 - slow to import
+        from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - as above
+
+        def handle(job: Job) -> object:
+            result = self._run(job)
+            return loop_thread.submit(runner.run, result).result() if inspect.iscoroutine(result) else result
+
+        self.declare()
+        # Async tasks share one loop, as in a worker. It needs its own thread, because an async test has a loop already.
+        runner = asyncio.Runner()
+        with ThreadPoolExecutor(1) as loop_thread:
+            try:
+                return self._client.work(self._wanted.topics, handle, group=self._wanted.name, drain="ready")
+            finally:
+                loop_thread.submit(runner.close)
+
+    @property
+    def _client(self) -> Client:
+        find = redirection.find_test_servers
+        return self._given_client or _default_client(None if find is None else find())
+
+    def _declaration(self) -> Declaration:
+        """Return the whole declaration. Raises TypeError for an annotation that would fail every job of its task."""
+        for task in self._tasks.values():
+            _ = task._parameters.decoders
+        periodic = {name: task._timing for name, task in self._tasks.items() if task._timing is not None}
+        return structs.replace(self._wanted, periodic=periodic)
+
+    def _run(self, job: Job) -> Any:
+        """Call the task that the job names. This is the handler of the queue's workers."""
+        return call_task(job, resolve_call(job, _Call, self._resolve))
+
+    def _resolve(self, call: _Call) -> Callable[[], object]:
+        if (task := self._tasks.get(call.task)) is None:
+            raise LookupError(f"this worker has no task {call.task!r}: deploy it, and let the worker import its module")
+        return functools.partial(task._function, **task._parameters.from_json(call.args, call.kwargs))
+
+
+class Task(Generic[P, R]):
+    """A function that `Queue.task` has registered. Calling the task runs the function directly, without the queue."""
+
+    def __init__(
+        self, queue: Queue, function: Callable[P, R], name: str | None, timing: tuple[str, str] | None
+    ) -> None:
+        """Do not create a task yourself, but use `Queue.task`."""
+        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"a task must be a function that does not yield, not {function!r}. Pass a name as name=.")
+        name = getattr(function, "__name__", None) if name is None else name
+        if not isinstance(name, str) or name in ("", "<lambda>"):
+            raise TypeError(f"the task {function!r} needs a name: pass a text as name=")
+        functools.update_wrapper(self, function, updated=())
+        self.name: str = name
+        """The name by which jobs find this task."""
+        self._queue = queue
+        self._function = function
+        self._parameters = Parameters(name, function)
+        self._timing = timing
+        self._options = _Options()
+        if timing and any(one.default is one.empty for one in self._parameters.signature.parameters.values()):
+            raise TypeError(f"the periodic task {name} gets no arguments, so each of its parameters needs a default")
+
+    def __repr__(self) -> str:
+        return f"<Task {self.name} of {self._queue._wanted.name}>"
+
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call the function directly."""
+        return self._function(*args, **kwargs)
+
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Enqueued:
+        """Store a call of the task as a job, and return when all in-sync replicas have it on disk.
+
+            send_mail.enqueue("alice@example.com")
+
+        Raises TypeError if an argument does not fit its annotation or would arrive changed, and otherwise the errors of
+        `Client.send`. If the queue's topic is missing, the queue is declared first, without its periodic tasks.
+        """
+        return self._store(*self._encode(args, kwargs))
+
+    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Enqueued:
+        """Do the same as `enqueue`, but wait in a thread of the event loop's default executor.
+
+            await send_mail.aenqueue("alice@example.com")
+
+        The job of a cancelled call may still be stored.
+        """
+        import asyncio  # noqa: PLC0415 - slow to import
+
+        return await asyncio.to_thread(self._store, *self._encode(args, kwargs))
+
+    def using(
+        self,
+        *,
+        key: object = None,
+        headers: Mapping[str, object] | None = None,
+        delay_s: float | dt.timedelta | None = None,
+        at: dt.datetime | None = None,
+        deduplication_id: str | None = None,
+        urgent: bool | None = None,
+    ) -> Self:
+        """Return a copy of the task that enqueues with these options, besides those that it has already.
+
+            send_mail.using(key="alice", delay_s=60).enqueue("alice@example.com")
+
+        With `urgent`, jobs go to the queue's `urgent_topic`. The other options are those of `Client.schedule`.
+        """
+        given = structs.asdict(_Options(key, headers, delay_s, at, deduplication_id, urgent))
+        options = structs.replace(self._options, **{name: value for name, value in given.items() if value is not None})
+        wanted = self._queue._wanted
+        if options.delay_s is not None and options.at is not None:
+            raise ValueError("a job has one time: give either delay_s or at")
+        if options.urgent and len(wanted.topics) == 1:
+            raise ValueError(f"urgent jobs need their own topic: give the queue urgent_topic='{wanted.name}.urgent'")
+        if options.urgent and options.key is not None and wanted.configs.get("share.order") == "key":
+            raise ValueError("an urgent job would run beside the other jobs of its key: leave out key or urgent")
+        task = copy.copy(self)
+        task._options = options
+        return task
+
+    def message(self, /, *args: P.args, **kwargs: P.kwargs) -> Message:
+        """Return a call of the task as a `Message` for `send_many`, `schedule` or `atomic`, and store nothing.
+
+            kraft.send_many("mails", [send_mail.message(to) for to in ("alice@example.com", "bob@example.com")])
+
+        Send it to the queue's topic, which must exist. Of the options of `using`, it takes `key` and `headers`.
+        """
+        if self._options.needs_schedule or self._options.urgent:
+            raise ValueError("a message takes only key and headers: the call that sends it chooses its topic and time")
+        return self._encode(args, kwargs)[0]
+
+    def _encode(self, args: Sequence[object], kwargs: Mapping[str, object]) -> tuple[Message, str]:
+        """Return the record of a call, and the id in it."""
+        job_id = self._options.deduplication_id or os.urandom(16).hex()
+        # The name comes first, because lists of jobs show only the beginning of a value.
+        value = {"task": self.name, "kwargs": self._parameters.to_json(args, kwargs), "id": job_id}
+        return Message(msgspec.json.encode(value), self._options.key, self._options.headers), job_id
+
+    def _store(self, message: Message, job_id: str) -> Enqueued:
+        client = self._queue._client
+        try:
+            return self._send(client, message, job_id)
+        except Refused as error:
+            if error.code != TOPIC_NOT_FOUND:
+                raise
+        try:
+            run(declare_tasks(client._parts.session, self._queue._wanted))
+        except Refused as error:
+            error.add_note("enqueue has tried to declare the queue, because no worker had created its topic yet")
+            raise
+        return self._send(client, message, job_id)
+
+    def _send(self, client: Client, message: Message, job_id: str) -> Enqueued:
+        options = self._options
+        topic = self._queue._wanted.topics[1 if options.urgent else 0]
+        if not options.needs_schedule:
+            client.send(topic, message)
+            return Enqueued(job_id)
+        schedule = client.schedule(
+            topic,
+            message,
+            id=job_id if options.deduplication_id is None else None,
+            delay_s=0 if options.delay_s is None and options.at is None else options.delay_s,
+            at=options.at,
+            deduplication_id=options.deduplication_id,
+        )
+        return Enqueued(schedule.id, schedule.is_duplicate)
+
+
+class Enqueued(Struct, frozen=True):
+    """A call of a task that the cluster has stored."""
+
+    id: str
+    """The id with which `Client.cancel_schedule` cancels a delayed job.
+
+    It is also in the job's record and in the worker's log, unless a `deduplication_id` takes its place there.
+    """
+    is_duplicate: bool = False
+    """Whether nothing was stored, because an earlier job has the same `deduplication_id`."""
+
+
+def current_job() -> Job | None:
+    """Return the job of the running task, or None if the task was called directly.
+
+        @mails.task
+        def send_reminder(to: str) -> None:
+            if (job := current_job()) and job.is_last_delivery:
+                raise Reject("it is too late for a reminder")
+
+    It also works in Django's tasks, but not in a thread that a task starts.
+    """
+    return running_job.get()
+
+
+class _Call(TaskRecord, kw_only=True):
+    """A task's record whose arguments are still JSON, because only the task knows their types."""
+
+    args: list[msgspec.Raw] = msgspec.field(default_factory=list)
+    kwargs: dict[str, msgspec.Raw] = msgspec.field(default_factory=dict)
+
+
+class _Options(Struct, frozen=True):
+    key: object = None
+    headers: Mapping[str, object] | None = None
+    delay_s: float | dt.timedelta | None = None
+    at: dt.datetime | None = None
+    deduplication_id: str | None = None
+    urgent: bool | None = None
+
+    @property
+    def needs_schedule(self) -> bool:
+        return self.delay_s not in (None, 0) or self.at is not None or self.deduplication_id is not None
+
+
+@functools.cache
+def _default_client(test_servers: str | None) -> Client:
+    """Return the client that all queues share, or during a test the client of that test's cluster."""
+    return Client() if test_servers is None else _OpenClient(test_servers)
+
+
+def _is_reloaded(former: Callable[..., object], present: Callable[..., object]) -> bool:
+    """Return whether `present` is the same definition as `former`, in a module that has run a second time."""
+    old, new = inspect.unwrap(former), inspect.unwrap(present)
+    if not inspect.isfunction(old) or not inspect.isfunction(new) or "<" in new.__qualname__:
+        return False  # each call of a factory defines another function with the same name
+    return (old.__module__, old.__qualname__) == (new.__module__, new.__qualname__)

@@ -1,0 +1,121 @@
+"""`kraft work --tasks` declares its queue, runs and logs the tasks, and tells them of a shutdown."""
+
+import contextlib
+import json
+import os
+import signal
+import subprocess
+
+import pytest
+
+from tests.cli.jobs.workers import KRAFT
+from tests.waiting import wait_until
+
+APPLICATION = """
+import json, logging, os, time
+from uuid import UUID
+from kraft_log import Retry
+from kraft_log.tasks import Queue, current_job
+
+queue, empty, untyped = Queue(NAME, max_deliveries=2, retry_delays_s=[0.01]), Queue("empty"), Queue("untyped")
+
+@queue.task
+async def show(order: UUID):
+    print(order.int, current_job().offset)
+
+@queue.task(cron="0 0 1 1 *", timezone="UTC")
+def crash():
+    if current_job().delivery_count == 1:
+        os._exit(3)
+    raise ValueError("two\\nlines")
+
+@queue.task
+def long():
+    print(current_job().is_stopping, flush=True)
+    while not (current_job().is_stopping or current_job().is_overdue):
+        time.sleep(0.01)
+    raise Retry(delay_s=3600, uses_delivery=False)
+
+@untyped.task
+def lost(order: "Missing"): ...
+"""
+JSON_LOGGING = """
+class Json(logging.Formatter):
+    def format(self, record):
+        return json.dumps({"message": record.getMessage(), "job": getattr(record, "job", None)})
+logging.basicConfig(level="INFO")
+logging.root.handlers[0].setFormatter(Json())
+"""
+
+
+@pytest.fixture
+def start(tmp_path, kraft_cluster, kraft_topic):
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("KRAFT_")}
+    with contextlib.ExitStack() as stack:
+
+        def start(arguments, more_source=""):
+            (tmp_path / "app.py").write_text(f"NAME = {kraft_topic!r}{APPLICATION}{more_source}")
+            command = [KRAFT, "work", "-b", kraft_cluster.http_servers, *arguments.split()]
+            pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+            process = stack.enter_context(subprocess.Popen(command, cwd=tmp_path, env=environment, text=True, **pipes))
+            stack.callback(process.kill)
+            return process
+
+        yield start
+
+
+def test_a_worker_declares_runs_and_logs_tasks_and_announces_sigterm(start, kraft_client, kraft_topic):
+    kraft_client.send_many(kraft_topic, [{"task": "show", "args": [f"{7:032}"]}, {"task": "long"}])
+    worker = start("--tasks app:queue")
+    assert ["7 0\n", "False\n"] == [worker.stdout.readline() for _ in range(2)]
+    assert ["task:crash"] == [one.id for one in kraft_client.schedules(kraft_topic)]
+    worker.send_signal(signal.SIGTERM)
+    _, log = worker.communicate(timeout=60)
+    assert 0 == worker.returncode, log
+    assert 1 == log.count(f"kraft: show ({kraft_topic}-0 offset 0, delivery 1): accept after")
+    assert [0] == [job["delivery_count"] for job in kraft_client.api.list_share_group_jobs(kraft_topic)["jobs"]]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("options", "source"),
+    [pytest.param("", JSON_LOGGING, marks=pytest.mark.ci), ("--format json --processes 2", "")],
+    ids=["application", "option"],
+)
+def test_a_json_log_has_no_plain_text_even_after_a_crash(start, kraft_client, kraft_topic, options, source):
+    kraft_client.send_many(kraft_topic, [{"task": "crash"}, {"task": "long"}])
+    _, log = start(f"--tasks app:queue --drain --time-limit 1s {options}", source).communicate(timeout=60)
+    jobs = [entry["job"] for entry in map(json.loads, log.splitlines()) if entry.get("job")]
+    assert ["release", "release"] == [job["outcome"] for job in jobs if job["task"] == "long"]
+    for hint in ("is ready for jobs", "the retry comes after", "a new process starts"):
+        assert hint in log
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        ("--tasks app:show", "must be a kraft_log.tasks.Queue"),
+        ("--tasks app:empty", "the queue has no tasks"),
+        ("--tasks app:untyped", "can't use the annotation of order"),
+        ("--tasks app.py", "expected module:queue"),
+        ("--tasks app:queue -g other", "takes no TOPIC"),
+        ("topic -g group --call app:show", "kraft work --tasks MODULE:QUEUE"),
+    ],
+)
+def test_a_wrong_start_says_what_to_do(start, arguments, words):
+    worker = start(arguments)
+    assert words in worker.communicate(timeout=60)[1]
+    assert 0 != worker.returncode
+
+
+@pytest.mark.long
+def test_sigterm_ends_a_worker_that_waits_to_declare(start, kraft_cluster, tmp_path):
+    source = "open('importing', 'w').close()\nwhile not os.path.exists('go'): time.sleep(0.01)\nprint(flush=True)"
+    worker = start("--tasks app:queue", source)
+    wait_until((tmp_path / "importing").exists)
+    kraft_cluster.pause(1)
+    (tmp_path / "go").touch()
+    worker.stdout.readline()
+    worker.send_signal(signal.SIGTERM)
+    assert 0 == worker.wait(30)

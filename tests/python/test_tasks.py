@@ -1,0 +1,165 @@
+"""Tasks run on real nodes and wait through deployments. Any handler can snooze a job, see a stop, and be logged."""
+
+import asyncio
+import logging
+import re
+import threading
+import time
+from datetime import UTC
+
+import pytest
+
+from kraft_log import AsyncClient, Client, Job, Refused, Retry
+from kraft_log.tasks import Queue, current_job
+from tests.waiting import wait_until
+
+
+@pytest.fixture
+def name(kraft_cluster, topic):
+    """The name of a queue whose topic does not exist."""
+    yield f"{topic}-tasks"
+    kraft_cluster.delete_topic(f"{topic}-tasks")
+
+
+def run_delayed_jobs(kraft, group):
+    fields = ("topic_name", "partition_id", "offset", "delivery_count")
+    jobs = [{field: job[field] for field in fields} for job in kraft.api.list_share_group_jobs(group)["jobs"]]
+    kraft.api.run_share_group_jobs_now(group, {"jobs": jobs})
+
+
+async def test_tasks_run_with_their_options_and_async_tasks_share_a_loop(name, kraft_client):
+    queue, seen, loops = Queue(name, urgent_topic=f"{name}.urgent"), [], set()
+
+    @queue.task
+    async def note(text: str):
+        await asyncio.sleep(0)
+        loops.add(asyncio.get_running_loop())
+        seen.append((text, current_job().key, current_job().headers))
+
+    note.using(key="k").using(headers={"h": "1"}).enqueue("first")
+    kraft_client.send(name, {"task": "note", "args": ["by hand"], "unknown": 1}, key="k")
+    await note.using(urgent=True).aenqueue(text="urgent")
+    assert (3, 0, 0) == queue.drain()
+    assert [("urgent", None, {}), ("first", b"k", {"h": b"1"}), ("by hand", b"k", {})] == seen
+    assert 1 == len(loops)
+    assert current_job() is None
+
+
+def test_a_delayed_job_is_cancelled_by_its_id_also_if_it_is_deduplicated(name, kraft_client):
+    later = Queue(name).task(name="idle")(lambda: None).using(delay_s=3600)
+    jobs = [later.enqueue(), *(later.using(deduplication_id="click").enqueue() for _ in range(2))]
+    assert [False, False, True] == [job.is_duplicate for job in jobs]
+    assert kraft_client.cancel_schedule(name, jobs[0].id)
+    assert kraft_client.cancel_schedule(name, jobs[2].id)
+    assert [] == list(kraft_client.schedules(name))
+
+
+def test_only_a_declaration_creates_and_cancels_periodic_tasks(name, kraft_client, caplog):
+    def schedules():
+        return {one.id for one in kraft_client.schedules(name)}
+
+    queue = Queue(name)
+    queue.task(name="yearly", cron="@yearly", timezone=UTC)(lambda: None).enqueue()
+    kraft_client.schedule(name, "x", id="own", cron="@yearly", timezone="UTC")
+    assert {"own"} == schedules()
+    queue.declare()
+    assert {"own", "task:yearly"} == schedules()
+    Queue(name).declare()
+    assert {"own"} == schedules()
+    assert "cancelled the periodic task yearly" in caplog.text
+    queue.task(name="typo", cron="0 25 * * *", timezone=UTC)(lambda: None)
+    with pytest.raises(Refused, match="the periodic task typo: "):
+        queue.declare()
+
+
+def test_young_jobs_wait_for_a_newer_worker_without_using_a_delivery(name, kraft_client):
+    """Q7."""
+    old, new, now_ms = Queue(name, max_deliveries=1), Queue(name, max_deliveries=1), int(time.time() * 1000)
+    old.task(name="changed")(lambda a: None)
+    buggy = old.task(name="buggy")(lambda: {}["a task's own LookupError"])
+    added, changed = new.task(name="added")(lambda: None), new.task(name="changed")(lambda a, b: None)
+    old.declare()
+    for message in (added.message(), changed.message(1, 2), buggy.message(), "no call"):
+        kraft_client.send(name, message, timestamp=now_ms - 10 * 60_000)
+    for minutes in (-16, 30):
+        kraft_client.send(name, added.message(), timestamp=now_ms + minutes * 60_000)
+    assert (0, 5, 1) == old.drain()
+    assert 4 == kraft_client.api.get_share_group(name)["dead_count"]
+    run_delayed_jobs(kraft_client, name)
+    assert (2, 0, 0) == new.drain()
+
+
+def test_a_snoozed_job_keeps_its_delivery_and_blocks_its_key(kraft, topic, caplog):
+    """Q7."""
+
+    def throttled(job):
+        raise Retry("429", delay_s=3600, uses_delivery=False)
+
+    caplog.set_level(logging.INFO, "kraft_log.jobs")
+    kraft.declare_queue(topic, topics=topic, max_deliveries=1, order="key")
+    for _ in range(2):
+        kraft.send(topic, {"task": "a\nb", "id": "7", "args": ["secret"]}, key="k")
+    assert (0, 1, 0) == kraft.work(topic, throttled, group=topic, drain="ready")
+    job = kraft.api.list_share_group_jobs(topic)["jobs"][0]
+    assert ("delayed", 0, "429") == (job["state"], job["delivery_count"], job["reason"])
+    assert job["next_try_ms"] > 3_000_000
+    (record,) = [one for one in caplog.records if one.name == "kraft_log.jobs"]
+    assert record.job.pop("duration_s") >= 0
+    position = {"topic": topic, "partition": 0, "offset": 0, "key": "k", "delivery_count": 1}
+    assert {"task": "a\nb", "id": "7", **position, "is_overdue": False, "outcome": "snooze"} == record.job
+    assert record.getMessage().startswith(r"a\nb (")
+
+
+def test_a_job_past_its_time_limit_is_not_snoozed(kraft_client, topic):
+    """Q7."""
+
+    def slow(job):
+        wait_until(lambda: job.is_overdue)
+        raise Retry(delay_s=3600, uses_delivery=False)
+
+    kraft_client.declare_queue(topic, topics=topic, max_deliveries=1)
+    kraft_client.send(topic, "a")
+    kraft_client.work(topic, slow, group=topic, drain="ready", time_limit_s=0.01)
+    assert 1 == kraft_client.api.get_share_group(topic)["dead_count"]
+
+
+def test_a_job_sees_that_its_worker_stops(kraft, topic):
+    def long_job(job):
+        was_stopping = job.is_stopping
+        stop.set()
+        wait_until(lambda: job.is_stopping)
+        assert not was_stopping
+
+    stop = threading.Event()
+    kraft.send(topic, "a")
+    assert (1, 0, 0) == kraft.work(topic, long_job, group=topic, stop=stop)
+
+
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+@pytest.mark.parametrize(("commit", "words"), [(Job(), "can't commit a job"), (True, "Consumer from consume")])
+def test_a_batch_commits_only_a_consumer(kind, commit, words):
+    with pytest.raises(TypeError, match=words):
+        kind("127.0.0.1:1").atomic(commit=commit)
+
+
+def test_an_existing_topic_warns_only_of_settings_that_differ(kraft_client, name, caplog):
+    configs = {"cleanup.policy": "compact, delete", "min.cleanable.dirty.ratio": 1, "preallocate": False}
+    for more in ({}, {}, {"retention.ms": 5000}):
+        kraft_client.create_topic(name, configs=configs | more, exist_ok=True)
+    (warning,) = caplog.messages
+    assert warning.endswith(f"kraft topic config {name} -c retention.ms=5000")
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize(("size", "options"), [(5_000_000, {}), (3_000_000, {"deduplication_id": "a"})])
+def test_the_error_for_a_large_job_names_the_one_command_that_lets_it_run(name, kraft_client, size, options):
+    queue, sizes = Queue(name), []
+    task = queue.task(name="large")(lambda text: sizes.append(len(text))).using(**options)
+    with pytest.raises(Refused) as refusal:
+        task.enqueue("x" * size)
+    topic, key, value = re.search(r"`kraft topic config (\S+) -c (\S+)=(\d+)`", str(refusal.value)).groups()
+    kraft_client.api.update_topic_config(topic, key, {"value": value})
+    task.enqueue("x" * size)
+    wait_until(lambda: queue.drain().accepted)
+    assert [size] == sizes
