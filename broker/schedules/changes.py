@@ -6,6 +6,7 @@ record, so a coordinator that was replaced without knowing it confirms nothing (
 
 A schedule with a deduplication id gets a receipt of its own, which outlasts its delivery (D6). Its id is derived from
 the deduplication id, so all requests with that id come to the same coordinator, and wait for each other there.
+If such a schedule is due at once, the response waits for its record, so that the client's next write follows it.
 """
 
 import asyncio
@@ -41,7 +42,7 @@ from broker.schedules.records import (
     entry_key,
     schedule_record,
 )
-from broker.schedules.shard import ScheduleShard
+from broker.schedules.shard import ScheduleShard, present_at
 from broker.schedules.timing import declared_time
 from broker.steps import Pace
 from wire.errors import ErrorCode, RefusedError
@@ -50,6 +51,8 @@ RECEIPT_MS: Final = 600_000
 """How long a receipt is kept at least, and so how long a client may repeat a request."""
 EXPIRY_STEP_MS: Final = 10_000
 """Receipts expire at multiples of this time, so that one write removes many of them."""
+WRITE_WAIT_S: Final = 2.0
+"""How long a response waits for the record of a deduplicated job that is due at once."""
 
 T = TypeVar("T")
 Decision = Callable[[], Awaitable[tuple[list[LogRecord], T]]]
@@ -98,9 +101,28 @@ async def store(shard: ScheduleShard, call: StoreSchedules) -> list[Stored]:
         _check_space(shard, added_count, receipts_count=len(new_receipts))
         return records, answers
 
-    return await _change_once(
-        shard, call, {call.topic_id: digests, RECEIPTS: [*receipts.values()]}, decide, list[Stored]
-    )
+    loop, holds = shard.node.loop, {call.topic_id: digests, RECEIPTS: [*receipts.values()]}
+    deadline_s = loop.time() + ANSWER_S
+    answers = await _change_once(shard, call, holds, decide, list[Stored])
+    stored = zip(digests, call.schedules, answers, strict=True)
+    due_times_ms = {digest: answer.due_ms for digest, schedule, answer in stored if schedule.schedule_id in receipts}
+    await _wait_until_written(shard, call.topic_id, due_times_ms, min(deadline_s, loop.time() + WRITE_WAIT_S))
+    return answers
+
+
+async def _wait_until_written(
+    shard: ScheduleShard, topic_id: UUID, due_times_ms: dict[bytes, int], deadline_s: float
+) -> None:
+    """Return when those of these schedules that are due are written, at the deadline, or at this coordinator's end.
+
+    The last two cases are no error, because the schedules are stored and their records will be written.
+    """
+    loop, present = shard.node.loop, present_at(shard.node)
+    for digest, due_ms in due_times_ms.items():
+        if present is None or due_ms > present.latest_ms:
+            continue
+        while shard.leads and shard.core.entry(topic_id, digest) is not None and loop.time() < deadline_s:
+            await shard.releases.sleep(deadline_s - loop.time())
 
 
 def _remembered_time(shard: ScheduleShard, digest: bytes, reader: RecordReader) -> int | None:

@@ -7,10 +7,11 @@ from uuid import UUID
 import pytest
 from msgspec import msgpack
 
-from broker.schedules import client, core, host
+from broker.schedules import changes, client, core, host
 from broker.schedules.calls import Stored, StoreSchedules
 from broker.schedules.deliveries import Deliveries
 from broker.schedules.records import RECEIPTS, deduplicated_id
+from broker.schedules.target import Target
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.image import LATEST_METADATA_VERSION
@@ -38,6 +39,46 @@ async def test_d6_deduplication_id_lasts_ten_minutes_from_its_first_use(site):
     assert not await is_duplicate(site, "third")
     assert await is_duplicate(site, "fourth")
     assert ["first", "third"] == await site.delivered()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_deduplicated_job_and_its_duplicate_wait_for_the_record_but_succeed_without_it(site, monkeypatch):
+    write, may_write, waits = Target.answer, asyncio.Event(), []
+
+    async def write_late(target, call):
+        await may_write.wait()
+        return await write(target, call)
+
+    async def end_offset_after_response():
+        await is_duplicate(site)
+        return site.replica("t", 0).high_watermark
+
+    wait = changes._wait_until_written
+    monkeypatch.setattr(Target, "answer", write_late)
+    monkeypatch.setattr(changes, "_wait_until_written", lambda *args: waits.append(1) or wait(*args))
+    with patch.multiple(changes, WRITE_WAIT_S=600, ANSWER_S=600):
+        await site.schedule("later", deduplication_id="later", delay_s=HOUR_S)  # is not due, and so does not wait
+        calls = [asyncio.create_task(end_offset_after_response()) for _ in range(2)]
+        await until(lambda: len(waits) >= 2)
+        await asyncio.wait(calls, timeout=0.2)
+        may_write.set()
+        assert [1, 1] == await asyncio.gather(*calls)
+
+    may_write.clear()
+    monkeypatch.setattr(changes, "WRITE_WAIT_S", 0.01)
+    assert not (await site.schedule("w", deduplication_id="slow", delay_s=0))["is_duplicate"]
+    may_write.set()
+    await until(lambda: site.replica("t", 0).high_watermark == 2)
+
+
+@pytest.mark.long
+async def test_d4_repeated_cancel_leaves_a_newer_job_with_the_same_deduplication_id(site):
+    path, key = f"/topics/t/schedules/{deduplicated_id('order-17')}", {"Idempotency-Key": "1"}
+    for value in "first", "second":
+        assert not await is_duplicate(site, value, delay_s=HOUR_S)
+        assert (await site.http("DELETE", path, headers=key))["is_cancelled"]
+    assert "second" == (await site.http("GET", path))["value"]["data"]
 
 
 def test_deduplicated_id_and_older_messages_stay_the_same():
