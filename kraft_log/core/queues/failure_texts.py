@@ -12,6 +12,8 @@ from urllib.parse import quote, quote_plus
 
 STORED_LENGTH_MAX: Final = 500
 MASK: Final = "***"
+_FRAME: Final = re.compile(rb'^(([ |]*)File ".*\n(?:\2  .*\n)*)', re.MULTILINE)
+"""A frame of a traceback with its source lines, and its margin, which has bars in an exception group."""
 
 
 def stored_reason(text: str, secrets: Iterable[str]) -> str:
@@ -20,10 +22,21 @@ def stored_reason(text: str, secrets: Iterable[str]) -> str:
 
 
 def stored_traceback(text: str | None, secrets: Iterable[str], bytes_max: int) -> str | None:
-    """Return the end of a traceback, which has the exception, with each secret masked. With 0 bytes, return None."""
+    """Return the end of a traceback, which has the exception, with each secret masked. With 0 bytes, return None.
+
+    If the traceback is too long, the texts of its exceptions lose their middle first, so that the frames stay.
+    """
     if not text or not bytes_max:
         return None
-    return _masked(text, secrets).encode(errors="replace")[-bytes_max:].decode(errors="ignore")
+    encoded = _masked(text, secrets).encode(errors="replace")
+    if len(encoded) > bytes_max and len(parts := _FRAME.split(encoded)) > 1:
+        texts, frames = parts[::3], [*parts[1::3], b""]
+        encoded = b"".join(_ends(one, bytes_max // 8) + frame for one, frame in zip(texts, frames, strict=True))
+    return encoded[-bytes_max:].decode(errors="ignore")
+
+
+def _ends(text: bytes, end_bytes: int) -> bytes:
+    return text if len(text) <= 2 * end_bytes else text[:end_bytes] + b" [...] " + text[len(text) - end_bytes :]
 
 
 def _masked(text: str, secrets: Iterable[str]) -> str:
