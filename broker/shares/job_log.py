@@ -2,10 +2,14 @@
 
 Workers take a few records at a time, and the cache lets a batch be read and decompressed only once for them. Markers
 are left out. With `committed_only`, the records of open and aborted transactions are left out too (Q4).
+
+In an ordered queue, the next job of each key may lie in another batch. So a large batch that had to be read a second
+time stays cached for longer, in the memory that the recent reads of the node's queues leave free.
 """
 
+import math
 from bisect import bisect_left, bisect_right
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Final
 
 from broker.replication.fetched import Fetched, Load, visible_batches
@@ -22,14 +26,21 @@ KEPT_BYTES_MAX: Final = 64 * 2**20
 """The limit on the memory of the cached reads of all queues on a broker."""
 BATCH_BYTES: Final = 400
 """The estimated memory of the Python objects for one cached batch, without its data."""
+RECORD_BYTES: Final = 80
+"""The estimated memory for the position and the key's hash of one record."""
+LARGE_BYTES: Final = 16 * 1024
+"""The size of its decompressed records from which reading a batch again costs more than the rest of a delivery."""
+_end_of: Final = attrgetter("end")
 
 
 class _Read:
     """One cached read, which covers the offsets [first, end). `batches` has the batches that workers may get."""
 
-    __slots__ = ("batches", "data", "end", "ends", "first", "hidden")
+    __slots__ = ("batches", "data", "end", "ends", "first", "hidden", "is_repeated")
 
-    def __init__(self, first: int, fetched: Fetched) -> None:
+    def __init__(self, first: int, fetched: Fetched, *, is_repeated: bool) -> None:
+        self.is_repeated = is_repeated
+        """Whether the read was for jobs that the queue had reached before."""
         self.first = first
         self.end = fetched.slice.next_offset
         self.data = fetched.slice.data
@@ -40,19 +51,39 @@ class _Read:
 
 
 class KeptReads:
-    """Limits the memory of the cached reads on one broker, by emptying the cache of the log that read longest ago."""
+    """Limits the memory of the cached reads on one broker.
+
+    At the limit it drops the oldest large batches, and then empties the cache of the log that read longest ago.
+    """
 
     def __init__(self) -> None:
         self._sizes: dict[JobLog, int] = {}
+        self._large: dict[JobBatch, tuple[JobLog, int]] = {}
+        """The log and the size of each large batch, the oldest first."""
         self._size_bytes = 0
 
     def count(self, log: "JobLog", size_bytes: int) -> None:
-        """Note that `log` caches `size_bytes` in total. Empty the caches of other logs while the limit is exceeded."""
+        """Note that `log` caches `size_bytes` of recent reads, and free other memory while the limit is exceeded."""
         self._size_bytes += size_bytes - self._sizes.pop(log, 0)
+        while self._size_bytes > KEPT_BYTES_MAX and self._large:
+            self.drop_large(next(iter(self._large)))
         while size_bytes and self._size_bytes > KEPT_BYTES_MAX and self._sizes:
             next(iter(self._sizes)).forget()
         if size_bytes:
             self._sizes[log] = size_bytes
+
+    def keep_large(self, log: "JobLog", batch: JobBatch, size_bytes: int) -> None:
+        """Add a batch to `log.large`, unless its offsets are there. The next `count` enforces the limit."""
+        index = bisect_right(log.large, batch.first, key=_end_of)
+        if index == len(log.large) or batch.end <= log.large[index].first:
+            log.large.insert(index, batch)
+            self._large[batch] = log, size_bytes
+            self._size_bytes += size_bytes
+
+    def drop_large(self, batch: JobBatch) -> None:
+        log, size_bytes = self._large.pop(batch)
+        log.large.remove(batch)
+        self._size_bytes -= size_bytes
 
 
 class JobLog:
@@ -64,6 +95,8 @@ class JobLog:
         self.loading: Load | None = None
         """Set by a read that has found nothing because a thread must load its records. The caller resets it."""
         self.census = JobCensus(replica, committed_only=False)
+        self.large: list[JobBatch] = []
+        """The large batches of earlier reads, sorted by offset. `KeptReads` adds and removes them."""
         self._replica = replica
         self._kept = kept
         self._committed_only = False
@@ -92,6 +125,9 @@ class JobLog:
             if read.first <= offset < read.end:
                 break
         else:
+            index = bisect_right(self.large, offset, key=_end_of)
+            if index < len(self.large) and self.large[index].first <= offset:
+                return self.large[index]
             read = self._read(offset, max_offsets)
         index = bisect_right(read.ends, offset)
         return read.batches[index] if index < len(read.batches) else read.end
@@ -118,7 +154,13 @@ class JobLog:
         self._kept_bytes += size_bytes
         self._kept.count(self, self._kept_bytes)
 
+    def forget_large(self, end_offset: float = math.inf) -> None:
+        """Drop the large batches that lie below `end_offset`."""
+        while self.large and self.large[0].end <= end_offset:
+            self._kept.drop_large(self.large[0])
+
     def forget(self) -> None:
+        self.forget_large()
         self._reads.clear()
         self._kept_bytes = 0
         self._kept.count(self, 0)
@@ -128,15 +170,26 @@ class JobLog:
             offset, max_bytes=READ_BYTES, committed_only=self._committed_only, max_offsets=max_offsets, cached_only=True
         )
         self.read_count += 1
-        read = _Read(offset, fetched)
+        read = _Read(offset, fetched, is_repeated=max_offsets != ALL_OFFSETS)
         if read.end <= offset:  # the records are being loaded from the disk or from the object store
             self.loading = fetched.loading
             return read
         if read.batches:
             read.first = min(offset, read.batches[0].first)
-        self._reads = [read, *(one for one in self._reads if one.end != offset)][:KEPT_READS]
+        earlier = self._reads
+        self._reads = [read, *(one for one in earlier if one.end != offset)][:KEPT_READS]
+        for one in earlier:
+            if one.is_repeated and one not in self._reads:
+                self._keep_large_batches(one)
         self._kept_bytes = sum(
             len(kept.data) + sum(BATCH_BYTES + batch.plain_bytes for batch in kept.batches) for kept in self._reads
         )
         self._kept.count(self, self._kept_bytes)
         return read
+
+    def _keep_large_batches(self, read: _Read) -> None:
+        for batch in read.batches:
+            if batch.plain_bytes >= LARGE_BYTES:
+                # A batch is a view of its read's data, and so keeps all that data alive.
+                size_bytes = len(read.data) + batch.plain_bytes + RECORD_BYTES * batch.header.record_count
+                self._kept.keep_large(self, batch, size_bytes)
