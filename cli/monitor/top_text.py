@@ -133,7 +133,7 @@ def lines(report: Row, *, space: Space | None = None, order: str = "traffic") ->
         (definition, rows, rows_count)
         for definition, rows, rows_count in (
             (NODES, report["nodes"], len(report["nodes"])),
-            (GROUPS, report["groups"], report["groups_count"]),
+            (GROUPS, [row for row in report["groups"] if "queue" not in row], report["groups_count"] - len(queues)),
             (QUEUES, queues, len(queues)),
             (TOPICS, topics, len(topics)),
         )

@@ -138,6 +138,7 @@ def test_a_queue_shows_its_rates_in_80_columns_unless_it_has_lost_jobs():
         traffic = dict.fromkeys(("records_in_per_s", "bytes_in_per_s", "bytes_out_per_s", "requests_per_s"))
         report = {"reasons": [], "nodes": [], "topics": [], "topics_count": None, "groups_count": 1, **traffic}
         report["groups"] = [group | {"queue": zeros | {"oldest_age_ms": None} | counts}]
+        assert 1 == sum("mail-senders" in line for line in lines(report, space=space))
         return dict(zip(*map(str.split, lines(report, space=space)[-2:]), strict=True))
 
     narrow = table(Space(80, 22), finished_per_s=1200.0, failed_per_s=0.5)

@@ -129,7 +129,10 @@ function createLaggingGroups() {
   /** Those that fall behind come first: a large lag that shrinks needs no help. One that is unknown now stays listed. */
   async function load(signal) {
     const answer = await (latest = call("listKraftConsumerLags", { seconds: 600, limit: LAGS_ASKED }, { signal }));
-    const behind = answer.data.filter((one) => one.lag ?? one.samples.some((sample) => sample.lag > 0));
+    const lagging = answer.data.filter((one) => one.lag ?? one.samples.some((sample) => sample.lag > 0));
+    const queues = lagging.length > 0 ? await call("listKraftShareGroups", {}, { signal }).catch(() => null) : null;
+    const listedBelow = new Set(queues?.data.map((one) => one.share_group_id));
+    const behind = lagging.filter((one) => !listedBelow.has(one.consumer_group_id));
     show(missing, missingGroups(answer));
     table.setRows(behind.sort((one, other) => isFallingBehind(other) - isFallingBehind(one)).slice(0, ROWS));
   }
