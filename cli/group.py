@@ -20,7 +20,7 @@ from cli.terminal.lazy_group import LazyGroup
 from cli.terminal.offsets import Point, as_unix_time_ms, parse_span
 from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
-from cli.terminal.rendering import Column, Columns, Document, age, print_rows
+from cli.terminal.rendering import Column, Columns, Document, age, count, print_rows
 from cli.terminal.setting_units import parse_setting
 from cli.terminal.watching import WatchableCommand, watch, watch_option
 from kraft_log.api_types import (
@@ -85,6 +85,11 @@ def _state_of(row: ConsumerGroupData) -> str:
     return "STABLE" if row.get("workers_count") else row["state"]
 
 
+def _note_of(row: ConsumerGroupData) -> str | None:
+    held_up_count = row.get("held_up_count")  # nodes of release 0.7.0 do not send it
+    return f"{count(held_up_count, 'job')} blocked" if held_up_count else None
+
+
 # -- list -------------------------------------------------------------------------------------------------------------
 
 _TYPES: Final = ("classic", "consumer", "share")
@@ -111,7 +116,8 @@ _LIST_COLUMNS: Final[Columns[ConsumerGroupData]] = (
 def list_groups(*, state: str | None, kind: str | None) -> None:
     """List consumer groups and queues, or with -q only their names.
 
-    The members of a queue include its HTTP workers, such as kraft work. DEAD counts its waiting dead letters.
+    The members of a queue include its HTTP workers, such as kraft work. DEAD counts its waiting dead letters, and NOTE
+    the jobs that wait for their key or in a full partition. kraft group jobs shows what is in their way.
     """
     invocation, client = _start()
     # A node would count a queue that has only HTTP workers as empty, and knows no state "paused".
@@ -126,9 +132,12 @@ def list_groups(*, state: str | None, kind: str | None) -> None:
         for row in rows:
             print_data(row["consumer_group_id"])
     elif rows or invocation.is_machine_readable:
-        dead = [Column[ConsumerGroupData]("DEAD", lambda row: row["dead_count"])]
-        has_queues = any(row["type"] == SHARE for row in rows)
-        print_rows(invocation, [*_LIST_COLUMNS, *dead] if has_queues else _LIST_COLUMNS, rows)
+        columns = list(_LIST_COLUMNS)
+        if any(row["type"] == SHARE for row in rows):
+            columns.append(Column("DEAD", lambda row: row["dead_count"]))
+        if any(map(_note_of, rows)):
+            columns.append(Column("NOTE", _note_of))
+        print_rows(invocation, columns, rows)
     else:
         invocation.notice(
             client.among_visible("No groups.")

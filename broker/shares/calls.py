@@ -131,6 +131,8 @@ class ShareProgress(Struct, frozen=True, array_like=True, kw_only=True):
     """The number of records that wait for an earlier record with their key. Release 0.6.0 does not send it."""
     rates: JobRates | None = None
     """None from a leader of release 0.6.0."""
+    reached_limit: str | None = None
+    """`Queue.describe_limit` if the partition is full, or else empty. Release 0.7.0 neither sends nor reads it."""
 
 
 class InspectedShare(NamedTuple):

@@ -8,6 +8,7 @@ from broker.calls.messages import Answer, BrokerCall
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
 from broker.node_context import NodeContext
+from broker.shares import limits
 from broker.shares.deliveries import DeliveryTotals
 from broker.shares.tracebacks import Tracebacks
 from metadata.image import (
@@ -34,6 +35,8 @@ class ShareContext:
         self.tracebacks = Tracebacks()
         self.delivery_totals = defaultdict[tuple[str, str], DeliveryTotals](DeliveryTotals)
         """The deliveries that have ended at this broker, by group and topic."""
+        self.blocked_count = 0
+        """How many jobs waited for their key at the last sweep, in all queues of this broker."""
         self._parsed: tuple[object, ShareSettings] | None = None
         """The last result of `settings_of_group`, with what it was made from."""
         self._iteration_lock = asyncio.Lock()
@@ -62,6 +65,11 @@ class ShareContext:
     def has_version_10(self) -> bool:
         """Whether all nodes know the calls and the fields that metadata version 10 adds."""
         return self.node.image.cluster_metadata_version >= METADATA_V10
+
+    @property
+    def look_ahead_max(self) -> int:
+        """How many blocked jobs of a partition do not count now. Release 0.7.0 could not restore a state with them."""
+        return limits.LOOK_AHEAD_MAX if self.has_version_10 and self.blocked_count < limits.NODE_BLOCKED_MAX else 0
 
     def settings_of_group(self, group_id: str, presets: Presets | None) -> ShareSettings:
         """Return the settings in force. The thousands of queues of a large group ask in a row, and share one result."""

@@ -6,6 +6,7 @@ raise RefusedError or OutcomeUnknownError.
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -197,7 +198,7 @@ class ShareCoordinatorDriver:
         The views are ordered by topic and partition.
         """
         (views,) = await self._inspect([(self._groups.shard(group_id), group := self.group(group_id))])
-        await _count_http_workers(group, views, Pace())
+        await _note_progress(group, views, Pace())
         return views
 
     async def check_unused(self, group_id: str) -> None:
@@ -419,7 +420,7 @@ class ShareCoordinatorDriver:
         views = await self._inspect(groups)
         self.watched = [(shard, group, own) for (shard, group), own in zip(groups, views, strict=True)]
         for _, group, own in self.watched:
-            await _count_http_workers(group, own, pace)
+            await _note_progress(group, own, pace)
         if groups:
             await self._shorten_segments()
 
@@ -437,13 +438,16 @@ class ShareCoordinatorDriver:
                 )
 
 
-async def _count_http_workers(group: ShareGroup, views: list[PartitionView], pace: Pace) -> None:
-    names: set[WorkerName] = set()
+async def _note_progress(group: ShareGroup, views: list[PartitionView], pace: Pace) -> None:
+    """Keep the figures that the list of groups shows, so that a listing needs no call to a leader."""
+    names, held_up_counts = set[WorkerName](), Counter[str]()
     for view in views:
-        if view.progress is not None:
-            names.update(worker.name for worker in view.progress.http_workers)
+        if (progress := view.progress) is not None:
+            names.update(worker.name for worker in progress.http_workers)
+            waiting_count = progress.lag - progress.acquired_count - progress.delayed_count - progress.dying_count
+            held_up_counts[view.state.topic_name] += waiting_count if progress.reached_limit else progress.blocked_count
         await pace.pause_if_due()
-    group.http_workers_count = len(names)
+    group.http_workers_count, group.held_up_counts = len(names), +held_up_counts
 
 
 async def _follow_topics(shard: GroupShard, group: ShareGroup, pace: Pace) -> None:

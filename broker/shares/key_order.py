@@ -14,16 +14,23 @@ from collections.abc import Callable
 class KeyOrder:
     """The lines of the keys in one partition. None stands for a record without a key, which is in no line."""
 
-    __slots__ = ("_followers", "_heads", "_keys", "unread")
+    __slots__ = ("_followers", "_heads", "_keys", "joined_count", "unread")
 
     def __init__(self, unread: range) -> None:
         self.unread = [unread]
         """The offsets among which unfinished jobs may have unknown keys. Nothing is delivered until this is empty."""
+        self.joined_count = 0
+        """How many jobs directly follow an unfinished job with their key, and so begin no stretch (`limits.py`)."""
         self._keys: dict[int, int] = {}
         """The key of each job that is in a line, by the job's offset."""
         self._heads: dict[int, int] = {}
         self._followers: dict[int, list[int]] = {}
         """The sorted offsets of the jobs behind the head, for each key that has any."""
+
+    @property
+    def followers_count(self) -> int:
+        """The number of jobs that are behind the head of their line."""
+        return len(self._keys) - len(self._heads)
 
     def add(self, first: int, keys: list[int | None], is_locked: Callable[[int], bool]) -> None:
         """Put the unfinished jobs from offset `first` on into the lines of their `keys`, unless they are in a line."""
@@ -39,31 +46,47 @@ class KeyOrder:
 
     def _join(self, key: int, offset: int, is_locked: Callable[[int], bool]) -> None:
         head, followers = self._heads[key], self._followers.setdefault(key, [])
+        self.joined_count += (self._keys.get(offset - 1) == key) + (self._keys.get(offset + 1) == key)
         # A retried dead letter has a lower offset than its key's locked job, and must not run beside that job. Nor may
         # it pass an earlier dead letter that still waits for that job.
         is_lowest = offset < head and (not followers or offset < followers[0])
         if (is_lowest or is_locked(offset)) and not is_locked(head):
             self._heads[key], offset = offset, head
-        insort(followers, offset)
+        if followers and offset < followers[-1]:
+            insort(followers, offset)
+        else:
+            followers.append(offset)
 
     def remove(self, first: int, end: int) -> list[int]:
         """Forget the finished jobs [first, end), and return the offsets that have become the heads of their lines."""
-        new_heads = []
-        for offset in range(first, end):
-            if (key := self._keys.pop(offset, None)) is None:
+        new_heads, keys, offset = [], self._keys, first
+        while offset < end:
+            start, offset = offset, offset + 1
+            if (key := keys.pop(start, None)) is None:
                 continue
             if (followers := self._followers.get(key)) is None:
                 del self._heads[key]
                 continue
-            if self._heads[key] == offset:
-                head = self._heads[key] = followers.pop(0)
-                if not offset < head < end:
-                    new_heads.append(head)
-            else:
-                del followers[bisect_left(followers, offset)]
+            # A whole stretch goes at once, because each removal from a long line moves the rest of the line.
+            while offset < end and keys.get(offset) == key:
+                del keys[offset]
+                offset += 1
+            self.joined_count -= offset - start - 1 + (keys.get(start - 1) == key) + (keys.get(offset) == key)
+            del followers[bisect_left(followers, start) : bisect_left(followers, offset)]
+            if start <= self._heads[key] < offset:
+                del self._heads[key]
+                if followers:
+                    head = self._heads[key] = followers.pop(0)
+                    if not start < head < end:
+                        new_heads.append(head)
             if not followers:
                 del self._followers[key]
         return new_heads
+
+    def is_inside_stretch(self, offset: int) -> bool:
+        """Return whether the end of this job would divide its stretch in two."""
+        key = self._keys.get(offset)
+        return key is not None and self._keys.get(offset - 1) == key and self._keys.get(offset + 1) == key
 
     def blocked_by(self, offset: int) -> int | None:
         """Return the offset of the head for which this job waits, or None if it waits for none or its key is unread."""

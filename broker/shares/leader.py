@@ -94,7 +94,7 @@ class _Group:
         self.openings = asyncio.Semaphore(OPENINGS_MAX)
         self.queues: dict[SharedPartition, Queue] = {}
 
-    def sweep(self, partitions: list[SharedPartition], now_ms: float) -> None:
+    def sweep(self, partitions: list[SharedPartition], now_ms: float, look_ahead_max: int) -> None:
         """Close the queues of these partitions that are unused or no longer lead, and forget the closed queues."""
         for queue in filter(None, map(self.queues.get, partitions)):
             if not queue.leads or (now_ms - queue.used_ms > UNUSED_MS and not queue.waiters):
@@ -102,6 +102,8 @@ class _Group:
             if queue.is_closed:
                 del self.queues[queue.partition]
             else:
+                if queue.core.limits.look_ahead_max != look_ahead_max:
+                    queue.apply_settings()
                 queue.current_http_workers()  # forgets ended locks, also while no coordinator asks
                 queue.blocked_since_ms = min(queue.blocked_since_ms, now_ms) if is_full_of_blocked(queue) else NEVER_MS
 
@@ -403,7 +405,7 @@ class ShareLeader:
     async def before_trim(self, partition: SharedPartition) -> None:
         """Let the partition's queues note which offsets are jobs, so that they can count the jobs lost to a trim."""
         queues = [group.queues[partition] for group in self._groups.values() if partition in group.queues]
-        await _look_ahead(queues, max(1, TRIM_READS_MAX // max(1, len(queues))), Pace())
+        await _extend_censuses(queues, max(1, TRIM_READS_MAX // max(1, len(queues))), Pace())
 
     async def _sweep_regularly(self) -> None:
         while True:
@@ -413,10 +415,12 @@ class ShareLeader:
     async def sweep(self) -> None:
         """Forget the closed and the unused queues. Collect the other queues' troubles, and extend their censuses."""
         pace, troubles, findings = Pace(), [], []
+        orders = (one.core.order for group in self._groups.values() for one in group.queues.values() if one.is_open)
+        self._context.blocked_count = sum(order.followers_count for order in orders if order is not None)
         for group_id, group in list(self._groups.items()):
             for partitions in runs(list(group.queues), SWEPT_AT_ONCE):
                 await pace.pause_if_due()
-                group.sweep(partitions, self._context.node.clock.monotonic_ms())
+                group.sweep(partitions, self._context.node.clock.monotonic_ms(), self._context.look_ahead_max)
             if not group.queues and self._groups.get(group_id) is group:
                 del self._groups[group_id]
             troubles += troubles_of(group.queues.values(), self._context.node.clock.wall_ms())
@@ -426,7 +430,7 @@ class ShareLeader:
         queues = [queue for group in self._groups.values() for queue in group.queues.values()]
         used = {queue.core.deliveries.totals for queue in queues}
         forget_unused(self._context.delivery_totals, used, self._context.node.image.topic_ids)
-        await _look_ahead(queues, SWEEP_READS_MAX, pace)
+        await _extend_censuses(queues, SWEEP_READS_MAX, pace)
 
     def close(self) -> None:
         for group in self._groups.values():
@@ -454,12 +458,12 @@ def _note_worker(queue: Queue, call: SettleJobs, settlement: Settlement, traceba
                 tracebacks.note((queue.group_id, queue.partition, offset, lock_id), call.traceback)
 
 
-async def _look_ahead(queues: list[Queue], reads_max: int, pace: Pace) -> None:
+async def _extend_censuses(queues: list[Queue], reads_max: int, pace: Pace) -> None:
     deadline_s = asyncio.get_running_loop().time() + DISK_WAIT_S
     for queue in queues:
         for _ in range(reads_max):
             await pace.pause_if_due()
-            if not (queue.look_ahead() or await queue.wait_for_census(deadline_s)):
+            if not (queue.extend_census() or await queue.wait_for_census(deadline_s)):
                 break
 
 

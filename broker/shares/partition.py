@@ -25,6 +25,7 @@ from msgspec import structs
 from broker.groups.share.state import RecordState, ShareState, StoredRange, Verdict
 from broker.shares.deliveries import Deliveries, DeliveryTotals, Outcome
 from broker.shares.key_order import KeyOrder
+from broker.shares.limits import Backlog, Limits
 
 NEVER_MS: Final = math.inf
 AVAILABLE: Final = RecordState.AVAILABLE
@@ -45,16 +46,6 @@ LOST_DELIVERIES_MAX: Final = 10
 
 A limit is needed because the record itself may be the cause, as when a worker has too little memory to receive it.
 """
-
-
-class Limits(NamedTuple):
-    """The settings of the group that the core needs."""
-
-    deliveries_max: int
-    unfinished_max: int
-    delays_ms: tuple[int, ...]
-    """The delay after a record's first delivery is released, after its second, and so on. The last delay repeats."""
-    has_dead_letters: bool
 
 
 class Lock(NamedTuple):
@@ -217,17 +208,28 @@ class SharePartition:
     def next_span(self) -> Span | None:
         """Return the lowest range of offsets that may be acquired, whether or not the log has them yet.
 
-        Records that are available again come before new offsets. Return None if there are no such records and the limit
-        of unfinished records allows no new offsets.
+        Records that are available again come before new offsets. Return None if the limits allow no further job.
         """
         if self.counts[AVAILABLE]:
             index = bisect_left(self._firsts, self._available_from)
             while (run := self._runs[index]).state is not AVAILABLE:
                 index += 1
             self._available_from = run.first
-            return Span(run.first, run.end, run.delivery_count)
-        free = self.limits.unfinished_max - self.unfinished_count
+            if run.delivery_count or self.order is not None:
+                return Span(run.first, run.end, run.delivery_count)
+            # Switching the order off makes all blocked jobs available, which may be far more than the limit.
+            free = self.limits.unfinished_max - self.unfinished_count + self.counts[AVAILABLE]
+            return Span(run.first, min(run.end, run.first + free), 0) if free > 0 else None
+        free = self.free_count() if self.counts[BLOCKED] else self.limits.unfinished_max - self.unfinished_count
         return Span(self.next_offset, self.next_offset + free, 0) if free > 0 else None
+
+    def free_count(self) -> int:
+        """Return how many new offsets the limits allow, whatever their keys are. The number may be negative."""
+        return self.limits.free_count(self.backlog())
+
+    def backlog(self) -> Backlog:
+        joined_count = 0 if self.order is None else self.order.joined_count
+        return Backlog(self.unfinished_count, self.counts[BLOCKED], self.unfinished_count - joined_count)
 
     def must_run_alone(self, offset: int) -> bool:
         """Return whether the next delivery of this available record is its last, and may crash its worker.
@@ -346,13 +348,19 @@ class SharePartition:
         (run,) = [self._add(first, end, 0)] if first == self.next_offset else self._slice_runs(first, end)
         self.next_offset = max(self.next_offset, end)
         self._set(run, BLOCKED, NEVER_MS)
-        # Join the previous run, or each job of a busy key would be stored as a range of its own.
-        last = self.run_at(first - 1)
-        if last and (last.state, last.delivery_count, last.past) == (BLOCKED, run.delivery_count, run.past):
-            index = bisect_left(self._firsts, first)
+        self._join_blocked(end)
+        self._join_blocked(first)
+
+    def _join_blocked(self, offset: int) -> None:
+        """Join the blocked runs that meet at `offset`, or each job of a busy key would be stored as its own range."""
+        if not 0 < (index := bisect_left(self._firsts, offset)) < len(self._runs):
+            return
+        low, high = self._runs[index - 1], self._runs[index]
+        is_alike = low.state is high.state and low.delivery_count == high.delivery_count and low.past == high.past
+        if is_alike and low.end == high.first:
             del self._runs[index], self._firsts[index]
-            last.end = end
-            self._changed[last.first], self._changed[first] = last, None
+            low.end = high.end
+            self._changed[low.first], self._changed[offset] = low, None
 
     def _unblock(self, offsets: list[int]) -> None:
         for offset in offsets:
@@ -715,7 +723,7 @@ class SharePartition:
             count += run.end - run.first
         self.unfinished_count -= count
         if self.order is not None:
-            for run in runs:
+            for run in reversed(runs):  # a long line is cheapest to shorten at its end
                 self._unblock(self.order.remove(run.first, run.end))
         return count
 

@@ -30,6 +30,7 @@ from broker.shares.job_finder import KEYS_AT_ONCE, Acquired, JobFinder
 from broker.shares.job_log import JobLog, KeptReads
 from broker.shares.letter_book import LetterBook
 from broker.shares.letter_writer import LetterWriter
+from broker.shares.limits import NODE_BLOCKED_MAX, STRETCHES_MAX, Limit, Limits
 from broker.shares.next_write import NextWrite
 from broker.shares.opening import find_shared_end, find_start_offset
 from broker.shares.partition import (
@@ -38,12 +39,11 @@ from broker.shares.partition import (
     BLOCKED,
     DELAYED,
     NEVER_MS,
-    Limits,
     SharePartition,
 )
 from broker.shares.permits import OFFER_S, Permits, Waiter
 from broker.shares.state_writer import FIRST_PAUSE_S, PAUSE_S_MAX, StateWriter
-from metadata.group_configs import SHARE_UNFINISHED_MAX
+from metadata.group_configs import SHARE_LOCKS_MAX, SHARE_UNFINISHED_MAX
 from runtime.background.backoff import Backoff
 from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
@@ -57,8 +57,6 @@ READ_PAUSE_S: Final = 0.2
 TIMER_MS_MIN: Final = 5.0
 RANGES_WITHOUT_PAUSE_MAX: Final = 50
 """A state with more ranges is loaded in a loop iteration of its own, because many queues open at the same time."""
-RETRY_SLOTS: Final = 100
-"""How many unfinished jobs of the largest possible state an ordered queue leaves to retried dead letters."""
 _served_counter: Final = itertools.count(1)
 
 
@@ -193,7 +191,7 @@ class Queue:
         self.is_open, self._failure = True, None
         if state.log_epoch < 0 or core.next_offset != state.next_offset:
             self.changed()
-        self.look_ahead()
+        self.extend_census()
         self._on_progress()
         self.letter_writer.start()
 
@@ -258,8 +256,9 @@ class Queue:
     def _limits(self) -> Limits:
         settings = self.settings
         has_dead_letters = settings.dead_letter_topic not in ("", self.replica.topic)
-        unfinished_max = min(settings.unfinished_max, SHARE_UNFINISHED_MAX - RETRY_SLOTS * settings.is_ordered)
-        return Limits(settings.deliveries_max, unfinished_max, settings.delays_ms, has_dead_letters)
+        unfinished_max = min(settings.unfinished_max, STRETCHES_MAX if settings.is_ordered else SHARE_UNFINISHED_MAX)
+        look_ahead_max = self._context.look_ahead_max
+        return Limits(settings.deliveries_max, unfinished_max, settings.delays_ms, has_dead_letters, look_ahead_max)
 
     # ---- storing
 
@@ -458,12 +457,12 @@ class Queue:
             self.end_due_locks()
             self._arm()
 
-    def look_ahead(self) -> bool:
+    def extend_census(self) -> bool:
         """Extend the census of jobs by one read of the log. Return whether another call would extend it further."""
         return self.is_open and self.leads and self._log.census.look_ahead(self.core.next_offset)
 
     async def wait_for_census(self, deadline_s: float) -> bool:
-        """Wait for the records that `look_ahead` has missed in the page cache. Return whether any have come in time."""
+        """Wait for the records that `extend_census` has missed in the page cache. Return whether any came in time."""
         return self.is_open and self.leads and await wait_for_loads([self._log.census.loading], deadline_s=deadline_s)
 
     # ---- waiting
@@ -521,7 +520,7 @@ class Queue:
     def available_count(self) -> int:
         """Return about how many records could be locked now."""
         core = self.core
-        new_count = min(core.limits.unfinished_max - core.unfinished_count, self._log.end_offset - core.next_offset)
+        new_count = min(core.free_count(), self._log.end_offset - core.next_offset)
         return core.counts[AVAILABLE] + max(0, new_count)
 
     def _arm(self) -> None:
@@ -572,6 +571,7 @@ class Queue:
         oldest_ms = jobs.oldest_timestamp_ms()
         if not core.unfinished_count and core.next_offset >= end_offset:
             self._log.forget()
+        self._log.forget_large(core.start_offset)
         return ShareProgress(
             start_offset=core.start_offset,
             end_offset=end_offset,
@@ -591,7 +591,23 @@ class Queue:
             longest_run_ms=core.longest_run_ms(self._clock.monotonic_ms()),
             blocked_count=core.counts[BLOCKED],
             rates=core.deliveries.measure_rates(self._clock.monotonic_ms()),
+            reached_limit=self.describe_limit() if core.next_span() is None else "",
         )
+
+    def describe_limit(self) -> str:
+        """Return the nearest limit on unfinished jobs, in words that continue "the partition has"."""
+        backlog, limits = self.core.backlog(), self.core.limits
+        match limits.nearest(backlog):
+            case Limit.STRETCHES:
+                return f"reached its limit of {STRETCHES_MAX:,} stretches of consecutive unfinished jobs with one key"
+            case Limit.LOOK_AHEAD:
+                return f"reached its limit of {limits.look_ahead_max:,} jobs that wait for their key"
+        text = f"as many unfinished jobs as {SHARE_LOCKS_MAX} allows"
+        if limits.look_ahead_max or not backlog.blocked_count:
+            return text
+        if self._context.has_version_10:
+            return f"{text} (jobs that wait for their key count while their node has {NODE_BLOCKED_MAX:,} of them)"
+        return f"{text} (jobs that wait for their key count until `kraft cluster upgrade`)"
 
     def current_http_workers(self) -> list[HttpWorker]:
         """Return the HTTP workers that hold locks or have asked for records recently, and forget all other workers."""

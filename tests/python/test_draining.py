@@ -40,7 +40,7 @@ def test_a_delayed_job_is_left_until_the_time_has_moved(kraft, kraft_cluster, to
         ({"share_paused": "true"}, (0, 0, 0)),
         ({"share_partition_max_record_locks": 1}, (0, 1, 0)),
         ({"share_order": "key"}, (1, 1, 0)),
-        ({"share_order": "key", "share_partition_max_record_locks": 2}, (0, 1, 0)),
+        ({"share_order": "key", "share_partition_max_record_locks": 2}, (1, 1, 0)),
     ],
 )
 def test_jobs_that_no_worker_can_get_are_left(kraft_client, topic, drain, settings, expected):

@@ -46,7 +46,7 @@ from tests.simulation.kinds import (
     TRANSACTIONS,
 )
 from tests.simulation.progress.course import NETWORK_FAULTS
-from tests.simulation.queues.ordering import KEPT_OPEN, RETRIED, SAME_KEY, SEEKS
+from tests.simulation.queues.ordering import KEPT_OPEN, NODE_FULL, PARTITION_FULL, RETRIED, SAME_KEY, SEEKS
 from tests.simulation.racks.course import FOLLOWER_READS, SENT_BACK
 from tests.simulation.run import RunResult, run
 from tests.simulation.series import RecordCounts, few, many
@@ -167,7 +167,8 @@ def test_a_paused_and_limited_queue_keeps_its_rate_and_loses_no_job_whatever_fai
 
 
 @each_seed(
-    few(range(2), means={SAME_KEY: 10}), many(range(2, 22), means={SAME_KEY: 10}, occur=(RETRIED, SEEKS, KEPT_OPEN))
+    few(range(2), means={SAME_KEY: 10}),
+    many(range(2, 22), means={SAME_KEY: 10}, occur=(RETRIED, SEEKS, KEPT_OPEN, NODE_FULL, *PARTITION_FULL.values())),
 )
 def test_an_ordered_queue_keeps_the_order_of_each_key_whatever_fails(seed: int, record_counts: RecordCounts) -> None:
     record_counts(checked(seed, ORDERED_QUEUES).transactions)

@@ -44,6 +44,8 @@ class ConsumerGroupData(Resource, tag="KafkaConsumerGroup"):
     """For a share group, the number of its members and its HTTP workers, as of a few seconds ago."""
     dead_count: int | None
     """For a share group, how many of its dead letters wait, in the topics that the client may describe."""
+    held_up_count: int
+    """How many of a share group's jobs wait for their key or in a full partition, as of a few seconds ago."""
     is_paused: bool
     """True for a share group that hands out no jobs, because it has `share.paused`."""
     coordinator_id: int
@@ -96,6 +98,8 @@ class GroupFacts(Struct, omit_defaults=True):
     """This field and the next are for share groups. A node of release 0.4.0 does not send them, and skips them."""
     dead_count: int | None = None
     is_paused: bool = False
+    held_up_count: int = 0
+    """A node of release 0.7.0 does not send this field, and skips it."""
 
 
 def facts_of(group: Group, broker_id: int) -> GroupFacts:
@@ -108,6 +112,9 @@ def facts_of(group: Group, broker_id: int) -> GroupFacts:
         queue = cast("ShareGroup", group)
         facts.workers_count, facts.dead_count = len(queue.members) + queue.http_workers_count, _dead_count(queue)
         facts.is_paused = queue.is_paused
+        if facts.dead_count is not None:  # the client may describe the group
+            may_describe = partial(client_rights().may, Operation.DESCRIBE, ResourceType.TOPIC)
+            facts.held_up_count = sum(count for topic, count in queue.held_up_counts.items() if may_describe(topic))
     return facts
 
 
@@ -139,6 +146,7 @@ def group_resource(links: Links, facts: GroupFacts) -> ConsumerGroupData:
         members_count=facts.members_count,
         workers_count=facts.workers_count,
         dead_count=facts.dead_count,
+        held_up_count=facts.held_up_count,
         is_paused=facts.is_paused,
         coordinator_id=facts.coordinator_id,
         coordinator=links.relationship(f"/brokers/{facts.coordinator_id}"),

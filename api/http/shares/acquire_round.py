@@ -1,6 +1,6 @@
 """The pure core of an acquire request: decides which leaders to ask for jobs, and where and how long to wait.
 
-A request runs in rounds. Each round has up to three steps, and skips the later ones once it has something for the
+A request runs in rounds. Each round has up to three steps, and skips the later ones once it has jobs for the
 worker: it takes the urgent jobs that are ready, it takes any jobs that are ready, and it waits for jobs. The driver
 (`acquire.py`) makes the calls, and reports their results here.
 
@@ -91,7 +91,7 @@ class Round:
         A leader asks for permits only where a worker waits. So the rate goes to the urgent jobs if the request waits
         only at their partitions. A wait at all partitions is short, so that the next round sees new urgent jobs.
         """
-        if not self._has_rate_limit:
+        if not self._has_rate_limit or self.last_delivery_waits:
             return
         if self._urgent and self.failures.keys().isdisjoint(self._urgent):
             self.leaders, self._wait_s_max = self._urgent, URGENT_WAIT_S

@@ -37,7 +37,7 @@ from metadata.versions import check_version
 from wire.errors import RefusedError
 
 JOBS_MAX: Final = SHARE_UNFINISHED_MAX
-"""The most jobs in a list, which is enough for all unfinished jobs of one partition."""
+"""The most jobs in a list, which is enough for all running and delayed jobs of one partition."""
 LEADER_S: Final = OPEN_WAIT_S + 3.0
 UNSEARCHED: Final = "it is finished or dead: some dead letters have left their topic, or there are too many to search"
 

@@ -18,20 +18,25 @@ from api.http.routing.route import SecondCopy
 from broker.access.audit import REQUESTER
 from broker.groups.share.settings import safe_presets
 from broker.groups.share.state import RecordState, SharedPartition, ShareState, StoredRange, WaitingLetters
+from broker.shares.limits import LOOK_AHEAD_MAX
 from broker.steps import collect
 from metadata.group_configs import SHARE_DELIVERIES_MAX, SHARE_UNFINISHED_MAX
-from metadata.image import METADATA_V5
+from metadata.image import METADATA_V5, METADATA_V10
 from metadata.integers import MAX_INT32
-from metadata.versions import check_groups
+from metadata.versions import check_groups, check_version
 
 CountField = Annotated[int, Meta(ge=0, le=2**62)]
-RANGES_MAX: Final = 2 * SHARE_UNFINISHED_MAX
-"""The most ranges in one request. They are limited because a request becomes one write to the coordinator's log."""
+JOBS_MAX: Final = SHARE_UNFINISHED_MAX + LOOK_AHEAD_MAX
+RANGES_MAX: Final = 35_000
+"""The most ranges in one request. They are limited because a request becomes one write to the coordinator's log.
+
+One partition can have about 20,000 ranges of jobs and 10,000 of dead letters, and small partitions share its request.
+"""
 
 
 class UnfinishedRange(Struct, forbid_unknown_fields=True):
     first_offset: OffsetField
-    count: Annotated[int, Meta(ge=1, le=SHARE_UNFINISHED_MAX)]
+    count: Annotated[int, Meta(ge=1, le=JOBS_MAX)]
     delivery_count: Annotated[int, Meta(ge=0, le=SHARE_DELIVERIES_MAX)] = 0
     state: Literal["available", "delayed", "rejected", "exhausted"] = "available"
     """The state of the records. `rejected` and `exhausted` records wait to be copied to the dead-letter queue."""
@@ -44,7 +49,7 @@ class RestoredPartition(Struct, forbid_unknown_fields=True):
     partition_id: PartitionField
     next_offset: OffsetField
     """The offset below which all records are finished, except the records in `unfinished`."""
-    unfinished: Annotated[list[UnfinishedRange], Meta(max_length=SHARE_UNFINISHED_MAX)] = []
+    unfinished: Annotated[list[UnfinishedRange], Meta(max_length=RANGES_MAX)] = []
     """The ranges of unfinished records below `next_offset`, in the order of their offsets."""
     dead_count: CountField = 0
     dropped_count: CountField = 0
@@ -97,6 +102,10 @@ async def restore_wanted(received: GroupRequest, wanted: ShareGroupRestore) -> N
     def entry(one: RestoredPartition) -> tuple[SharedPartition, ShareState]:
         find_topic_partition(context, one.topic_name, one.partition_id)
         state = _state(one)
+        if sum(jobs.count for jobs in one.unfinished) > SHARE_UNFINISHED_MAX:
+            check_version(
+                context.node.image, METADATA_V10, f"a partition with over {SHARE_UNFINISHED_MAX} unfinished jobs"
+            )
         if one.seal_key and context.node.image.cluster_metadata_version >= METADATA_V5:
             state = structs.replace(state, seal_key=one.seal_key, waiting_letters=_waiting_letters(one))
         return SharedPartition(topic_by_name(context, one.topic_name).topic_id, one.partition_id), state
@@ -114,8 +123,8 @@ def _state(restored: RestoredPartition) -> ShareState:
     firsts = [*(one.first_offset for one in ranges[1:]), restored.next_offset]
     if any(one.first_offset + one.count > following for one, following in zip(ranges, firsts, strict=False)):
         raise bad_request(f"the unfinished ranges of {name} must be in order, apart, and before next_offset")
-    if sum(one.count for one in ranges) > SHARE_UNFINISHED_MAX:
-        raise bad_request(f"{name} has more than {SHARE_UNFINISHED_MAX} unfinished records")
+    if sum(one.count for one in ranges) > JOBS_MAX:
+        raise bad_request(f"{name} has more than {JOBS_MAX} unfinished records")
     return ShareState(
         # A sequence above 0 marks the group as having run here, so records that are gone count as expired.
         sequence=1,

@@ -64,6 +64,13 @@ class SharePartitionData(QueueCounts):
     log_end_offset: int | None
     copy_failure: str | None
     """Why failed jobs can't be copied to the dead-letter queue at the moment, or null if there is no failure."""
+    is_full: bool | None
+    """Whether the partition is at a limit of unfinished jobs, so that it delivers no new job.
+
+    Null if its leader does not respond, or is older than release 0.8.0.
+    """
+    full_reason: str | None
+    """Which limit a full partition has reached, in words."""
 
 
 class HttpWorkerData(Answer):
@@ -149,17 +156,7 @@ async def get_share_group(received: GroupRequest) -> ListReply[ShareGroupData]:
     with share_errors(group_id):
         group = node.shares.coordinator.group(group_id)
     views, now_ms = await visible_views(received.context, group_id), node.clock.wall_ms()
-    partitions = (
-        SharePartitionData(
-            **structs.asdict(counts_of([view], now_ms)),
-            topic_name=view.state.topic_name,
-            partition_id=view.partition.partition,
-            start_offset=view.start_offset if view.is_started else None,
-            log_end_offset=view.end_offset,
-            copy_failure=None if view.progress is None else view.progress.copy_failure,
-        )
-        for view in views
-    )
+    partitions = (_partition_data(view, now_ms) for view in views)
     entry = _entry(Links(received.request), node.image, facts_of(group, node.broker_id))
     described = ShareGroupData(
         **structs.asdict(entry) | structs.asdict(counts_of(views, now_ms)),
@@ -169,6 +166,20 @@ async def get_share_group(received: GroupRequest) -> ListReply[ShareGroupData]:
         partitions=[],
     )
     return await list_reply(received.request, described, partitions, field="partitions")
+
+
+def _partition_data(view: PartitionView, now_ms: int) -> SharePartitionData:
+    limit = None if view.progress is None else view.progress.reached_limit
+    return SharePartitionData(
+        **structs.asdict(counts_of([view], now_ms)),
+        topic_name=view.state.topic_name,
+        partition_id=view.partition.partition,
+        start_offset=view.start_offset if view.is_started else None,
+        log_end_offset=view.end_offset,
+        copy_failure=None if view.progress is None else view.progress.copy_failure,
+        is_full=None if limit is None else bool(limit),
+        full_reason=f"{view.state.topic_name}-{view.partition.partition} has {limit}" if limit else None,
+    )
 
 
 def _http_workers(views: list[PartitionView]) -> list[HttpWorkerData]:

@@ -117,6 +117,8 @@ class ShareGroup(Group):
         """The stored state of each partition that the group reads, by topic id and partition number."""
         self.http_workers_count = 0
         """How many HTTP workers the leaders have reported last. The coordinator asks them every few seconds."""
+        self.held_up_counts: dict[str, int] = {}
+        """How many jobs waited for their key or behind a full partition at that time, by the name of their topic."""
         self._context = context
         self._journal = context.journal
         self._chains: dict[SharedPartition, Chain] = {}

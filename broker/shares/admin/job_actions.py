@@ -11,7 +11,7 @@ from broker.shares.dead_letters import CANCELLED_BY, REASON_LENGTH_MAX
 from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, REJECTED, SharePartition
 from broker.shares.queue import Queue
 from broker.steps import Pace
-from metadata.group_configs import DEAD_LETTER_TOPIC
+from metadata.group_configs import DEAD_LETTER_TOPIC, SHARE_UNFINISHED_MAX
 
 NO_DEAD_LETTERS: Final = f"the queue has no dead-letter queue, so the job would be lost: set {DEAD_LETTER_TOPIC}"
 
@@ -40,6 +40,8 @@ async def cancel_job(queue: Queue, call: CancelJob, now_ms: float) -> str | None
         problem = NO_DEAD_LETTERS
     elif run is None or run.state not in (DELAYED, AVAILABLE, BLOCKED) or run.delivery_count != call.delivery_count:
         problem = _problem(core, offset, call.delivery_count)
+    elif _would_scatter(queue, offset):
+        problem = "its partition's unfinished jobs are too scattered: cancel its whole key, or the key's earlier jobs"
     else:
         failure = queue.letters.reason(offset)
         reason = CANCELLED_BY + call.operator + (f"; its last failure: {failure}" if failure else "")
@@ -47,6 +49,14 @@ async def cancel_job(queue: Queue, call: CancelJob, now_ms: float) -> str | None
         core.cancel(offset, now_ms)
     await queue.store()
     return problem
+
+
+def _would_scatter(queue: Queue, offset: int) -> bool:
+    """Return whether the end of this job could leave too many stretches. Each dying job may still divide one too."""
+    core = queue.core
+    if core.order is None or not core.order.is_inside_stretch(offset):
+        return False
+    return core.backlog().stretches_count + queue.letter_writer.dying_count >= SHARE_UNFINISHED_MAX
 
 
 def _problem(core: SharePartition, offset: int, delivery_count: int) -> str:

@@ -11,7 +11,7 @@ from broker.shares.calls import JobListing, JobReport, JobState, ListJobs
 from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, EXHAUSTED, REJECTED, Run
 from broker.shares.queue import Queue
 from broker.steps import Pace, sort
-from metadata.group_configs import SHARE_LOCKS_MAX, SHARE_RATE_LIMIT
+from metadata.group_configs import SHARE_RATE_LIMIT
 
 _STATES: Final[dict[RecordState, JobState]] = {
     ACQUIRED: "running",
@@ -113,8 +113,7 @@ def _obstacle(queue: Queue, offset: int) -> str | None:
     if (head := _blocked_by(queue, offset)) is not None:
         return f"it waits for offset {head}, which has the same key"
     if (span := core.next_span()) is None:
-        blocked = f", and {count} of them wait for their key" if (count := core.counts[BLOCKED]) else ""
-        return f"its partition has as many unfinished jobs as {SHARE_LOCKS_MAX} allows{blocked}"
+        return f"its partition has {queue.describe_limit()}"
     if core.must_run_alone(offset):
         return "its last delivery must run alone, and needs an idle worker"
     if core.must_run_alone(span.first):

@@ -8,11 +8,9 @@ lock is touched, so workers may run meanwhile.
 from broker.replication.fetched import visible_batches
 from broker.shares.calls import LetterAction, LetterClaim, LetterFate, ReviewLetters
 from broker.shares.job_batch import JobBatch
-from broker.shares.partition import BLOCKED
 from broker.shares.queue import Queue
 from broker.steps import Pace
 from logstore.log_answers import DamagedRangeError
-from metadata.group_configs import SHARE_UNFINISHED_MAX
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -90,9 +88,7 @@ class _Review:
         queue, core = self._queue, self._queue.core
         # After a reset or a truncation the record may be a job already, or lie ahead of the group.
         revives = self._action is LetterAction.RETRY and offset < core.next_offset and not core.is_unfinished(offset)
-        # The blocked jobs of a busy key would take every free slot, so they count against a second limit here.
-        limit = core.limits.unfinished_max
-        if revives and core.unfinished_count >= min(limit + min(core.counts[BLOCKED], limit), SHARE_UNFINISHED_MAX):
+        if revives and not core.limits.allows_retry(core.backlog()):
             return LetterFate.NO_SPACE
         if number is None and self._action is LetterAction.RETRY and not revives:
             return LetterFate.CLEARED_BEFORE

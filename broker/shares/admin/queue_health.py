@@ -9,7 +9,6 @@ from broker.health.conditions import Condition, Finding
 from broker.shares.partition import BLOCKED
 from broker.shares.queue import Queue
 from metadata.broker_reports import QueueTrouble
-from metadata.group_configs import SHARE_LOCKS_MAX
 
 REASON_SHOWN_MAX: Final = 1_000
 EXPIRY_SHOWN_MS: Final = 3_600_000
@@ -47,12 +46,12 @@ def troubles_of(queues: Collection[Queue], wall_ms: int) -> list[QueueTrouble]:
 
 
 def is_full_of_blocked(queue: Queue) -> bool:
-    """Return whether later jobs wait because the partition is at its limit, mostly with blocked jobs.
+    """Return whether later jobs wait because the partition is at a limit, with many blocked jobs.
 
-    Nine tenths of the limit count as full, because a busy key frees a slot with each job that it finishes.
+    A few free slots still count as full, because a busy key frees a slot with each job that it finishes.
     """
     core, limit = queue.core, queue.core.limits.unfinished_max
-    is_full = 2 * core.counts[BLOCKED] >= limit and 10 * core.unfinished_count >= 9 * limit
+    is_full = 2 * core.counts[BLOCKED] >= limit and 10 * core.free_count() <= limit
     return is_full and core.next_offset < queue.replica.high_watermark and not queue.settings.is_paused
 
 
@@ -62,9 +61,9 @@ def blocked_findings(queues: Collection[Queue], now_ms: float) -> list[Finding]:
         if now_ms - queue.blocked_since_ms >= BLOCKED_SHOWN_AFTER_MS:
             name = queue.group_id[:NAME_SHOWN_MAX]
             text = (
-                f"jobs of queue {name!r} that wait for their key have filled {SHARE_LOCKS_MAX} of {queue.name} for "
-                f"over {BLOCKED_SHOWN_AFTER_MS // 60_000} min, so other keys wait too: `kraft group jobs "
-                f"{shlex.quote(name)}` shows the jobs in their way"
+                f"jobs of queue {name!r} that wait for their key have held up other keys for over "
+                f"{BLOCKED_SHOWN_AFTER_MS // 60_000} min, because {queue.name} has {queue.describe_limit()}: "
+                f"`kraft group jobs {shlex.quote(name)}` shows the jobs in their way"
             )
             return [Finding(Condition.JOBS_BLOCKED, text)]
     return []

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from kraft_log.core.session import Session
 
 ORDERED_JOBS_MAX: Final = 9_900
-"""The most unfinished jobs in a partition of an ordered queue, whatever its setting allows."""
+"""The most unfinished jobs in a partition of an ordered queue of release 0.7.0, whatever its setting allows."""
 
 
 async def is_drained(session: Session, group_id: str, topics: Collection[str], *, only_ready: bool) -> bool:
@@ -39,9 +39,10 @@ async def _has_ready_jobs(session: Session, partition: SharePartitionData, setti
     blocked_count = partition.get("blocked_count") or 0  # a node of release 0.6.0 does not have the field
     unblocked_count = (partition["waiting_count"] or 0) - blocked_count
     # No new job is delivered while the jobs that can't run fill the partition's limit of unfinished jobs.
-    limit = int(settings["share.partition.max.record.locks"])
-    limit = min(limit, ORDERED_JOBS_MAX) if settings.get("share.order") == "key" else limit
-    is_full = (partition["lag"] or 0) - unblocked_count >= limit
+    if (is_full := partition.get("is_full")) is None:  # a leader of release 0.7.0 does not say
+        limit = int(settings["share.partition.max.record.locks"])
+        limit = min(limit, ORDERED_JOBS_MAX) if settings.get("share.order") == "key" else limit
+        is_full = (partition["lag"] or 0) - unblocked_count >= limit
     if not unblocked_count or is_full or settings.get("share.paused") == "true":
         return False
     if settings["share.isolation.level"] != "read_committed":

@@ -1,6 +1,7 @@
 """Ordered queues, urgent topics and an operator's actions on single jobs, on real nodes (Q5, Q9)."""
 
 import asyncio
+from functools import partial
 
 import pytest
 import pytest_asyncio
@@ -8,13 +9,11 @@ from structlog.testing import capture_logs
 
 from api.http.shares import job_actions
 from broker.health.conditions import Condition
+from broker.shares import job_log, limits
 from broker.shares.admin import queue_health
 from broker.shares.context import ShareContext
-from broker.shares.queue import RETRY_SLOTS
 from cli.jobs import job_actions as commands
 from cli.main import run
-from kraft_log.core.queues.draining import ORDERED_JOBS_MAX
-from metadata.group_configs import SHARE_UNFINISHED_MAX
 from tests.api.http.queues import HttpQueue, deliveries, values
 from tests.api.http.real_groups import C, group_cluster
 from tests.waiting import until
@@ -149,17 +148,83 @@ async def test_a_request_without_a_timeout_gets_the_job_of_a_new_leader_that_sti
     assert ["a"] == values(await queue.acquire(1))
 
 
-async def test_the_client_knows_the_largest_limit_of_an_ordered_queue():
-    assert SHARE_UNFINISHED_MAX - RETRY_SLOTS == ORDERED_JOBS_MAX
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("name", "value", "limit"),
+    [
+        ("limits.LOOK_AHEAD_MAX", 2, "its limit of 2 jobs that wait for their key"),
+        ("limits.STRETCHES_MAX", 5, "stretches"),
+        ("limits.NODE_BLOCKED_MAX", 1, "while their node has"),
+        ("context.ShareContext.has_version_10", False, "until `kraft cluster upgrade`"),
+    ],
+)
+async def test_a_full_partition_names_its_limit_and_continues_when_that_is_lifted(nodes, name, value, limit):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(f"broker.shares.{name}", value)
+        queue = await ordered(nodes, *"aab", share_partition_max_record_locks=3)
+        await queue.acknowledge("release", await queue.acquire(**WAIT), delay_ms=HOUR_MS)
+        leader = nodes.cluster.leader(queue.topic).node.shares.leader
+        await leader.sweep()
+        await queue.produce_keyed(*"abababc")
+        assert [] == await queue.acquire()
+        (partition,) = (await queue.described())["partitions"]
+        assert partition["is_full"]
+        assert limit in partition["full_reason"]
+        assert limit in (await queue.job(9))["note"]
+    await leader.sweep()
+    await queue.acknowledge("accept", jobs := await queue.acquire(**WAIT))
+    assert ["c"] == values(jobs)
+    assert (await queue.described())["partitions"][0]["is_full"] is False
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_the_largest_state_is_restored_but_not_before_metadata_version_10(nodes, monkeypatch):
+    queue = await HttpQueue(nodes).create()
+    ranges = [{"first_offset": 10 * index, "count": 5 + index % 2} for index in range(20_000)]
+    letters = {"seal_key": 1, "dead_count": 10_000, "waiting_letters": [(2 * index, 1, 0) for index in range(10_000)]}
+    partition = {"topic_name": queue.name, "partition_id": 0, "next_offset": 200_000, "unfinished": ranges, **letters}
+    send = partial(nodes, "POST", f"{queue.path}/offsets:restore", json={"partitions": [partition]})
+    assert 204 == (await send()).status
+    await queue.described(dead_count=10_000)
+    monkeypatch.setattr("api.http.shares.restore.METADATA_V10", 99)
+    assert "upgrade" in (await send()).body["message"]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("has_memory", [True, False])
+async def test_each_keys_large_batch_is_cached_within_the_memory_of_the_node(nodes, monkeypatch, has_memory):
+    monkeypatch.setattr(job_log, "KEPT_BYTES_MAX", bytes_max := 2**26 if has_memory else 400_000)
+    queue = await HttpQueue(nodes).create(share_order="key")
+    for key in "abcdefghijkl":
+        await queue.produce_keyed(*[f"{key}{number:<4000}" for number in range(8)])
+    read_counts = []
+    for number in range(8):
+        jobs = []
+        while len(jobs) < 12:
+            jobs += await queue.acquire(12, **WAIT)
+        assert [f"{key}{number}" for key in "abcdefghijkl"] == [value.strip() for value in values(jobs)]
+        log = queue.at_leader()._log
+        read_counts.append(log.read_count)
+        assert not log.large or log._kept._size_bytes <= bytes_max
+        if number == 0:
+            log.forget()
+        await queue.acknowledge("accept", jobs)
+    assert has_memory == (read_counts[3] == read_counts[-1])
+    await queue.described(lag=0)
+    assert [] == log.large
 
 
 @pytest.mark.long
 @pytest.mark.ci
 async def test_health_and_a_metric_show_blocked_jobs_that_fill_the_limit(nodes, monkeypatch, kraft):
-    queue = await ordered(nodes, "a1", "a2", "a3", "b1", share_partition_max_record_locks=3)
+    monkeypatch.setattr(limits, "LOOK_AHEAD_MAX", 1)
+    queue = await ordered(nodes, "a1", "a2", "a3", "b1", share_partition_max_record_locks=2)
     await queue.acknowledge("release", await queue.acquire(**WAIT), delay_ms=HOUR_MS)
-    assert (await queue.job(3))["note"].endswith("allows, and 2 of them wait for their key")
     assert "WAITING BLOCKED ACQUIRED" in (await kraft("group", "describe", queue.name, "--format", "wide"))[1]
+    assert f"{queue.name} STABLE 1 SHARE 0 3 jobs blocked" in (await kraft("group", "list"))[1]
     lines = []
     for node in nodes.cluster.running_nodes:
         await node.shares.coordinator.watch()
@@ -176,6 +241,7 @@ async def test_health_and_a_metric_show_blocked_jobs_that_fill_the_limit(nodes, 
     monkeypatch.setattr(queue_health, "BLOCKED_SHOWN_AFTER_MS", 0)
     await shares.leader.sweep()
     await until(lambda: len(warnings()) == 3)
+    assert "its limit of 1 jobs that wait for their key" in warnings()[0].text
     await queue.configure(share_order="none")
     await shares.leader.sweep()
     await until(lambda: not warnings())
@@ -215,12 +281,17 @@ async def test_urgent_jobs_at_any_leader_go_before_other_jobs(nodes, rate):
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_a_busy_worker_gets_no_other_job_while_an_urgent_job_must_run_alone(nodes):
+@pytest.mark.parametrize("rate", ["", "1000/s"])
+async def test_an_urgent_job_that_must_run_alone_holds_no_other_topic_back(nodes, rate):
     bulk, urgent = await HttpQueue(nodes).create("bulk"), await HttpQueue(nodes).create("urgent")
     await bulk.configure(share_urgent_topics=urgent.name, share_delivery_count_limit=2, share_retry_delays_ms=0)
+    await bulk.acknowledge("give_back", await bulk.acquire(**WAIT))
     await bulk.acknowledge("release", await bulk.acquire(topics=[urgent.name], **WAIT))
+    await bulk.configure(share_rate_limit=rate)
     response = (await bulk.ask(topics=[bulk.name, urgent.name], is_busy=True, **WAIT)).body
-    assert ([], True) == (response["records"], response["last_delivery_waits"])
+    assert ["bulk"] == values(response["records"])
+    assert response["last_delivery_waits"]
+    assert ["urgent"] == values(await bulk.acquire(topics=[bulk.name, urgent.name], **WAIT))
 
 
 async def test_a_blocked_urgent_job_holds_no_other_job_back(nodes):
@@ -297,6 +368,15 @@ async def test_a_refused_cancel_says_why_and_changes_nothing(nodes):
     assert (
         404 == (await nodes("POST", f"{queue.path}/jobs:cancel", json=chosen(queue, 0, 1) | {"partition_id": 9})).status
     )
+
+
+async def test_a_cancel_divides_no_stretch_at_the_limit_of_stretches(nodes, monkeypatch):
+    monkeypatch.setattr("broker.shares.admin.job_actions.SHARE_UNFINISHED_MAX", 2)
+    queue = await ordered(nodes, *"aaaaaaa")
+    await queue.acquire(**WAIT)
+    assert 204 == (await cancel(queue, 2, 0)).status
+    assert "too scattered" in (await cancel(queue, 4, 0)).body["message"]
+    assert 204 == (await cancel(queue, 6, 0)).status
 
 
 async def test_the_actions_wait_for_metadata_version_9(nodes, monkeypatch):

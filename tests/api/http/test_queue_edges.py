@@ -136,7 +136,7 @@ async def test_q2_a_count_of_offsets_that_no_leader_has_seen_says_that_it_is_a_b
     await queue.acquire()
     await queue.produce("seen")
     await leader_of(queue).shares.leader.sweep()
-    monkeypatch.setattr(open_queue(queue), "look_ahead", lambda: False)
+    monkeypatch.setattr(open_queue(queue), "extend_census", lambda: False)
     await write_transaction(queue, 5, commits=False)
     open_queue(queue).replica.log.delete_records_before(7)
     await queue.described(lag=0, expired_count=7, expired_count_min=1)

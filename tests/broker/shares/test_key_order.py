@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from msgspec import structs
 
 from broker.groups.share.state import ShareState, Verdict
-from broker.shares import job_finder
+from broker.shares import job_finder, limits
 from broker.shares.budget import Budget
 from broker.shares.job_batch import JobBatch
 from broker.shares.job_finder import NO_JOBS, JobFinder
@@ -56,6 +56,7 @@ class Walk:
         self.log, self.now_ms, self.dead = Log(), 0, []
         self.choices = [None, b"", *(b"%d" % key for key in range(draw.choice([1, 4, 30])))]
         self.limits = Limits(draw.choice([2, 5]), draw.choice([1, 7, 60]), (0, 30), has_dead_letters=True)
+        self.limits = self.limits._replace(look_ahead_max=draw.choice([0, 10, 1_000]))
         self.overtakers = set()
         """The jobs that were locked while a dead letter with their key was retried, and so stay ahead of it."""
         self.load(ShareState(epoch=1, next_offset=0))
@@ -128,6 +129,8 @@ class Walk:
         assert all(self.rivals(offset) for offset in self.jobs(BLOCKED))
         assert len(self.jobs(BLOCKED)) == self.core.counts[BLOCKED]
         assert self.core.order._keys.keys() <= set(self.jobs())
+        keys = self.core.order._keys
+        assert sum(keys.get(offset - 1) == key for offset, key in keys.items()) == self.core.order.joined_count
 
     def drain(self):
         """No job stays blocked for ever, and the lines leave nothing behind."""
@@ -189,6 +192,58 @@ def test_the_jobs_of_a_busy_key_are_stored_as_one_range():
     assert [(0, 1, AVAILABLE), (1, 499, AVAILABLE)] == [
         (one.first_offset, one.count, one.state) for one in stored.ranges
     ]
+
+
+def looking_ahead(keys):
+    """Return a queue with 3 locks that looks 100 jobs ahead, and a job for each letter of `keys`."""
+    walk = Walk(0)
+    walk.core.limits = walk.limits = Limits(5, 3, (), has_dead_letters=True, look_ahead_max=100)
+    walk.log.append([key.encode() for key in keys])
+    return walk
+
+
+def delivered(walk):
+    acquired = walk.finder.acquire("worker", LOCK_MS, Budget(1_000, 1 << 20), 0)
+    return [offset for first, end, _ in (acquired.spans if acquired else ()) for offset in range(first, end)]
+
+
+@pytest.mark.parametrize(
+    ("keys", "offsets", "reached_count", "limit"),
+    [
+        ("a" * 101 + "bcd", [0, 101, 102], 103, limits.Limit.LOCKS),
+        ("a" * 200 + "b", [0], 103, limits.Limit.LOOK_AHEAD),
+        ("ab" * 20 + "c", [0, 1], 20, limits.Limit.STRETCHES),
+    ],
+    ids=["locks", "look-ahead", "stretches"],
+)
+def test_other_keys_continue_up_to_each_limit_also_at_a_new_leader(keys, offsets, reached_count, limit, monkeypatch):
+    monkeypatch.setattr(limits, "STRETCHES_MAX", 20)
+    walk = looking_ahead(keys)
+    for _ in range(2):
+        assert offsets == delivered(walk)
+        assert reached_count == walk.core.unfinished_count
+        assert limit is walk.limits.nearest(walk.core.backlog())
+        assert (limit is not limits.Limit.LOCKS) == walk.limits.allows_retry(walk.core.backlog())
+        walk.change_leader()
+
+
+def test_jobs_that_were_blocked_obey_the_limit_of_locks_without_order():
+    walk = looking_ahead("a" * 100)
+    assert [0] == delivered(walk)
+    walk.core.set_order(is_ordered=False)
+    assert [1, 2] == delivered(walk)
+    walk.core.settle("worker", [(1, 2)], Verdict.ACCEPT, 0)
+    assert [3] == delivered(walk)
+
+
+def test_q5_dead_letters_of_one_key_become_one_range_in_any_order_of_retries():
+    walk = looking_ahead("a" * 20)
+    delivered(walk)
+    walk.core.drop(1, 20)
+    for offset in random.sample(range(1, 20), 19):
+        walk.core.revive(offset)
+        assert [] == delivered(walk)
+    assert [(0, 1), (1, 20)] == [(run.first, run.end) for run in walk.core._runs]
 
 
 @pytest.mark.long

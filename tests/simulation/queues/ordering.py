@@ -16,7 +16,8 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.groups.share.coordinator import ShareCoordinator
 from broker.groups.share.state import SharedPartition, Verdict
 from broker.replication.replica import Replica
-from broker.shares import calls
+from broker.shares import calls, limits
+from broker.shares.partition import SharePartition
 from metadata import group_configs as keys
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.cluster import SimulatedCluster
@@ -43,6 +44,10 @@ SAME_KEY: Final = "deliveries after one with the same key"
 RETRIED: Final = "retried dead letters"
 SEEKS: Final = "seeks"
 KEPT_OPEN: Final = "queues kept in a new epoch"
+LOCKS_MAX: Final = 5
+SMALL_LIMITS: Final = {"LOOK_AHEAD_MAX": 8, "STRETCHES_MAX": 9, "NODE_BLOCKED_MAX": 25}
+NODE_FULL: Final = "times at the node's limit of blocked jobs"
+PARTITION_FULL: Final = {limit: f"times at the limit {limit.name}" for limit in limits.Limit}
 
 
 class KeyLines:
@@ -146,7 +151,9 @@ class Operator(HttpWorker):
 
 class KeyedCluster(RackedTieredCluster):
     def key_for(self, value: int) -> bytes | None:
-        return CLIENT_KEY + b"%d" % (value % (KEYS + 1)) if value % (KEYS + 1) else None
+        """Keys alternate in some phases, and in the others one key has long stretches."""
+        key = value % (KEYS + 1) if value // 20 % 3 else 1
+        return CLIENT_KEY + b"%d" % key if key else None
 
 
 class OrderedNemesis(QueueNemesis, TieredTransactionNemesis):
@@ -154,17 +161,23 @@ class OrderedNemesis(QueueNemesis, TieredTransactionNemesis):
 
 
 class OrderedCourse(RackTieringCourse, QueueCourse):
-    """Odd seeds have a rate limit. Even seeds end with a seek to the start, whose records only remote storage has."""
+    """Odd seeds have a rate limit. Even seeds end with a seek to the start, whose records only remote storage has.
+
+    Two seeds in three have limits so small that the queue reaches them all.
+    """
 
     ledger_type = OrderedLedger
 
     def __init__(self, cluster: SimulatedCluster, nemesis: Nemesis) -> None:
         super().__init__(cluster, nemesis)
         self._settings |= {keys.SHARE_ORDER: "key", keys.SHARE_RATE_LIMIT: f"{RATE_PER_S}/s" * (cluster.seed % 2)}
+        if cluster.seed % 3:
+            self._settings[keys.SHARE_LOCKS_MAX] = LOCKS_MAX
         self._workers.append(Operator(cluster, next(self._history.client_numbers), self._ledger))
 
     async def _run_and_check(self) -> None:
-        with self._counting_kept_queues():
+        small_limits = self._with_small_limits() if self._cluster.seed % 3 else contextlib.nullcontext()
+        with self._counting_kept_queues(), small_limits:
             await super()._run_and_check()
             if not self._cluster.seed % 2:
                 await self._seek_and_work_again()
@@ -181,6 +194,20 @@ class OrderedCourse(RackTieringCourse, QueueCourse):
             return has_led
 
         with patch.object(Replica, "has_led_since", count):
+            yield
+
+    @contextlib.contextmanager
+    def _with_small_limits(self) -> Iterator[None]:
+        """Shrink the limits of the look-ahead, and count how often each of them stops a queue."""
+        free_count = SharePartition.free_count
+
+        def count(core: SharePartition) -> int:
+            if (free := free_count(core)) <= 0:
+                limit = PARTITION_FULL[core.limits.nearest(core.backlog())]
+                self.transactions[limit if core.limits.look_ahead_max else NODE_FULL] += 1
+            return free
+
+        with patch.multiple(limits, **SMALL_LIMITS), patch.object(SharePartition, "free_count", count):
             yield
 
     async def _seek_and_work_again(self) -> None:

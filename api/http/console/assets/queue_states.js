@@ -8,24 +8,15 @@ import { createLazyCells } from "./lazy_cells.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
 
-const LOCKS_MAX = "share.partition.max.record.locks";
-const ORDERED_LOCKS_MAX = 9900; // as in broker/shares/queue.py
 const QUEUES_AT_ONCE = 4;
 const FRESH_MS = 5000;
 
 /** Rates are shown for a minute, because a rare failure is less than 0.1 a second. */
 export const perMinute = (perSecond) => (typeof perSecond === "number" ? 60 * perSecond : null);
 
-/** The partitions in which jobs wait because the queue may not take more of them. */
-function fullPartitions({ partitions, settings, is_ordered }) {
-  const limit = Math.min(Number(settings[LOCKS_MAX]), is_ordered ? ORDERED_LOCKS_MAX : Infinity);
-  const unreached = (one) => one.waiting_count - (one.blocked_count ?? 0);
-  return partitions.filter((one) => unreached(one) > 0 && one.lag - unreached(one) >= limit);
-}
-
 /** Returns `{state, kind, text}` for each reason, the weightiest first. To wait behind a running job is no cause for a warning. */
 export function reasonsToWait(queue) {
-  const full = fullPartitions(queue);
+  const full = queue.partitions.filter((one) => one.is_full && one.waiting_count > one.blocked_count);
   const limit = queue.settings["share.rate.limit"];
   const isStuck = (one) => one.delayed_count + one.dying_count > 0;
   const reason = (state, isWarning, text) => ({ state, kind: isWarning ? "warning" : "", text });
@@ -35,8 +26,7 @@ export function reasonsToWait(queue) {
     queue.workers_count === 0 && reason("no worker", queue.lag !== 0, "Start a worker to run this queue's jobs."),
     queue.blocked_count > 0 &&
       reason("blocked", queue.partitions.some((one) => one.blocked_count > 0 && isStuck(one)), `An earlier job with the same key blocks ${counted(queue.blocked_count, "job")}.`),
-    full.length > 0 &&
-      reason("blocked", full.some(isStuck), `${full[0].topic_name}-${full[0].partition_id} has as many unfinished jobs as ${LOCKS_MAX} allows, so its later jobs wait.`),
+    full.length > 0 && reason("blocked", full.some(isStuck), `${full[0].full_reason}, so its later jobs wait.`),
     limit && reason("limited", false, `The queue hands out at most ${limit}, over all its workers.`),
   ].filter(Boolean);
 }
