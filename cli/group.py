@@ -42,10 +42,10 @@ COMMANDS: Final = {
     "seek": (f"{_HERE}:seek", "Reset the committed offsets of a group without members."),
     "jobs": ("cli.jobs.job_list:jobs", "List a queue's running and delayed jobs, or show one job."),
     "run-now": ("cli.jobs.job_actions:run_now", "Make delayed jobs available now."),
-    "cancel": ("cli.jobs.job_actions:cancel", "Cancel a delayed or waiting job."),
+    "cancel": ("cli.jobs.job_actions:cancel", "Cancel a delayed or waiting job, or the jobs of one key."),
     "pause": ("cli.jobs.pause:pause", "Pause a queue, so that it delivers no jobs."),
     "resume": ("cli.jobs.pause:resume", "Resume a paused queue."),
-    "retry": ("cli.jobs.retry:retry", "Retry a queue's dead letters."),
+    "retry": ("cli.jobs.retry:retry", "Count, retry or discard a queue's dead letters."),
     "delete": (f"{_HERE}:delete", "Delete groups that have no members, with their offsets."),
 }
 SHARE: Final = "SHARE"

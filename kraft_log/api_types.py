@@ -356,6 +356,22 @@ class ChosenJob(TypedDict):
     """The job's `delivery_count` in the list of jobs. A job that has another count by now is left alone."""
 
 
+class CancelKeyRequest(TypedDict):
+    topic_name: str
+    partition_id: int
+    key: str
+    end_offset: int
+    """The partition's `log_end_offset`. Later jobs are left alone, so a repeated request cancels no newer job."""
+
+
+class CancelKeyResponse(TypedDict):
+    cancelled_count: int
+    running_count: int
+    """How many of the key's jobs were left alone because they are running."""
+    unreached_count: int
+    """How many offsets below `end_offset` the queue has not reached. More of the key's jobs may be among them."""
+
+
 class AclMetadata(TypedDict):
     self: str
     """The URL of the ACL list, with a filter that selects only this ACL."""
@@ -435,6 +451,29 @@ class CompatibilityCheck(TypedDict):
     is_compatible: bool
     messages: list[str]
     """Each place at which the schema is not compatible, with the reason. The list is empty without `verbose`."""
+
+
+class CopiedHeader(TypedDict):
+    name: str
+    value: str | None
+
+
+class LetterCopy(TypedDict):
+    job_topic_name: str
+    job_partition_id: int
+    job_offset: int
+    seal: str
+    """The text of the dead letter's header `__dlq.errors.seal`."""
+    key: NotRequired[str | None]
+    """The record's key. It is in base64, like its value and the values of its headers."""
+    value: NotRequired[str | None]
+    headers: NotRequired[Sequence[CopiedHeader]]
+    """The headers of the original record, without those that the dead letter has added."""
+
+
+class CopyCheck(TypedDict):
+    problem: str | None
+    """Why the record must not be written, or null if it may. After the write, discard the dead letter."""
 
 
 class WebhookCheck(TypedDict):
@@ -1376,6 +1415,8 @@ class ConsumerGroupData(TypedDict):
     """For a share group, the number of its members and its HTTP workers, as of a few seconds ago."""
     dead_count: int | None
     """For a share group, how many of its dead letters wait, in the topics that the client may describe."""
+    held_up_count: int
+    """How many of a share group's jobs wait for their key or in a full partition, as of a few seconds ago."""
     is_paused: bool
     """True for a share group that hands out no jobs, because it has `share.paused`."""
     coordinator_id: int
@@ -2026,6 +2067,13 @@ class SharePartitionData(TypedDict):
     log_end_offset: int | None
     copy_failure: str | None
     """Why failed jobs can't be copied to the dead-letter queue at the moment, or null if there is no failure."""
+    is_full: bool | None
+    """Whether the partition is at a limit of unfinished jobs, so that it delivers no new job.
+
+    Null if its leader does not respond, or is older than release 0.8.0.
+    """
+    full_reason: str | None
+    """Which limit a full partition has reached, in words."""
 
 
 class ShareGroupData(TypedDict):
@@ -2439,11 +2487,13 @@ class DeadLetter(TypedDict):
     """The last reason that a worker gave, or else how the job ended. Null if the client may not read dead letters."""
     problem: str | None
     """Why the job can't be retried, or null if it can."""
+    is_gone: bool
+    """Whether the problem is that the job's record is gone, so that only its copy in the dead letter is left."""
     key: FetchedData | None
     """The first 512 bytes of the dead letter's key.
 
     This and the following fields are null if the dead letter lacks them, if the client may not read the dead
-    letters, in the response to a retry, and before metadata version 7.
+    letters, in the response to a retry without filters, and before metadata version 7.
     """
     value: FetchedData | None
     worker: str | None
@@ -2452,6 +2502,17 @@ class DeadLetter(TypedDict):
     """When the job was given up, in ms since 1970."""
     traceback: str | None
     """The end of the stack trace that the last worker has sent, up to 8 KiB."""
+
+
+class FailureKind(TypedDict):
+    kind: str
+    """The first line of the reasons, with `#` for each word that has a digit, `/` or `@`. Status codes stay."""
+    count: int
+    first_timestamp: int | None
+    """When the first of these jobs was given up, in ms since 1970. Null if none of their dead letters has a time."""
+    last_timestamp: int | None
+    example: str
+    """The whole reason of the newest failure."""
 
 
 class DeadLetterList(TypedDict):
@@ -2467,6 +2528,8 @@ class DeadLetterList(TypedDict):
 
     It does not say whether there are such letters.
     """
+    kinds: list[FailureKind]
+    """With `summary`, the counts of this page, the largest first. Add up the counts of all pages."""
 
 
 class JobData(TypedDict):
@@ -3090,6 +3153,16 @@ class RetryRequest(TypedDict):
     """The `cursor` of the previous response, to continue with the remaining dead letters."""
     dry_run: NotRequired[bool]
     """Change nothing, and return a `cursor` for the dead letters that wait now, which makes the request idempotent."""
+    kind: NotRequired[str | None]
+    """Only the dead letters of this kind of failure, as a summary names it."""
+    reason: NotRequired[str | None]
+    """Only the dead letters whose reason contains this text, in any case."""
+    key: NotRequired[str | None]
+    """Only the dead letters with exactly this key."""
+    since: NotRequired[int | None]
+    """Only the jobs that were given up at or after this time, in ms since 1970."""
+    until: NotRequired[int | None]
+    """Only the jobs that were given up before this time, in ms since 1970."""
 
 
 class RetryResponse(TypedDict):

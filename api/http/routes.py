@@ -74,6 +74,7 @@ def routes() -> list[Route]:
         declaration,
         job_actions,
         jobs,
+        letter_copies,
         restore,
         share_groups,
     )
@@ -81,8 +82,9 @@ def routes() -> list[Route]:
     from api.http.transactions import hanging_transactions, transactional_ids
 
     other_routes = routes_in(
-        acknowledge, acquire, dead_letters, job_actions, jobs, restore, share_groups, access_control, acls,
-        broker_versions, log_directories, quotas, remote_storage, console_files, consumer_instances, instance_records,
+        acknowledge, acquire, dead_letters, letter_copies, job_actions, jobs, restore, share_groups,
+        access_control, acls, broker_versions, log_directories, quotas, remote_storage, console_files,
+        consumer_instances, instance_records,
         batches, mirrored_groups, named_groups, state, consumer_groups, group_configs, group_lags, group_listing,
         group_offsets, topic_lags, broker_rates, rack_reads, topic_rates, served_documents, changes, owners, views,
         registry_copies, registry_settings, subjects, topic_summaries, hanging_transactions, transactional_ids,

@@ -323,6 +323,8 @@ class LetterAction(IntEnum):
     LOOK = 0
     RETRY = 1
     DISCARD = 2
+    COUNT = 3
+    """Like `LOOK`, but without checking that the job's record is still there. It needs metadata version 10."""
 
 
 class LetterFate(IntEnum):
@@ -344,6 +346,10 @@ class LetterFate(IntEnum):
     """The job can't be retried now, because its partition is at the limit of unfinished jobs."""
     SCATTERED = 8
     """Clearing the letter would divide the waiting letters into too many ranges."""
+    NOT_EXPIRED = 9
+    """The job's offset is still in the log. This fate and the following ones only answer `CheckLetterCopy`."""
+    COMPACTED = 10
+    NO_TRUE_COPY = 11
 
 
 class LetterClaim(NamedTuple):
@@ -463,3 +469,32 @@ class CancelJob(BrokerCall[str | None], frozen=True, array_like=True):
     delivery_count: int
     operator: str
     """The name of the operator's user, and its address."""
+
+
+# ---- over the record link, from metadata version 10 on
+
+
+class KeyCancellation(NamedTuple):
+    cancelled_count: int
+    running_count: int
+    unreached_count: int
+
+
+class CancelKey(BrokerCall[KeyCancellation | str], frozen=True, array_like=True):
+    """Ask a leader to reject a key's unlocked jobs below `end_offset`. A text in response says why it can't."""
+
+    group_id: str
+    partition: SharedPartition
+    key: bytes
+    end_offset: int
+    operator: str
+
+
+class CheckLetterCopy(BrokerCall[LetterFate], frozen=True, array_like=True):
+    """Ask a leader whether a record may be written in place of a dead letter's expired job. `WAITING` means yes."""
+
+    group_id: str
+    partition: SharedPartition
+    claim: LetterClaim
+    fields: bytes
+    """The record's encoded key, value and headers."""

@@ -94,7 +94,9 @@ def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies
         count, at = read_varint(fields, value_end)
     except IndexError:
         raise invalid("a record ends before its headers") from None
-    is_cancelled = state is RecordState.REJECTED and worker is None and (reason or "").startswith(CANCELLED_BY)
+    # A new leader may have lost the reason, but no worker can have rejected a job that was never delivered.
+    names_operator = (reason or "").startswith(CANCELLED_BY)
+    is_cancelled = state is RecordState.REJECTED and worker is None and (names_operator or not delivery_count)
     added = {
         "topic": origin.topic,
         "partition": origin.partition,

@@ -83,6 +83,19 @@ class KeyOrder:
                 del self._followers[key]
         return new_heads
 
+    def stretches(self, key: int, end: int) -> list[tuple[int, int]]:
+        """Return the offsets below `end` in a key's line, as (first, end) of each series of consecutive offsets."""
+        if key not in self._heads:
+            return []
+        line = sorted([self._heads[key], *self._followers.get(key, ())])
+        del line[bisect_left(line, end) :]
+        stretches, start = [], 0
+        for index in range(1, len(line) + 1):
+            if index == len(line) or line[index] != line[index - 1] + 1:
+                stretches.append((line[start], line[index - 1] + 1))
+                start = index
+        return stretches
+
     def is_inside_stretch(self, offset: int) -> bool:
         """Return whether the end of this job would divide its stretch in two."""
         key = self._keys.get(offset)

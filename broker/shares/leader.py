@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Final
 from broker.disks.page_loader import wait_for_loads
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import SharedPartition, Verdict
-from broker.shares.admin.job_actions import cancel_job, run_jobs_now
+from broker.shares.admin.job_actions import cancel_job, cancel_key, run_jobs_now
 from broker.shares.admin.job_reports import find_job, list_jobs
-from broker.shares.admin.letter_review import discard_all, review_letters
+from broker.shares.admin.letter_review import check_copy, discard_all, review_letters
 from broker.shares.admin.queue_health import blocked_findings, is_full_of_blocked, troubles_of
 from broker.shares.budget import Budget
 from broker.shares.calls import (
@@ -27,6 +27,8 @@ from broker.shares.calls import (
     AppendDeadLetters,
     AwaitJobs,
     CancelJob,
+    CancelKey,
+    CheckLetterCopy,
     DiscardLetters,
     DiscardLettersOnce,
     DropShares,
@@ -36,6 +38,7 @@ from broker.shares.calls import (
     InspectShares,
     JobListing,
     JobReport,
+    KeyCancellation,
     LetterContent,
     LetterFate,
     LetterPage,
@@ -331,6 +334,13 @@ class ShareLeader:
     async def cancel_job(self, call: CancelJob) -> str | None:
         queue = await self._open_queue(call.group_id, call.partition)
         return await cancel_job(queue, call, self._context.node.clock.monotonic_ms())
+
+    async def cancel_key(self, call: CancelKey) -> KeyCancellation | str:
+        queue = await self._open_queue(call.group_id, call.partition)
+        return await cancel_key(queue, call, self._context.node.clock.monotonic_ms())
+
+    async def check_copy(self, call: CheckLetterCopy) -> LetterFate:
+        return await check_copy(await self._open_queue(call.group_id, call.partition), call)
 
     async def read_contents(self, call: ReadLetterContents) -> tuple[LetterPage, dict[int, LetterContent]]:
         contents: dict[int, LetterContent] = {}

@@ -20,7 +20,8 @@ from msgspec import structs
 from broker.groups.share.state import ShareState, StoredReason, WaitingLetters
 from broker.groups.share.updates import OFFSET_BYTES, grouped_reasons
 
-RANGES_MAX: Final = 1_000
+RANGES_BEFORE_V10_MAX: Final = 1_000
+RANGES_MAX: Final = 10_000
 """The number of ranges of waiting letters from which on no range may be split.
 
 Clearing a letter in the middle of a range splits the range, so the state would otherwise grow with the letters.
@@ -63,10 +64,12 @@ class LetterBook:
 
     def note_reason(self, offsets: Iterable[int], reason: str) -> None:
         """Remember why these jobs have failed. `reason` must not be empty."""
+        reason_bytes = len(reason.encode())
         for offset in offsets:
-            self._forget_reason(offset)
+            if offset in self._reasons:
+                self._forget_reason(offset)
             self._reasons[offset] = reason
-            added_bytes = OFFSET_BYTES + (0 if reason in self._stored_offsets else len(reason.encode()))
+            added_bytes = OFFSET_BYTES + (0 if reason in self._stored_offsets else reason_bytes)
             if self._stored_bytes + added_bytes <= STORED_REASONS_BYTES_MAX:
                 self._stored_bytes += added_bytes
                 self._stored_offsets.setdefault(reason, {})[offset] = None
@@ -158,17 +161,20 @@ class LetterBook:
     def is_waiting(self, number: int) -> bool:
         return self._index_of(number) is not None
 
-    def remove(self, number: int) -> bool:
-        """Remove a waiting letter. Return False, and change nothing, if that would make too many ranges."""
+    def can_remove(self, number: int, ranges_max: int) -> bool:
+        """Return False if removing this waiting letter would split a range although there are `ranges_max` of them."""
+        if len(self._waiting) < ranges_max:
+            return True
+        return not self._index_of(number - 1) == self._index_of(number) == self._index_of(number + 1)
+
+    def remove(self, number: int) -> None:
+        """Remove a waiting letter."""
         index = self._index_of(number)
         assert index is not None, number
         letters = self._waiting[index]
         before = structs.replace(letters, count=number - letters.first_number)
         after = structs.replace(letters, first_number=number + 1, count=letters.count - before.count - 1)
-        if before.count and after.count and len(self._waiting) >= RANGES_MAX:
-            return False
         self._replace(index, index + 1, [part for part in (before, after) if part.count])
-        return True
 
     def remove_all(self) -> None:
         self._replace(0, len(self._waiting), [])

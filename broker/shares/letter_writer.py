@@ -140,9 +140,12 @@ class LetterWriter:
         return letters
 
     def _last_failure(self, offset: int) -> tuple[str | None, int | None, str | None]:
-        """Return the worker, wall time and traceback of a dying job's last failure. A later leader knows none."""
+        """Return the worker, wall time and traceback of a dying job's last failure.
+
+        A later leader knows none of them. It gives the present time, so that a selection by time finds the letter.
+        """
         if (run := self._core.run_at(offset)) is None or run.past.given_up_ms == NEVER_MS:
-            return None, None, None
+            return None, self._clock.wall_ms(), None
         age_ms = int(self._clock.monotonic_ms() - run.past.given_up_ms)
         traceback = self._context.tracebacks.get(self._last_delivery(offset))
         return self._queue.http_workers.holder_text(run.past.last_lock), self._clock.wall_ms() - age_ms, traceback

@@ -375,11 +375,11 @@ class SharePartition:
         assert run.state is DELAYED, (offset, run.state)
         self._set(run, AVAILABLE, NEVER_MS)
 
-    def cancel(self, offset: int, now_ms: float) -> None:
-        """Reject an unfinished record that has no lock."""
-        (run,) = self._slice_runs(offset, offset + 1)
-        assert run.state in (AVAILABLE, BLOCKED, DELAYED), (offset, run.state)
-        self._give_up([run], REJECTED, now_ms)
+    def cancel(self, first: int, end: int, now_ms: float) -> list[range]:
+        """Reject the waiting and the delayed records among the offsets [first, end), and return their offsets."""
+        runs = [run for run in self._slice_runs(first, end) if run.state in (AVAILABLE, BLOCKED, DELAYED)]
+        self._give_up(runs, REJECTED, now_ms)
+        return [range(run.first, run.end) for run in runs]
 
     # ---- verdicts
 

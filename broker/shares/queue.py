@@ -22,6 +22,7 @@ from broker.errors import OutcomeUnknownError
 from broker.groups.share.settings import Presets, ShareSettings
 from broker.groups.share.state import NOT_STARTED, HttpUse, Opened, SavedShare, SharedPartition, ShareState
 from broker.replication.replica import Replica
+from broker.shares import letter_book
 from broker.shares.budget import SPANS_MAX, Budget
 from broker.shares.calls import HttpWorker, OpenShare, ShareProgress
 from broker.shares.context import ShareContext
@@ -388,10 +389,10 @@ class Queue:
         return acquired
 
     def _begin_catching_up(self) -> None:
-        self._catching_up = self._context.tasks.start(self._catch_up(), "keys of a queue")
+        self._catching_up = self._context.tasks.start(self.catch_up(), "keys of a queue")
         self._wait_for(self._catching_up)
 
-    async def _catch_up(self) -> None:
+    async def catch_up(self) -> None:
         """Read keys and block jobs until a job may run. All queues of the node take turns, with one step in each."""
         while True:
             await self._context.wait_for_own_iteration()
@@ -544,6 +545,10 @@ class Queue:
         Such letters are older than metadata version 5, or come from a backup without their key.
         """
         return max(0, self.core.dead_count - self.letters.waiting_count)
+
+    @property
+    def letter_ranges_max(self) -> int:
+        return letter_book.RANGES_MAX if self._context.has_version_10 else letter_book.RANGES_BEFORE_V10_MAX
 
     @property
     def keeps_tracebacks(self) -> bool:

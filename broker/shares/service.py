@@ -49,6 +49,8 @@ class Shares:
         serve(calls.FindJob, lambda call: self.leader.find_job(call))  # noqa: PLW0108 - as above
         serve(calls.RunJobsNow, lambda call: self.leader.run_jobs_now(call))  # noqa: PLW0108 - as above
         serve(calls.CancelJob, lambda call: self.leader.cancel_job(call))  # noqa: PLW0108 - as above
+        serve(calls.CancelKey, lambda call: self.leader.cancel_key(call))  # noqa: PLW0108 - as above
+        serve(calls.CheckLetterCopy, lambda call: self.leader.check_copy(call))  # noqa: PLW0108 - as above
         serve(calls.ReadLetterContents, lambda call: self.leader.read_contents(call))  # noqa: PLW0108 - as above
         serve(calls.ReadDeadLetters, lambda call: self.leader.read_dead_letters(call))  # noqa: PLW0108 - as above
         serve(calls.ReviewLetters, lambda call: self.leader.review_letters(call))  # noqa: PLW0108 - as above

@@ -6,7 +6,7 @@ A cluster that is not upgraded to release 0.5.0 refuses these forms. It gets the
 from http import HTTPStatus
 
 from cli.client.http_client import HttpClient, RequestFailure
-from kraft_log.api_types import GroupOffsetReset, NewOffset, ResetOffsetData
+from kraft_log.api_types import GroupOffsetReset, NewOffset, ResetOffsetData, RetryRequest
 from kraft_log.core.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.session import CALLS
 
@@ -44,9 +44,9 @@ def reset_offsets(client: HttpClient, group: str, reset: GroupOffsetReset, *, is
     return [row | {"old_offset": plan["old_offset"]} for row, plan in zip(done, planned, strict=True)]
 
 
-def cursor_of_all_letters(client: HttpClient, group: str, *, discard: bool) -> str | None:
+def cursor_of_all_letters(client: HttpClient, group: str, request: RetryRequest) -> str | None:
     """Return a cursor that stands for the dead letters that wait now, or None if the cluster has no such cursors."""
-    call = CALLS.retry_share_group_dead_letters(group, {"dry_run": True, "discard": discard})
+    call = CALLS.retry_share_group_dead_letters(group, request | {"dry_run": True})
     try:
         return client.ask(call._replace(is_write=False), repeatable=True)["cursor"]
     except RequestFailure as failure:

@@ -1,9 +1,10 @@
-"""`kraft group run-now` and `kraft group cancel`: act on single jobs of a queue.
+"""`kraft group run-now` and `kraft group cancel`: act on single jobs of a queue, or on the jobs of one key.
 
 Both first look the jobs up, and then name each with its delivery count, so that a retried request changes nothing.
 """
 
 import shlex
+from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
@@ -12,11 +13,12 @@ import click
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.http_client import HttpClient
 from cli.jobs.job_list import LIMIT_MAX, check_complete
+from cli.jobs.retry import check_filter
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.invocation import command, current
+from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count, print_document
-from kraft_log.api_types import ChosenJob, JobData
+from kraft_log.api_types import CancelKeyRequest, ChosenJob, JobData
 
 CHOSEN_MAX: Final = 1_000
 _topic: Final = click.option("-t", "--topic", metavar="TOPIC", shell_complete=complete_topics, help="The job's topic.")
@@ -65,24 +67,68 @@ def run_now(*, name: str, topic: str | None, partition: int | None, offset: int 
 @click.argument("name", metavar="GROUP", shell_complete=complete_groups)
 @_topic
 @_partition
-@click.option("-o", "--offset", type=click.IntRange(0), metavar="N", required=True, help="The job's offset.")
-def cancel(*, name: str, topic: str | None, partition: int | None, offset: int) -> None:
-    """Cancel a delayed job, or a waiting job that the queue has reached.
+@click.option("-o", "--offset", type=click.IntRange(0), metavar="N", help="The job's offset.")
+@click.option("--key", metavar="KEY", callback=check_filter, help="All jobs with this key, in an ordered queue.")
+def cancel(*, name: str, topic: str | None, partition: int | None, offset: int | None, key: str | None) -> None:
+    """Cancel a delayed job, a waiting job that the queue has reached, or all such jobs of one key.
 
     \b
       kraft group cancel senders -t mails -p 0 -o 47
+      kraft group cancel senders --key alice
 
     The job becomes a dead letter that names you, and kraft group retry can bring it back. A running job can't be
-    cancelled, and the queue needs a dead-letter queue.
+    cancelled, and the queue needs a dead-letter queue. While the dead letters of thousands of jobs are written, the
+    other keys of their partition wait.
     """  # noqa: D301 - click's mark for "keep these lines"
+    if (offset is None) == (key is None):
+        raise click.UsageError("Give either -o (one job) or --key.")
     invocation = current()
     client = HttpClient.of(invocation)
+    if key is not None:
+        _cancel_key(invocation, client, name, _key_requests(client, name, topic, partition, key))
+        return
+    assert offset is not None
     job = _find(client, name, topic, partition, offset)
     if job["state"] not in ("delayed", "waiting"):
         raise Failure(f"{_describe(job)}, so it can't be cancelled", ExitCode.CONFLICT)
     client.api.cancel_share_group_job(name, _chosen(job))
     text = f"Cancelled the job. `kraft group retry {printable(shlex.quote(name))} --dry-run` lists its dead letter."
     print_document(invocation, _chosen(job), [text])
+
+
+def _key_requests(
+    client: HttpClient, group: str, topic: str | None, partition: int | None, key: str
+) -> list[CancelKeyRequest]:
+    """Return a request for each partition with unfinished jobs, because a producer may send a key to any of them."""
+    rows = client.api.get_share_group(group)["partitions"]
+    rows = [row for row in rows if topic in (None, row["topic_name"]) and partition in (None, row["partition_id"])]
+    if not rows:
+        raise Failure("the queue reads no such partition: kraft group describe lists them", ExitCode.NOT_FOUND)
+    requests: list[CancelKeyRequest] = []
+    for row in rows:
+        name, index = row["topic_name"], row["partition_id"]
+        if row["lag"] is None:
+            raise Failure(f"the leader of {name}-{index} does not respond: see kraft status", ExitCode.UNAVAILABLE)
+        if row["lag"]:
+            end_offset = row["log_end_offset"] or 0
+            requests.append({"topic_name": name, "partition_id": index, "key": key, "end_offset": end_offset})
+    return requests
+
+
+def _cancel_key(invocation: Invocation, client: HttpClient, group: str, requests: list[CancelKeyRequest]) -> None:
+    invocation.confirm(f"Make this key's waiting and delayed jobs in {printable(group)} dead letters?")
+    totals = Counter(cancelled_count=0, running_count=0, unreached_count=0)
+    for request in requests:
+        totals.update(client.api.using(repeatable=True).cancel_share_group_key(group, request))
+    lines = [f"Cancelled {count(totals['cancelled_count'], 'job')}."]
+    if running_count := totals["running_count"]:
+        lines.append(f"Left {count(running_count, 'running job')} alone.")
+    if unreached_count := totals["unreached_count"]:
+        lines.append(
+            f"The queue has not reached {count(unreached_count, 'later job')} yet. Any of them with this key will run, "
+            "unless you cancel the key again when workers have got that far."
+        )
+    print_document(invocation, dict(totals), lines)
 
 
 def _find(client: HttpClient, group: str, topic: str | None, partition: int | None, offset: int) -> JobData:

@@ -1,21 +1,31 @@
 """`kraft group jobs`: list the running and delayed jobs of a queue, or show the state of one record."""
 
 import shlex
+from http import HTTPStatus
+from itertools import groupby
 from typing import Final, Literal
 
 import click
 
 from cli.client.completion import complete_groups, complete_topics
-from cli.client.http_client import HttpClient
-from cli.jobs.retry import letter_name
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.jobs.retry import content_text, letter_name
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, age, count, print_rows
-from kraft_log.api_types import JobData, JobList
+from kraft_log.api_types import FetchedData, JobData, JobList
 
 LIMIT_MAX: Final = 10_000
 NAMED_MAX: Final = 5
+KEY_BYTES_MAX: Final = 512
+FETCHED_OFFSETS: Final = 200
+"""The size of the blocks of offsets whose keys are read with one request."""
+
+
+class _Job(JobData):
+    key: FetchedData | None
+    """None if the record has no key, or if it can't be read."""
 
 
 @command(only_prints=True)
@@ -49,18 +59,50 @@ def jobs(
 
     The job that has run longest comes first, and jobs that wait for their key come last. The list omits new jobs, which
     kraft group describe counts, and dead letters, which kraft group retry --dry-run lists. With -o, it finds those too,
-    and prints a dead letter's traceback.
+    and prints a dead letter's traceback. Keys are shown if you may read the topic.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
-    answer = HttpClient.of(invocation).api.list_share_group_jobs(
+    client = HttpClient.of(invocation)
+    answer = client.api.list_share_group_jobs(
         name, topic=topic, partition=partition, offset=offset, state=state, limit=limit
     )
     if answer["jobs"] or invocation.is_machine_readable:
-        print_rows(invocation, _columns(answer), answer["jobs"])
+        rows = _with_keys(client, answer["jobs"])
+        print_rows(invocation, _columns(rows, answer["deliveries_max"]), rows)
     if not invocation.is_machine_readable:
         _print_traceback(answer)
     check_complete(answer)
     _advise(invocation, printable(shlex.quote(name)), answer)
+
+
+def _with_keys(client: HttpClient, listed: list[JobData]) -> list[_Job]:
+    """Read the jobs' keys from their topics, because a leader keeps only hashes of them."""
+    rows: dict[tuple[str, int, int], _Job] = {
+        (job["topic_name"], job["partition_id"], job["offset"]): {**job, "key": None} for job in listed
+    }
+    unreadable = set[str]()
+    for (topic, partition, _), block in groupby(sorted(rows), lambda at: (at[0], at[1], at[2] // FETCHED_OFFSETS)):
+        offsets = [offset for _, _, offset in block]
+        while offsets and topic not in unreadable:
+            try:
+                records = client.api.fetch_records(
+                    topic,
+                    partition,
+                    offset=str(offsets[0]),
+                    max_records=offsets[-1] - offsets[0] + 1,
+                    max_value_bytes=KEY_BYTES_MAX,
+                    format="auto",
+                    isolation="read_uncommitted",
+                )["records"]
+            except RequestFailure as failure:  # the list is of use without keys
+                if failure.status in (HTTPStatus.FORBIDDEN, HTTPStatus.SERVICE_UNAVAILABLE):
+                    unreadable.add(topic)
+                break
+            for record in records:
+                if (row := rows.get((topic, partition, record["offset"]))) is not None:
+                    row["key"] = record["key"]
+            offsets = [offset for offset in offsets if records and offset > records[-1]["offset"]]
+    return list(rows.values())
 
 
 def _print_traceback(answer: JobList) -> None:
@@ -77,13 +119,13 @@ def check_complete(answer: JobList) -> None:
         raise Failure(f"{problem}: see kraft status", ExitCode.UNAVAILABLE)
 
 
-def _columns(answer: JobList) -> Columns[JobData]:
+def _columns(rows: list[_Job], limit: int) -> Columns[_Job]:
     """Return the columns in which some job has a value."""
-    limit = answer["deliveries_max"]
-    columns: Columns[JobData] = (
+    columns: Columns[_Job] = (
         Column("TOPIC", lambda job: job["topic_name"]),
         Column("PARTITION", lambda job: job["partition_id"]),
         Column("OFFSET", lambda job: job["offset"]),
+        Column("KEY", lambda job: content_text(job["key"])),
         Column("STATE", lambda job: job["state"]),
         Column("DELIVERIES", lambda job: None if (used := job["delivery_count"]) is None else f"{used} of {limit}"),
         Column("RUNS-FOR", lambda job: age(job["running_ms"])),
@@ -92,7 +134,7 @@ def _columns(answer: JobList) -> Columns[JobData]:
         Column("REASON", lambda job: job["reason"]),
         Column("NOTE", lambda job: job["note"]),
     )
-    return [column for column in columns if any(column.text(job) != "-" for job in answer["jobs"])]
+    return [column for column in columns if any(column.text(job) != "-" for job in rows)]
 
 
 def _advise(invocation: Invocation, group: str, answer: JobList) -> None:

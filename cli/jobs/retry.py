@@ -2,19 +2,30 @@
 
 import re
 import time
-from typing import Final
+from collections.abc import Iterator
+from typing import Any, Final, cast
 
 import click
 
 from cli.client.absolute_changes import cursor_of_all_letters
 from cli.client.completion import complete_groups
 from cli.client.http_client import HttpClient
+from cli.jobs.resend import resend_letter
 from cli.local.data_directory import ADMIN
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
+from cli.terminal.offsets import parse_moment_ms
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_rows
-from kraft_log.api_types import ChosenLetter, DeadLetter, FetchedData, RetryRequest, RetryResponse
+from kraft_log.api_types import (
+    ChosenLetter,
+    DeadLetter,
+    DeadLetterList,
+    FailureKind,
+    FetchedData,
+    RetryRequest,
+    RetryResponse,
+)
 from kraft_log.core.session import CALLS
 
 CHOSEN_MAX: Final = 1_000
@@ -30,7 +41,7 @@ def letter_name(letter: DeadLetter | ChosenLetter) -> str:
     return f"{letter['partition_id']}:{letter['offset']}" if letter["partition_id"] else str(letter["offset"])
 
 
-def _content_text(part: FetchedData | None) -> str | None:
+def content_text(part: FetchedData | None) -> str | None:
     if part is None:
         return None
     text = str(part["data"]) if part["type"] == "STRING" else f"base64:{part['data']}"
@@ -50,11 +61,39 @@ _COLUMNS: Final[Columns[DeadLetter]] = (
     Column("REASON", lambda row: row["reason"]),
 )
 _CONTENT_COLUMNS: Final[Columns[DeadLetter]] = (
-    Column("KEY", lambda row: _content_text(row["key"]), spare=2),
-    Column("VALUE", lambda row: _content_text(row["value"])),
+    Column("KEY", lambda row: content_text(row["key"]), spare=2),
+    Column("VALUE", lambda row: content_text(row["value"])),
     Column("FAILED", lambda row: _time_text(row["failure_timestamp"]), wide=True),
     Column("WORKER", lambda row: row["worker"], wide=True),
 )
+_KIND_COLUMNS: Final[Columns[FailureKind]] = (
+    Column("COUNT", lambda row: row["count"]),
+    Column("KIND", lambda row: row["kind"]),
+    Column("FIRST", lambda row: _time_text(row["first_timestamp"]), spare=2),
+    Column("LAST", lambda row: _time_text(row["last_timestamp"]), spare=1),
+    Column("EXAMPLE", lambda row: row["example"], wide=True),
+)
+Filters = dict[str, Any]
+"""The filters that were given, by their names in the HTTP API."""
+
+
+def check_filter(_context: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
+    """Refuse an empty value, because an unset variable must not select everything. This is a callback for click."""
+    if text is not None and (not text or text.encode(errors="replace").decode() != text):
+        raise click.BadParameter("it must be UTF-8 text, and not empty.")
+    return text
+
+
+def _parse_time(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    try:
+        time_ms = parse_moment_ms(text.removeprefix("@"), time.time_ns() // 1_000_000)
+    except ValueError as error:
+        raise click.BadParameter(f"{printable(text)}: {error}.") from None
+    if time_ms is None:
+        raise click.BadParameter(f"{text!r} is not a time, such as 2026-01-31T03:00:00Z or -2h.")
+    return max(0, time_ms)
 
 
 @command()
@@ -68,37 +107,91 @@ _CONTENT_COLUMNS: Final[Columns[DeadLetter]] = (
     is_flag=True,
     help="Discard the dead letters instead. Their records stay in the dead-letter queue.",
 )
-def retry(*, name: str, letters: tuple[str, ...], dry_run: bool, discard: bool) -> None:
-    """Retry a queue's dead letters: all, or those that you name. Its workers may keep running.
+@click.option("--summary", is_flag=True, help="Only count the waiting dead letters by their kind of failure.")
+@click.option("--kind", metavar="KIND", callback=check_filter, help="Only this kind of failure, as --summary shows it.")
+@click.option("--reason", metavar="TEXT", callback=check_filter, help="Only reasons that contain TEXT, in any case.")
+@click.option("--key", metavar="KEY", callback=check_filter, help="Only the jobs with this key.")
+@click.option("--since", metavar="TIME", callback=_parse_time, help="Only failures from this time on, such as -2h.")
+@click.option("--until", metavar="TIME", callback=_parse_time, help="Only failures before this time.")
+@click.option(
+    "--resend", is_flag=True, help="If a job's record has expired, write the dead letter's copy to its topic."
+)
+def retry(
+    *, name: str, letters: tuple[str, ...], dry_run: bool, discard: bool, summary: bool, resend: bool, **given: object
+) -> None:
+    """Retry a queue's dead letters: all, a selection, or those that you name. Its workers may keep running.
 
     \b
-      kraft group retry senders --dry-run
-      kraft group retry senders
+      kraft group retry senders --summary
+      kraft group retry senders --reason timeout --since -2h --dry-run
+      kraft group retry senders --reason timeout --since -2h
       kraft group retry senders 3 17
 
-    Name a LETTER by its offset in the dead-letter queue, or by PARTITION:OFFSET. The original record becomes a job of
-    this group again, and gets the full number of deliveries. Nothing is written to any topic.
+    A dead letter must match all filters. Name a LETTER by its offset in the dead-letter queue, or by PARTITION:OFFSET.
+    The original record becomes a job of this group again, and gets the full number of deliveries. Only --resend writes
+    to a topic.
 
     If a dead letter can't be retried, for example because its record is gone, the command lists and keeps it, and exits
     with code 1. After an interruption, run the command again.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, chosen = current(), [_parse_letter(text) for text in dict.fromkeys(letters)]
+    filters = {option: value for option, value in given.items() if value is not None}
     if len(chosen) > CHOSEN_MAX:
         raise click.UsageError(f"Name up to {CHOSEN_MAX} dead letters at once.")
+    if chosen and (filters or summary):
+        raise click.UsageError("A LETTER does not go with filters or --summary.")
+    if summary + discard + resend > 1:
+        raise click.UsageError("Give only one of --summary, --discard and --resend.")
     client = HttpClient.of(invocation)
-    if dry_run:
-        _list(invocation, client, name, chosen)
+    if summary:
+        _summarize(invocation, client, name, filters)
         return
-    if discard and not chosen:
-        invocation.confirm(f"Discard all dead letters of {printable(name)}? They can't be retried afterwards.")
-    request: RetryRequest = {"discard": discard, "letters": chosen or None}
+    if dry_run:
+        _list(invocation, client, name, chosen, filters)
+        return
+    request = cast("RetryRequest", {"discard": discard, "letters": chosen or None, **filters})
     if not chosen:
-        request["cursor"] = cursor_of_all_letters(client, name, discard=discard)
+        request["cursor"] = cursor_of_all_letters(client, name, request)
+    if resend or not chosen:
+        _confirm(invocation, printable(name), is_all=not (chosen or filters), discard=discard, resend=resend)
     cleared_count, kept, last = _send_all(client, name, request)
-    _print_letters(invocation, kept)
     done = f"{'Discarded' if discard else 'Retrying'}: {count(cleared_count, 'dead letter')}."
+    if resend:
+        kept, resent_count = _resend_gone(client, name, last["topic_name"], kept)
+        last["dead_count"] -= resent_count
+        done += f" Resent: {resent_count}."
+    _print_letters(invocation, kept)
     invocation.notice(f"{done} Still waiting: {last['dead_count']}.")
-    _check_rest(printable(name), kept, last, is_all=not chosen)
+    _check_rest(printable(name), kept, last, is_all=not (chosen or filters), has_resent=resend)
+
+
+def _confirm(invocation: Invocation, group: str, *, is_all: bool, discard: bool, resend: bool) -> None:
+    letters = f"{'all' if is_all else 'the selected'} dead letters of {group}"
+    if discard:
+        invocation.confirm(f"Discard {letters}? They can't be retried afterwards.")
+    elif resend:
+        invocation.confirm(
+            f"Retry {letters}, and write those whose records are gone to their topics again? Every group that reads "
+            "these topics gets them, and records that were trimmed on purpose come back too."
+        )
+    elif is_all:
+        # The list may be empty by accident, as in `kraft group retry GROUP $(selection)`. Scripts rely on this form.
+        text = f"No LETTER or filter was given, so this retries {letters}."
+        if invocation.may_ask:
+            invocation.confirm(f"{text} Continue?")
+        else:
+            invocation.notice(text)
+
+
+def _resend_gone(client: HttpClient, group: str, topic: str, letters: list[DeadLetter]) -> tuple[list[DeadLetter], int]:
+    """Resend the letters whose records are gone. Return the letters that are still kept, and how many were resent."""
+    for letter in letters:
+        if "is_gone" not in letter:
+            raise Failure("--resend needs release 0.8.0 on all nodes, and `kraft cluster upgrade`")
+        if letter["is_gone"]:
+            letter["problem"] = resend_letter(client, group, topic, letter)
+    kept = [letter for letter in letters if letter["problem"] is not None]
+    return kept, len(letters) - len(kept)
 
 
 def _parse_letter(text: str) -> ChosenLetter:
@@ -107,11 +200,36 @@ def _parse_letter(text: str) -> ChosenLetter:
     return {"offset": int(match[2]), "partition_id": int(match[1] or 0)}
 
 
-def _list(invocation: Invocation, client: HttpClient, group: str, chosen: list[ChosenLetter]) -> None:
-    page = client.api.list_share_group_dead_letters(group)
-    letters = page["letters"]
+def _pages(client: HttpClient, group: str, query: Filters) -> Iterator[DeadLetterList]:
+    yield (page := client.api.list_share_group_dead_letters(group, **query))
     while page["cursor"] is not None:
-        page = client.api.list_share_group_dead_letters(group, cursor=page["cursor"])
+        yield (page := client.api.list_share_group_dead_letters(group, cursor=page["cursor"], **query))
+
+
+def _summarize(invocation: Invocation, client: HttpClient, group: str, filters: Filters) -> None:
+    kinds: dict[str, FailureKind] = {}
+    for page in _pages(client, group, {"summary": True, **filters}):
+        for one in page["kinds"]:
+            kinds[one["kind"]] = _added(kinds[one["kind"]], one) if one["kind"] in kinds else one
+    if kinds or invocation.is_machine_readable:
+        print_rows(invocation, _KIND_COLUMNS, sorted(kinds.values(), key=lambda kind: -kind["count"]))
+    else:
+        invocation.notice(client.among_visible(_none_text(filters)))
+
+
+def _added(one: FailureKind, other: FailureKind) -> FailureKind:
+    newer = max(other, one, key=lambda kind: kind["last_timestamp"] or 0)
+    first_ms = min(filter(None, (one["first_timestamp"], other["first_timestamp"])), default=None)
+    return newer | {"count": one["count"] + other["count"], "first_timestamp": first_ms}
+
+
+def _none_text(filters: Filters) -> str:
+    return "No waiting dead letter matches." if filters else "No dead letters are waiting."
+
+
+def _list(invocation: Invocation, client: HttpClient, group: str, chosen: list[ChosenLetter], filters: Filters) -> None:
+    letters = []
+    for page in _pages(client, group, filters):
         letters += page["letters"]
     names = set(map(letter_name, chosen))
     letters = [letter for letter in letters if not names or letter_name(letter) in names]
@@ -124,7 +242,7 @@ def _list(invocation: Invocation, client: HttpClient, group: str, chosen: list[C
             f"{'Dry run: nothing was changed.' if letters else 'No dead letters are visible to you.'} {hidden}"
         )
     else:
-        invocation.notice("Dry run: nothing was changed." if letters else "No dead letters are waiting.")
+        invocation.notice("Dry run: nothing was changed." if letters else _none_text(filters))
 
 
 def _send_all(client: HttpClient, group: str, request: RetryRequest) -> tuple[int, list[DeadLetter], RetryResponse]:
@@ -156,10 +274,10 @@ def _print_letters(invocation: Invocation, letters: list[DeadLetter]) -> None:
         print_rows(invocation, [*columns, problem] if has_problems else columns, letters)
 
 
-def _check_rest(group: str, kept: list[DeadLetter], last: RetryResponse, *, is_all: bool) -> None:
+def _check_rest(group: str, kept: list[DeadLetter], last: RetryResponse, *, is_all: bool, has_resent: bool) -> None:
     """Raise Failure unless every requested letter was retried or discarded."""
     if last["waits_for_space"]:
-        problem = "a partition has as many unfinished jobs as share.partition.max.record.locks allows"
+        problem = "a partition is at a limit of unfinished jobs, such as share.partition.max.record.locks"
         raise Failure(f"{problem}: let workers finish them, then run this again", ExitCode.CONFLICT)
     if kept:
         advice = (
@@ -167,6 +285,8 @@ def _check_rest(group: str, kept: list[DeadLetter], last: RetryResponse, *, is_a
             f"LETTER` discards one, and `kraft topic trim {last['topic_name']}` deletes those that the group "
             "does not know"
         )
+        if not has_resent and any(letter.get("is_gone") for letter in kept):
+            advice = f"--resend writes the copies of expired records to their topic, {advice}"
         raise Failure(f"{count(len(kept), 'dead letter')} kept: {advice}", ExitCode.FAILURE)
     if is_all and last["dead_count"]:
         current().notice(

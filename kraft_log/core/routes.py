@@ -140,6 +140,19 @@ class Routes:
         return build(f"POST /v3/clusters/-/share-groups/{segment(group)}/jobs:cancel", body=body, shapes=())
 
     @route
+    def cancel_share_group_key(self, group: str, body: api_types.CancelKeyRequest) -> Call[api_types.CancelKeyResponse]:
+        """Cancel the delayed and waiting jobs of one key that an ordered queue has reached.
+
+        They become dead letters that name the client. The route needs metadata version 10.
+        """
+        return build(
+            f"POST /v3/clusters/-/share-groups/{segment(group)}/jobs:cancel-key",
+            body=body,
+            is_repeatable=False,
+            shapes=("cancelled_count running_count unreached_count",),
+        )
+
+    @route
     def check_acls(
         self,
         *,
@@ -184,6 +197,16 @@ class Routes:
             {"verbose": verbose},
             body=body,
             shapes=("is_compatible messages",),
+        )
+
+    @route
+    def check_share_group_letter_copy(self, group: str, body: api_types.LetterCopy) -> Call[api_types.CopyCheck]:
+        """Check that a record is a true copy of a dead letter's expired job, before you write it again.
+
+        The route changes nothing, and needs metadata version 10.
+        """
+        return build(
+            f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:check-copy", body=body, shapes=("problem",)
         )
 
     @route
@@ -1432,11 +1455,33 @@ class Routes:
         )
 
     @route
-    def list_share_group_dead_letters(self, group: str, *, cursor: str | None = None) -> Call[api_types.DeadLetterList]:
-        """List the waiting dead letters with the reasons for their failure."""
+    def list_share_group_dead_letters(
+        self,
+        group: str,
+        *,
+        cursor: str | None = None,
+        summary: bool | None = None,
+        kind: str | None = None,
+        reason: str | None = None,
+        key: str | None = None,
+        since: int | None = None,
+        until: int | None = None,
+    ) -> Call[api_types.DeadLetterList]:
+        """List the waiting dead letters with the reasons for their failure, or count them by kind.
+
+        Filters and a summary need the permission to read the dead-letter queue.
+        """
         return build(
             f"GET /v3/clusters/-/share-groups/{segment(group)}/dead-letters",
-            {"cursor": cursor},
+            {
+                "cursor": cursor,
+                "summary": summary,
+                "kind": kind,
+                "reason": reason,
+                "key": key,
+                "since": since,
+                "until": until,
+            },
             shapes=("topic_name letters cursor",),
         )
 
@@ -1966,6 +2011,7 @@ class Routes:
         """Retry all or chosen dead letters: their original records become jobs again.
 
         Workers may keep running. A dead letter whose original record is gone stays, and the response names it.
+        Filters need the permission to read the dead-letter queue, and must be repeated with each `cursor`.
         """
         return build(
             f"POST /v3/clusters/-/share-groups/{segment(group)}/dead-letters:retry",

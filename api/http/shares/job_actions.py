@@ -1,45 +1,44 @@
-"""`POST Q/jobs:run-now` and `POST Q/jobs:cancel`: an operator's actions on single jobs.
+"""`POST Q/jobs:run-now`, `POST Q/jobs:cancel` and `POST Q/jobs:cancel-key`: an operator's actions on jobs.
 
 The group's coordinator passes them on to the leaders (`broker/shares/admin/job_actions.py`). A request names each job
 with the delivery count that the operator saw, so a second copy of the request changes nothing (P4). A retried dead
 letter counts from 0 again, so a copy that arrives even after that retry can act again.
 """
 
+from functools import partial
 from typing import Annotated, Final
 
-from aiohttp import web
 from msgspec import Meta, Struct
 
 from api.http.access.needs import READ_IN_GROUP
 from api.http.access.rights import client_rights
-from api.http.forwarding.coordinating import GroupRequest, at_coordinator
+from api.http.forwarding.coordinating import GroupRequest
 from api.http.protocol.answers import Answer
-from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
+from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField
 from api.http.protocol.group_errors import (
     NO_DEAD_LETTERS,
     NOT_CANCELLABLE,
-    SHOWN_MAX,
-    share_errors,
-    share_group_not_found,
 )
-from api.http.routing.context import context_of
-from api.http.routing.declaration import Responder, route
+from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.routing.route import SecondCopy
 from api.http.shares.dead_letters import find_job_and_letter
-from api.http.shares.partition_calls import CALL_S, call_leader, started_partitions
+from api.http.shares.partition_calls import (
+    at_coordinator_since,
+    call_leader,
+    find_partitions,
+)
 from broker.access.changes import LISTED_MAX, Fields, log_change
 from broker.groups.share.state import SharedPartition
 from broker.shares.admin import job_actions
-from broker.shares.calls import CancelJob, FindJob, RunJobsNow
+from broker.shares.calls import CancelJob, CancelKey, FindJob, RunJobsNow
 from broker.shares.dead_letters import CANCELLED_BY
-from metadata.access.acls import ResourceType
 from metadata.group_configs import SHARE_DELIVERIES_MAX
-from metadata.image import METADATA_V9
-from metadata.versions import check_version
+from metadata.image import METADATA_V9, METADATA_V10
 
 JOBS_MAX: Final = 1_000
+KEY_LENGTH_MAX: Final = 10_000
 
 
 class ChosenJob(Struct, forbid_unknown_fields=True):
@@ -68,10 +67,20 @@ class RunNowResponse(Answer):
     skipped: list[SkippedJob]
 
 
-async def _at_coordinator(request: web.Request, respond: Responder) -> web.StreamResponse:
-    """Check the metadata version before the request is forwarded, because an older coordinator lacks the routes."""
-    check_version(context_of(request).node.image, METADATA_V9, "an action on a job")
-    return await at_coordinator(request, respond, wait_s=CALL_S, not_found=share_group_not_found)
+class CancelKeyRequest(Struct, forbid_unknown_fields=True):
+    topic_name: str
+    partition_id: PartitionField
+    key: Annotated[str, Meta(min_length=1, max_length=KEY_LENGTH_MAX)]
+    end_offset: OffsetField
+    """The partition's `log_end_offset`. Later jobs are left alone, so a repeated request cancels no newer job."""
+
+
+class CancelKeyResponse(Answer):
+    cancelled_count: int
+    running_count: int
+    """How many of the key's jobs were left alone because they are running."""
+    unreached_count: int
+    """How many offsets below `end_offset` the queue has not reached. More of the key's jobs may be among them."""
 
 
 @route(
@@ -80,7 +89,7 @@ async def _at_coordinator(request: web.Request, respond: Responder) -> web.Strea
     "runKraftShareGroupJobsNow",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.FINDS_IT_DONE,
-    via=_at_coordinator,
+    via=partial(at_coordinator_since, METADATA_V9, "an action on a job"),
     example={"jobs": []},
     path_values=A_SHARE_GROUP,
 )
@@ -112,7 +121,7 @@ async def post_run_now(received: GroupRequest, body: RunNowRequest) -> RunNowRes
     "cancelKraftShareGroupJob",
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
-    via=_at_coordinator,
+    via=partial(at_coordinator_since, METADATA_V9, "an action on a job"),
     example={"topic_name": "orders", "partition_id": 0, "offset": 7, "delivery_count": 1},
     path_values=A_SHARE_GROUP,
     errors={409: "the job is running, has ended or has not been reached, or the group has no dead-letter queue"},
@@ -122,9 +131,8 @@ async def post_cancel(received: GroupRequest, body: ChosenJob) -> None:
 
     The dead letter names the client, and can be retried. The route needs metadata version 9.
     """
-    (partition,), identity = _by_partition(received, [body]), client_rights().identity
-    operator = f"{identity.principal.removeprefix('User:')} from {identity.host}"
-    call = CancelJob(received.group_id, partition, body.offset, body.delivery_count, operator)
+    (partition,) = _by_partition(received, [body])
+    call = CancelJob(received.group_id, partition, body.offset, body.delivery_count, _operator())
     outcome, count = "unknown", 0
     try:
         problem = await call_leader(received.context, partition, call, is_write=True)
@@ -138,6 +146,43 @@ async def post_cancel(received: GroupRequest, body: ChosenJob) -> None:
         log_change(_audit_fields("cancel job", received, [body], count), outcome)
 
 
+@route(
+    "POST",
+    SHARE_GROUP + "/jobs:cancel-key",
+    "cancelKraftShareGroupKey",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.FINDS_IT_DONE,
+    via=partial(at_coordinator_since, METADATA_V10, "cancelling a key"),
+    example={"topic_name": "orders", "partition_id": 0, "key": "alice", "end_offset": 7},
+    path_values=A_SHARE_GROUP,
+    errors={409: "the queue is not ordered, or has no dead-letter queue"},
+)
+async def post_cancel_key(received: GroupRequest, body: CancelKeyRequest) -> CancelKeyResponse:
+    """Cancel the delayed and waiting jobs of one key that an ordered queue has reached.
+
+    They become dead letters that name the client. The route needs metadata version 10.
+    """
+    (partition,) = find_partitions(received, [(body.topic_name, body.partition_id)])
+    call = CancelKey(received.group_id, partition, body.key.encode(), body.end_offset, _operator())
+    outcome, count = "unknown", 0
+    try:
+        result = await call_leader(received.context, partition, call, is_write=True)
+        if isinstance(result, str):
+            outcome = "refused"
+            code = NO_DEAD_LETTERS if result == job_actions.NO_DEAD_LETTERS else NOT_CANCELLABLE
+            raise ApiError(409, code, f"the key can't be cancelled: {result}")
+        outcome, count = "done", result.cancelled_count
+    finally:
+        where = f"{body.topic_name}-{body.partition_id}"  # a key is the content of a record, which is never logged
+        log_change({"change": "cancel key", "name": received.group_id, "jobs": [where], "count": count}, outcome)
+    return CancelKeyResponse(**result._asdict())
+
+
+def _operator() -> str:
+    identity = client_rights().identity
+    return f"{identity.principal.removeprefix('User:')} from {identity.host}"
+
+
 async def _is_cancelled(received: GroupRequest, call: CancelJob) -> bool:
     """Return whether an earlier request, such as another copy of this one, has cancelled the job already."""
     job, letter, _ = await find_job_and_letter(received, FindJob(call.group_id, call.partition, call.offset))
@@ -149,18 +194,12 @@ async def _is_cancelled(received: GroupRequest, call: CancelJob) -> bool:
 
 
 def _by_partition(received: GroupRequest, jobs: list[ChosenJob]) -> dict[SharedPartition, list[ChosenJob]]:
-    """Group the jobs by partition. Raise ApiError unless the client may read them all, and the queue reads them all."""
-    node = received.context.node
-    client_rights().check(ResourceType.TOPIC, list(dict.fromkeys(job.topic_name for job in jobs)))
-    with share_errors(received.group_id):
-        partitions = started_partitions(node.shares.coordinator.group(received.group_id), node.image)
+    """Group the jobs by partition. Raises as `find_partitions` does."""
+    partitions = find_partitions(received, [(job.topic_name, job.partition_id) for job in jobs])
     if len(set(map(_name, jobs))) < len(jobs):
         raise bad_request("a job is named twice: name each job once")
     by_partition: dict[SharedPartition, list[ChosenJob]] = {}
-    for job in jobs:
-        if (partition := partitions.get((job.topic_name, job.partition_id))) is None:
-            name = f"partition {job.partition_id} of topic {job.topic_name[:SHOWN_MAX]!r}"
-            raise ApiError(404, NOT_FOUND, f"no worker of this group has asked for the jobs of {name}")
+    for job, partition in zip(jobs, partitions, strict=True):
         by_partition.setdefault(partition, []).append(job)
     return by_partition
 

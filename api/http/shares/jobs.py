@@ -6,25 +6,24 @@ can't say how or when a finished job has ended, unless the job has a dead letter
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from typing import Annotated, Final, Literal
 
-from aiohttp import web
 from msgspec import Meta, structs
 
 from api.http.access.needs import SEE_OFFSETS
 from api.http.access.rights import client_rights
-from api.http.forwarding.coordinating import GroupRequest, at_coordinator
+from api.http.forwarding.coordinating import GroupRequest
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField
-from api.http.protocol.group_errors import share_errors, share_group_not_found
+from api.http.protocol.group_errors import share_errors
 from api.http.protocol.long_lists import ListReply, list_reply
 from api.http.protocol.query import SHOWN_MAX, Query
-from api.http.routing.context import context_of
-from api.http.routing.declaration import Responder, route
+from api.http.routing.declaration import route
 from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
 from api.http.shares.dead_letters import DeadLetter, find_job_and_letter
-from api.http.shares.partition_calls import CALL_S
+from api.http.shares.partition_calls import at_coordinator_since
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.shares.admin.job_reports import position_in_list
@@ -33,7 +32,6 @@ from broker.steps import sort
 from metadata.access.acls import Operation, ResourceType
 from metadata.group_configs import SHARE_UNFINISHED_MAX
 from metadata.image import METADATA_V7
-from metadata.versions import check_version
 from wire.errors import RefusedError
 
 JOBS_MAX: Final = SHARE_UNFINISHED_MAX
@@ -95,18 +93,12 @@ class JobList(Answer):
     """The partitions whose jobs are missing, because their leaders have not responded."""
 
 
-async def _at_coordinator(request: web.Request, respond: Responder) -> web.StreamResponse:
-    """Check the metadata version before the request is forwarded, because an older coordinator lacks the route."""
-    check_version(context_of(request).node.image, METADATA_V7, "a list of jobs")
-    return await at_coordinator(request, respond, wait_s=CALL_S, not_found=share_group_not_found)
-
-
 @route(
     "GET",
     SHARE_GROUP + "/jobs",
     "listKraftShareGroupJobs",
     needs=SEE_OFFSETS,
-    via=_at_coordinator,
+    via=partial(at_coordinator_since, METADATA_V7, "a list of jobs"),
     path_values=A_SHARE_GROUP,
 )
 async def get_jobs(received: GroupRequest, query: JobQuery) -> ListReply[JobList]:

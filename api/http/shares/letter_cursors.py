@@ -2,6 +2,8 @@
 
 The cursor of a dry run also says which letters were waiting then. Any copy of a request with that cursor leaves later
 letters alone (P4). A client can forge a cursor, but that only chooses among the letters that it may act on anyway.
+
+A cursor also has a digest of its request's filters, because a client that forgot them would continue with all letters.
 """
 
 import re
@@ -11,7 +13,7 @@ from api.http.protocol.errors import bad_request
 from broker.groups.share.state import SharedPartition
 
 _CURSOR: Final = re.compile(
-    r"(\d{1,9})-(\d{1,18})-(\d{1,18})?(?:([rd])((?:,[0-9a-f.]{1,44}:\d{1,18}){0,10000}))?", re.ASCII
+    r"(\d{1,9})-(\d{1,18})-(\d{1,18})?(?:([rd])((?:,[0-9a-f.]{1,44}:\d{1,18}){0,10000}))?(?:s([0-9a-f]{8}))?", re.ASCII
 )
 
 
@@ -32,26 +34,34 @@ class LetterCursor(NamedTuple):
     so it has the number of letters that each partition of jobs had ever had.
     """
     is_of_discard: bool = False
+    """Whether the action is a discard without filters. One with filters reads the letters, as a retry does."""
+    selection: str = ""
+    """The digest of the filters, or empty if there are none."""
 
     def text(self) -> str:
         position = f"{self.partition}-{self.offset}-{'' if self.end_offset is None else self.end_offset}"
+        selection = self.selection and f"s{self.selection}"
         if self.limits is None:
-            return position
+            return position + selection
         limits = "".join(f",{key}:{limit}" for key, limit in self.limits.items())
-        return f"{position}{'d' if self.is_of_discard else 'r'}{limits}"
+        return f"{position}{'d' if self.is_of_discard else 'r'}{limits}{selection}"
 
 
 def limit_key(partition: SharedPartition) -> str:
     return f"{partition.topic_id.hex}.{partition.partition}"
 
 
-def parse_cursor(text: str | None, *, is_of_discard: bool = False) -> LetterCursor:
-    """Raise ApiError (400) for a text that is no cursor, or that is the cursor of another action."""
+def parse_cursor(text: str | None, selection: str, *, is_of_discard: bool = False) -> LetterCursor:
+    """Raise ApiError (400) for a text that is no cursor, or that is the cursor of another action or selection."""
     if text is None:
-        return LetterCursor()
+        return LetterCursor(selection=selection)
     if (match := _CURSOR.fullmatch(text)) is None:
         raise bad_request("the cursor must come from the previous response")
-    cursor = LetterCursor(int(match[1]), int(match[2]), None if match[3] is None else int(match[3]))
+    if (match[6] or "") != selection:
+        raise bad_request("the cursor belongs to another selection: give the same filters as in the first request")
+    cursor = LetterCursor(
+        int(match[1]), int(match[2]), None if match[3] is None else int(match[3]), selection=selection
+    )
     if match[4] is None:
         return cursor
     if (match[4] == "d") != is_of_discard:

@@ -2,17 +2,47 @@
 
 from typing import Final
 
-from api.http.protocol.errors import RETRIABLE, ApiError, Outcome
-from api.http.routing.context import Context
+from aiohttp import web
+
+from api.http.access.rights import client_rights
+from api.http.forwarding.coordinating import GroupRequest, at_coordinator
+from api.http.protocol.errors import NOT_FOUND, RETRIABLE, ApiError, Outcome
+from api.http.protocol.group_errors import SHOWN_MAX, share_errors, share_group_not_found
+from api.http.routing.context import Context, context_of
+from api.http.routing.declaration import Responder
 from broker.calls.messages import Answer, BrokerCall
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.group import ShareGroup
 from broker.groups.share.state import NOT_STARTED, SharedPartition
 from broker.shares.calls import OPEN_WAIT_S, SAVE_WAIT_S
+from metadata.access.acls import ResourceType
 from metadata.image import Image
+from metadata.versions import check_version
 from wire.errors import RefusedError
 
 CALL_S: Final = OPEN_WAIT_S + SAVE_WAIT_S + 1.0
+
+
+async def at_coordinator_since(version: int, what: str, request: web.Request, respond: Responder) -> web.StreamResponse:
+    """Check the metadata version before the request is forwarded, because an older coordinator lacks the route."""
+    check_version(context_of(request).node.image, version, what)
+    return await at_coordinator(request, respond, wait_s=CALL_S, not_found=share_group_not_found)
+
+
+def find_partitions(received: GroupRequest, names: list[tuple[str, int]]) -> list[SharedPartition]:
+    """Return the partition for each topic name and number.
+
+    Raise ApiError unless the client may read them all, and the queue reads them all.
+    """
+    node = received.context.node
+    client_rights().check(ResourceType.TOPIC, [topic for topic, _ in names])
+    with share_errors(received.group_id):
+        partitions = started_partitions(node.shares.coordinator.group(received.group_id), node.image)
+    for topic, index in names:
+        if (topic, index) not in partitions:
+            name = f"partition {index} of topic {topic[:SHOWN_MAX]!r}"
+            raise ApiError(404, NOT_FOUND, f"no worker of this group has asked for the jobs of {name}")
+    return [partitions[name] for name in names]
 
 
 def started_partitions(group: ShareGroup, image: Image) -> dict[tuple[str, int], SharedPartition]:

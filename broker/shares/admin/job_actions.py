@@ -1,17 +1,18 @@
-"""Carries out an operator's actions on single jobs, at the leader of their partition: run now, and cancel.
+"""Carries out an operator's actions on jobs, at the leader of their partition: run now, and cancel.
 
-Each action names the delivery count that the operator saw. A job that has been delivered since is left alone, so a
-repeated request can't skip the job's next delay (P4). No lock is touched, so workers may run meanwhile.
+An action on a single job names the delivery count that the operator saw. A job that has been delivered since is left
+alone, so a repeated request can't skip the job's next delay (P4). No lock is touched, so workers may run meanwhile.
 """
 
 from typing import Final
 
-from broker.shares.calls import CancelJob, RunJobsNow
+from broker.shares.calls import CancelJob, CancelKey, KeyCancellation, RunJobsNow
 from broker.shares.dead_letters import CANCELLED_BY, REASON_LENGTH_MAX
 from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, REJECTED, SharePartition
 from broker.shares.queue import Queue
 from broker.steps import Pace
-from metadata.group_configs import DEAD_LETTER_TOPIC, SHARE_UNFINISHED_MAX
+from metadata.group_configs import DEAD_LETTER_TOPIC, SHARE_ORDER, SHARE_UNFINISHED_MAX
+from wire.errors import ErrorCode, RefusedError
 
 NO_DEAD_LETTERS: Final = f"the queue has no dead-letter queue, so the job would be lost: set {DEAD_LETTER_TOPIC}"
 
@@ -43,12 +44,50 @@ async def cancel_job(queue: Queue, call: CancelJob, now_ms: float) -> str | None
     elif _would_scatter(queue, offset):
         problem = "its partition's unfinished jobs are too scattered: cancel its whole key, or the key's earlier jobs"
     else:
-        failure = queue.letters.reason(offset)
-        reason = CANCELLED_BY + call.operator + (f"; its last failure: {failure}" if failure else "")
-        queue.letters.note_reason([offset], reason[:REASON_LENGTH_MAX])
-        core.cancel(offset, now_ms)
+        _cancel(queue, offset, offset + 1, call.operator, now_ms)
     await queue.store()
     return problem
+
+
+async def cancel_key(queue: Queue, call: CancelKey, now_ms: float) -> KeyCancellation | str:
+    """Reject the unlocked jobs of a key that the queue has reached, and store that. Or return why nothing was done."""
+    await queue.catch_up()
+    if not queue.is_open:
+        raise queue.unavailable_error()
+    core = queue.core
+    if not core.limits.has_dead_letters:
+        return NO_DEAD_LETTERS
+    if core.order is None:
+        return f"only a queue with {SHARE_ORDER}=key knows the keys of its jobs"
+    if core.next_unread(core.order) is not None:
+        raise RefusedError(ErrorCode.OFFSET_NOT_AVAILABLE, "the queue is still reading the keys of its jobs: retry")
+    # This has no pause, because the key's next job would run as soon as the first dead letters are written.
+    cancelled_count = running_count = 0
+    for first, end in core.order.stretches(hash(call.key), call.end_offset):
+        cancelled_count += (count := _cancel(queue, first, end, call.operator, now_ms))
+        running_count += _running_count(core, first, end) if count < end - first else 0
+    unreached_count = max(0, min(call.end_offset, queue.replica.high_watermark) - core.next_offset)
+    await queue.store()
+    return KeyCancellation(cancelled_count, running_count, unreached_count)
+
+
+def _cancel(queue: Queue, first: int, end: int, operator: str, now_ms: float) -> int:
+    """Reject the waiting and delayed jobs of one key in [first, end) in the operator's name. Return their number."""
+    cancelled, reason = queue.core.cancel(first, end, now_ms), (CANCELLED_BY + operator)[:REASON_LENGTH_MAX]
+    for offsets in cancelled:
+        failure = queue.letters.reason(offsets.start)  # the later jobs of a run have been waiting for this one
+        queue.letters.note_reason(offsets, reason)
+        if failure:
+            queue.letters.note_reason(offsets[:1], f"{reason}; its last failure: {failure}"[:REASON_LENGTH_MAX])
+    return sum(map(len, cancelled))
+
+
+def _running_count(core: SharePartition, first: int, end: int) -> int:
+    count = 0
+    while first < end and (run := core.run_at(first)) is not None:
+        count += min(end, run.end) - first if run.state is ACQUIRED else 0
+        first = run.end
+    return count
 
 
 def _would_scatter(queue: Queue, offset: int) -> bool:

@@ -3,10 +3,12 @@
 A letter is only a claim that a record has failed, so a retry always runs the original record and never the copy. It
 does so only if the group has sealed the letter, the letter still waits, and the log still has that very record (Q6). No
 lock is touched, so workers may run meanwhile.
+
+If the original has expired, a client may write the copy instead. `check_copy` tells it whether the copy is genuine.
 """
 
 from broker.replication.fetched import visible_batches
-from broker.shares.calls import LetterAction, LetterClaim, LetterFate, ReviewLetters
+from broker.shares.calls import CheckLetterCopy, LetterAction, LetterClaim, LetterFate, ReviewLetters
 from broker.shares.job_batch import JobBatch
 from broker.shares.queue import Queue
 from broker.steps import Pace
@@ -23,7 +25,7 @@ async def review_letters(queue: Queue, call: ReviewLetters) -> list[LetterFate]:
     for claim in call.claims:
         fates.append(await review.judge(claim))
         await pace.pause_if_due()
-    if call.action is not LetterAction.LOOK:
+    if call.action in (LetterAction.RETRY, LetterAction.DISCARD):
         await queue.store()
     return fates
 
@@ -42,17 +44,36 @@ async def discard_all(queue: Queue, letters_total: int | None) -> int:
     return count
 
 
+async def check_copy(queue: Queue, call: CheckLetterCopy) -> LetterFate:
+    """Return `WAITING` if the record is the expired job of a waiting letter, and otherwise what forbids a resend."""
+    await queue.store()  # a leader that was replaced would not know that the letter has been resent (S23)
+    offset, letters = call.claim.offset, queue.letters
+    seal = letters.read_seal(offset, call.claim.seal or "")
+    if seal is None or seal.digest != letters.digest(call.fields):
+        return LetterFate.NO_TRUE_COPY
+    if not letters.is_waiting(seal.number):
+        return LetterFate.CLEARED_BEFORE
+    if queue.replica.log.config.compacts:
+        return LetterFate.COMPACTED
+    if offset >= queue.replica.earliest_offset:
+        return LetterFate.NOT_EXPIRED
+    # A letter that could not be discarded after its resend would be resent by every further attempt.
+    return LetterFate.WAITING if letters.can_remove(seal.number, queue.letter_ranges_max) else LetterFate.SCATTERED
+
+
 class _Review:
     def __init__(self, queue: Queue, call: ReviewLetters) -> None:
         self._queue = queue
         self._action = call.action
         self._is_chosen = call.is_chosen
         self._reader = JobReader(queue)
+        self._is_full = False
+        """Whether a letter has found no space. Later letters must not pass it when a slot becomes free."""
 
     async def judge(self, claim: LetterClaim) -> LetterFate:
         queue, offset = self._queue, claim.offset
-        if (fate := self._refusal(claim)) is not None:
-            return fate
+        if (fate := self._refusal(claim)) is not None or self._action is LetterAction.COUNT:
+            return fate or LetterFate.WAITING
         seal = queue.letters.read_seal(offset, claim.seal or "")
         if (
             self._action is LetterAction.LOOK
@@ -88,12 +109,15 @@ class _Review:
         queue, core = self._queue, self._queue.core
         # After a reset or a truncation the record may be a job already, or lie ahead of the group.
         revives = self._action is LetterAction.RETRY and offset < core.next_offset and not core.is_unfinished(offset)
-        if revives and not core.limits.allows_retry(core.backlog()):
+        if revives and (self._is_full or not core.limits.allows_retry(core.backlog())):
+            self._is_full = True
             return LetterFate.NO_SPACE
         if number is None and self._action is LetterAction.RETRY and not revives:
             return LetterFate.CLEARED_BEFORE
-        if number is not None and not queue.letters.remove(number):
-            return LetterFate.SCATTERED
+        if number is not None:
+            if not queue.letters.can_remove(number, queue.letter_ranges_max):
+                return LetterFate.SCATTERED
+            queue.letters.remove(number)
         if revives:
             core.revive(offset)
         core.dead_count -= 1

@@ -3,7 +3,12 @@
 import asyncio
 import itertools
 
+from msgspec import structs
+from structlog.testing import capture_logs
+
 from broker.replication.replica import ACKS_ALL
+from cli.main import run
+from metadata.versions import check_version
 from tests.api.http.real_groups import C
 from tests.waiting import until
 from wire.markers import Marker
@@ -83,6 +88,23 @@ class HttpQueue:
 
     async def dead_letters(self):
         return (await self.api.fetch(f"dlq.{self.name}")).body["records"]
+
+
+async def run_command(api, capfd, *arguments):
+    """Run `kraft` against these nodes. Return its exit code, and its output with single spaces."""
+    capfd.readouterr()
+    server = f"127.0.0.1:{api.cluster.nodes[0].http.port}"
+    with capture_logs():  # of the nodes, which would mix with the command's output
+        code = await asyncio.to_thread(run, [*map(str, arguments), "-b", server])
+    return code, " ".join("".join(capfd.readouterr()).split())
+
+
+def refuse_routes_after(monkeypatch, *, version):
+    """Let the routes for jobs take the cluster for one with this metadata version."""
+    monkeypatch.setattr(
+        "api.http.shares.partition_calls.check_version",
+        lambda image, *more: check_version(structs.replace(image, cluster_metadata_version=version), *more),
+    )
 
 
 def values(records):

@@ -6,13 +6,13 @@ import time
 import pytest
 import pytest_asyncio
 
-from api.http.shares import dead_letters, jobs
+from api.http.shares import dead_letters
 from broker.shares import tracebacks
 from broker.shares.context import ShareContext
 from broker.shares.leader import ShareLeader
 from broker.transactions.calls import AwaitEnd, EndTransaction
 from tests.api.http.open_transactions import Transactions
-from tests.api.http.queues import HttpQueue
+from tests.api.http.queues import HttpQueue, refuse_routes_after
 from tests.api.http.real_groups import C, group_cluster
 from tests.cli.jobs.workers import KRAFT
 from wire.errors import ErrorCode, RefusedError
@@ -125,7 +125,7 @@ async def test_a_letter_that_is_written_late_still_names_its_worker(nodes):
 
 
 async def test_no_new_call_is_sent_before_version_7(queue, monkeypatch):
-    monkeypatch.setattr(jobs, "METADATA_V7", 99)
+    refuse_routes_after(monkeypatch, version=6)
     monkeypatch.setattr(ShareContext, "has_version_7", False)
     assert "upgrade" in (await listed(queue, 400))["message"]
     (letter,) = (await queue.api("GET", f"{queue.path}/dead-letters")).body["letters"]

@@ -181,8 +181,10 @@ async def test_old_dead_letters_are_read_in_steps(api, watch_calls, monkeypatch)
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cleared(api, monkeypatch):
-    monkeypatch.setattr(letter_book, "RANGES_MAX", 2)
+@pytest.mark.parametrize("limit", ["RANGES_MAX", "RANGES_BEFORE_V10_MAX"])
+async def test_at_the_limit_of_gaps_a_letter_waits_until_the_earlier_ones_are_cleared(api, monkeypatch, limit):
+    monkeypatch.setattr(letter_book, limit, 2)
+    monkeypatch.setattr("broker.shares.context.ShareContext.has_version_10", limit == "RANGES_MAX")
     queue = await rejected_jobs(api, 5)
 
     async def discard(*offsets):

@@ -45,6 +45,7 @@ has moved before one can look; and the nodes know no store."""
 REFUSED["restoreKraftSchedules"] = 400  # its body comes from a checkpoint, so the document has no example of it
 REFUSED["resumeConsumerInstance"] = 400  # its query comes from an earlier answer
 REFUSED["cancelKraftShareGroupJob"] = 409  # its job comes from a list of jobs
+REFUSED["cancelKraftShareGroupKey"] = 409  # the queue is not ordered
 EXAMPLES = 12
 """Requests of each kind that are made up for an operation."""
 QUICK = {"timeout": 0}

@@ -1,20 +1,17 @@
 """Ordered queues, urgent topics and an operator's actions on single jobs, on real nodes (Q5, Q9)."""
 
-import asyncio
 from functools import partial
 
 import pytest
 import pytest_asyncio
 from structlog.testing import capture_logs
 
-from api.http.shares import job_actions
 from broker.health.conditions import Condition
 from broker.shares import job_log, limits
 from broker.shares.admin import queue_health
 from broker.shares.context import ShareContext
 from cli.jobs import job_actions as commands
-from cli.main import run
-from tests.api.http.queues import HttpQueue, deliveries, values
+from tests.api.http.queues import HttpQueue, deliveries, refuse_routes_after, run_command, values
 from tests.api.http.real_groups import C, group_cluster
 from tests.waiting import until
 
@@ -32,14 +29,7 @@ async def nodes(tmp_path_factory):
 
 @pytest.fixture
 def kraft(nodes, capfd):
-    async def call(*arguments):
-        capfd.readouterr()
-        server = f"127.0.0.1:{nodes.cluster.nodes[0].http.port}"
-        with capture_logs():  # of the nodes, which would mix with the command's output
-            code = await asyncio.to_thread(run, [*map(str, arguments), "-b", server])
-        return code, " ".join("".join(capfd.readouterr()).split())
-
-    return call
+    return partial(run_command, nodes, capfd)
 
 
 async def ordered(nodes, *jobs, **settings):
@@ -380,7 +370,7 @@ async def test_a_cancel_divides_no_stretch_at_the_limit_of_stretches(nodes, monk
 
 
 async def test_the_actions_wait_for_metadata_version_9(nodes, monkeypatch):
-    monkeypatch.setattr(job_actions, "METADATA_V9", 99)
+    refuse_routes_after(monkeypatch, version=8)
     assert "upgrade" in (await nodes("POST", f"{C}/share-groups/any/jobs:run-now", json={"jobs": []})).body["message"]
 
 

@@ -49,7 +49,7 @@ def test_records_that_never_reached_a_worker_are_no_delivery():
     core.expire(LOCK_MS)
     core.acquire(0, 1, core.new_lock("member", LOCK_MS))
     core.release_all("member", LOCK_MS)
-    core.cancel(0, LOCK_MS)
+    core.cancel(0, 1, LOCK_MS)
     assert (0, 0) == (sum(totals.by_outcome), totals.sum_s)
 
 

@@ -115,7 +115,14 @@ class Walk:
         if delayed := self.jobs(DELAYED):
             self.core.end_delay(self.draw.choice(delayed))
         if waiting := self.jobs(AVAILABLE, BLOCKED, DELAYED):
-            self.core.cancel(self.draw.choice(waiting), self.now_ms)
+            self.core.cancel(offset := self.draw.choice(waiting), offset + 1, self.now_ms)
+
+    def cancel_key(self):
+        key, end = self.draw.choice(self.choices[1:]), self.log.end_offset - self.draw.randrange(5)
+        if self.core.next_unread(self.core.order) is None:
+            expected = [at for at in self.jobs(AVAILABLE, BLOCKED, DELAYED) if self.log.keys[at] == key and at < end]
+            stretches = self.core.order.stretches(hash(key), end)
+            assert expected == [at for one in stretches for run in self.core.cancel(*one, self.now_ms) for at in run]
 
     def apply_retention(self):
         end = min([self.core.start_offset + 4, self.log.end_offset, *self.jobs(ACQUIRED)])
@@ -157,6 +164,7 @@ EVENTS = {
     Walk.write_dead_letters: 2,
     Walk.retry_dead_letter: 1,
     Walk.act_as_operator: 0.5,
+    Walk.cancel_key: 0.3,
     Walk.apply_retention: 0.2,
     Walk.change_leader: 0.5,
 }

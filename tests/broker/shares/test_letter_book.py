@@ -3,7 +3,6 @@
 import random
 
 from broker.groups.share.state import ShareState
-from broker.shares import letter_book
 from broker.shares.letter_book import LetterBook
 from wire.codec import decode, encode
 
@@ -16,8 +15,7 @@ def reopened(book):
     return LetterBook(decode(ShareState, stored_bytes(book), 0))
 
 
-def test_the_waiting_letters_are_those_of_a_set_over_many_leaders(monkeypatch):
-    monkeypatch.setattr(letter_book, "RANGES_MAX", 10)
+def test_the_waiting_letters_are_those_of_a_set_over_many_leaders():
     chance, book, waiting, seals = random.Random(1), LetterBook(ShareState()), set(), {}
     for offset in range(600):
         book.begin_sealing(chance.getrandbits(61), chance.getrandbits(61))
@@ -25,7 +23,8 @@ def test_the_waiting_letters_are_those_of_a_set_over_many_leaders(monkeypatch):
         if chance.random() < 0.95:  # otherwise its copy has failed
             book.add(number, offset)
             waiting.add(number)
-        if waiting and chance.random() < 0.5 and book.remove(chosen := chance.choice(sorted(waiting))):
+        if waiting and chance.random() < 0.5 and book.can_remove(chosen := chance.choice(sorted(waiting)), 10):
+            book.remove(chosen)
             waiting.remove(chosen)
         if chance.random() < 0.05:
             book = reopened(book)

@@ -145,6 +145,9 @@ class Operator(HttpWorker):
         if job.state == "delayed" and self.rng.random() < 0.7:
             self._ledger.hurried.add((key_of(source), job.offset))
             await self._call(calls.RunJobsNow(GROUP, partition, [(job.offset, job.delivery_count)]))
+        elif self.rng.random() < 0.2:
+            key = CLIENT_KEY + b"%d" % self.rng.randint(1, KEYS)
+            await self._call(calls.CancelKey(GROUP, partition, key, job.offset + 10, "the operator"))
         else:
             await self._call(calls.CancelJob(GROUP, partition, job.offset, job.delivery_count, "the operator"))
 

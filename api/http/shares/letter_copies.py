@@ -1,0 +1,71 @@
+"""`POST Q/dead-letters:check-copy`: says whether a record is a true copy of a dead letter's expired job.
+
+Clients can write to a dead-letter queue, so an operator who resent a copy unchecked could be made to write any record
+(Q6). The request has the very record that its client is about to write. That write is an ordinary one, so the topic's
+permissions, quotas and schemas apply to it.
+"""
+
+from functools import partial
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from api.http.access.needs import READ_IN_GROUP
+from api.http.forwarding.coordinating import GroupRequest
+from api.http.protocol.answers import Answer
+from api.http.protocol.fields import OffsetField, PartitionField
+from api.http.protocol.list_limits import HEADERS_MAX
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import A_SHARE_GROUP, SHARE_GROUP
+from api.http.routing.route import SecondCopy
+from api.http.shares.dead_letters import PROBLEMS
+from api.http.shares.partition_calls import at_coordinator_since, call_leader, find_partitions
+from broker.shares.calls import CheckLetterCopy, LetterClaim, LetterFate
+from metadata.image import METADATA_V10
+from wire.records import encode_headers, varint
+
+
+class CopiedHeader(Struct, forbid_unknown_fields=True):
+    name: str
+    value: bytes | None
+
+
+class LetterCopy(Struct, forbid_unknown_fields=True):
+    job_topic_name: str
+    job_partition_id: PartitionField
+    job_offset: OffsetField
+    seal: str
+    """The text of the dead letter's header `__dlq.errors.seal`."""
+    key: bytes | None = None
+    """The record's key. It is in base64, like its value and the values of its headers."""
+    value: bytes | None = None
+    headers: Annotated[list[CopiedHeader], Meta(max_length=HEADERS_MAX)] = []
+    """The headers of the original record, without those that the dead letter has added."""
+
+
+class CopyCheck(Answer):
+    problem: str | None
+    """Why the record must not be written, or null if it may. After the write, discard the dead letter."""
+
+
+@route(
+    "POST",
+    SHARE_GROUP + "/dead-letters:check-copy",
+    "checkKraftShareGroupLetterCopy",
+    needs=READ_IN_GROUP,
+    second_copy=SecondCopy.HARMLESS,
+    via=partial(at_coordinator_since, METADATA_V10, "resending a dead letter"),
+    example={"job_topic_name": "orders", "job_partition_id": 0, "job_offset": 7, "seal": "1.2.3"},
+    path_values=A_SHARE_GROUP,
+)
+async def post_check_copy(received: GroupRequest, body: LetterCopy) -> CopyCheck:
+    """Check that a record is a true copy of a dead letter's expired job, before you write it again.
+
+    The route changes nothing, and needs metadata version 10.
+    """
+    (partition,) = find_partitions(received, [(body.job_topic_name, body.job_partition_id)])
+    parts = [varint(-1) if part is None else varint(len(part)) + part for part in (body.key, body.value)]
+    fields = b"".join([*parts, encode_headers([(header.name, header.value) for header in body.headers])])
+    call = CheckLetterCopy(received.group_id, partition, LetterClaim(body.job_offset, body.seal), fields)
+    fate = await call_leader(received.context, partition, call, is_write=False)
+    return CopyCheck(problem=None if fate is LetterFate.WAITING else PROBLEMS[fate])

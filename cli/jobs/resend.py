@@ -1,0 +1,67 @@
+"""`kraft group retry --resend`: writes the copy in a dead letter to the topic from which its job has expired.
+
+The leader checks the copy first (Q6). The letter is discarded only after the write, so an interruption can duplicate a
+job, but never lose it.
+"""
+
+import base64
+from http import HTTPStatus
+from typing import Final
+
+from cli.client.http_client import HttpClient, RequestFailure
+from kraft_log.api_types import CopiedHeader, DeadLetter, LetterCopy, ProduceRequest, RetryRequest
+
+ADDED_PREFIX: Final = "__dlq.errors."
+RENAMED_PREFIX: Final = "__dlq.original."
+"""What a dead letter has in place of `ADDED_PREFIX` in the names of the original's own headers."""
+_REFUSED_RECORD: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE, HTTPStatus.UNPROCESSABLE_ENTITY)
+
+
+def resend_letter(client: HttpClient, group: str, letter_topic: str, letter: DeadLetter) -> str | None:
+    """Write the letter's copy as a new job, and discard the letter. Return None, or why the letter is kept."""
+    if (copy := _read_copy(client, letter_topic, letter)) is None:
+        return f"it has left {letter_topic}"
+    if (problem := client.api.check_share_group_letter_copy(group, copy)["problem"]) is not None:
+        return problem
+    record: ProduceRequest = {
+        "key": None if copy["key"] is None else {"type": "BINARY", "data": copy["key"]},
+        "value": None if copy["value"] is None else {"type": "BINARY", "data": copy["value"]},
+        "headers": [{"name": header["name"], "value": header["value"]} for header in copy["headers"]],
+    }
+    try:
+        client.api.produce_record_to_partition(letter["job_topic_name"], letter["job_partition_id"], record, acks="all")
+    except RequestFailure as failure:
+        if failure.status not in _REFUSED_RECORD or failure.outcome_is_unknown:
+            raise
+        return f"its topic refuses the copy: {failure}"
+    request: RetryRequest = {"letters": [{"partition_id": letter["partition_id"], "offset": letter["offset"]}]}
+    kept = client.api.using(repeatable=True).retry_share_group_dead_letters(group, request | {"discard": True})["kept"]
+    return f"it was resent, but not discarded: {kept[0]['problem']}" if kept else None
+
+
+def _read_copy(client: HttpClient, letter_topic: str, letter: DeadLetter) -> LetterCopy | None:
+    """Return the original record as the letter has it, or None if the letter is gone."""
+    partition, offset = letter["partition_id"], letter["offset"]
+    records = client.api.fetch_records(
+        letter_topic, partition, offset=str(offset), max_records=1, format="binary", isolation="read_uncommitted"
+    )["records"]
+    if not records or (record := records[0])["offset"] != offset:
+        return None
+    seal, headers = "", list[CopiedHeader]()
+    for header in record["headers"]:
+        name, value = header["name"], header["value"]
+        if name == f"{ADDED_PREFIX}seal":
+            seal = base64.b64decode(value or "").decode(errors="replace")
+        elif name.startswith(RENAMED_PREFIX):
+            headers.append({"name": ADDED_PREFIX + name.removeprefix(RENAMED_PREFIX), "value": value})
+        elif not name.startswith(ADDED_PREFIX):
+            headers.append({"name": name, "value": value})
+    return {
+        "job_topic_name": letter["job_topic_name"],
+        "job_partition_id": letter["job_partition_id"],
+        "job_offset": letter["job_offset"],
+        "seal": seal,
+        "key": None if record["key"] is None else record["key"]["data"],
+        "value": None if record["value"] is None else record["value"]["data"],
+        "headers": headers,
+    }
