@@ -142,6 +142,40 @@ async def test_a_phone_shows_failures_first_and_a_dead_letter_has_its_traceback(
     await expect(tab.get_by_text("No dead letters.")).to_be_visible()
 
 
+async def test_dead_letters_are_searched_and_one_kind_is_retried_or_discarded(tab, node):
+    *receipts, late = make_queue(node, "outage", "abcdefg", acquired=7)
+    for number, receipt in enumerate(receipts):
+        reason = f"<b>HTTP 503 for {number}" if number % 3 else f"no file {number}.pdf"
+        acknowledge(node, "outage", reject=[receipt], reason=reason)
+    await until(lambda: ask(node, "GET", "/share-groups/outage")["dead_count"] == 6)
+    scans = []
+    tab.on("request", lambda request: "summary=" in request.url and scans.append(request))
+    await tab.goto(f"{address(node)}/queues?queue=outage")
+    kinds = tab.get_by_role("list", name="Kinds of failure").get_by_role("listitem")
+    await expect(kinds).to_contain_text(["4<b>HTTP 503 for #", "2no file #"])
+    await expect(row(tab, "Dead letters", "outage-0").first).to_contain_text("at 5")
+
+    acknowledge(node, "outage", reject=[late], reason="no file 6.pdf")
+    await expect(tab.get_by_text("The dead letters have changed.")).to_be_visible()
+    assert 1 == len(scans)
+    await button(kinds.last, "Discard these").click()
+    await button(tab.get_by_role("dialog", name="Discard 2 dead letters"), "Discard").click()
+    await expect(kinds.last).to_contain_text("1no file #")  # the user had not seen this one
+
+    await tab.get_by_label("Search dead letters").fill("http")
+    await expect(kinds).to_have_count(1)
+    await tab.get_by_label("Search by").select_option("key")
+    await expect(tab.get_by_text("No dead letter matches.")).to_be_visible()
+    await tab.get_by_label("Search dead letters").fill("b")
+    await button(kinds, "Retry these").click()
+    await button(tab.get_by_role("dialog", name="Retry 1 dead letter"), "Retry").click()
+    await expect(figure(tab, "Dead letters")).to_have_text("4")
+
+    await tab.goto(address(node))
+    await expect(row(tab, "Queues", "outage")).to_be_visible()
+    await expect(tab.get_by_role("grid", name="Consumer lag")).to_contain_text("No group has lag")
+
+
 async def test_the_overview_leaves_out_the_records_of_internal_topics(tab, node):
     make_queue(node, "quiet", "a")
     offsets = [{"topic_name": "quiet", "partition_id": 0, "offset": 0}]

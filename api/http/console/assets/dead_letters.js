@@ -2,53 +2,71 @@
 
 import { recordAddress, topicAddress } from "./addresses.js";
 import { confirmDeed, openForm } from "./dialog.js";
-import { element, pane, show } from "./elements.js";
+import { element, pane, searchBox, select, show } from "./elements.js";
 import { count, counted, zonedTime } from "./format.js";
+import { kindList, readOldest, readSummary } from "./letter_kinds.js";
 import { announce, errorNotice, notice } from "./notices.js";
 import { cardColumn, contentText, detailsColumn, jobLink, textCell, textSection } from "./queue_jobs.js";
 import { call, orElse } from "./request.js";
+import { debounce } from "./store.js";
 import { createTable } from "./table.js";
 
-const LETTERS_SHOWN = 200;
+const SEARCH_AFTER_MS = 500;
 const DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name";
 
 const jobOf = (letter) => jobLink(letter.job_topic_name, letter.job_partition_id, letter.job_offset);
 
-/** Returns `{root, update(queue, signal)}`. `onChange` runs after letters were tried again or discarded. */
+/** Returns `{root, update(queue), end}`. `onChange` runs after letters were retried or discarded. */
 export function createDeadLetters(group, onChange) {
-  const root = element("div", { class: "is-low has-cards" });
   const outcome = element("div", { role: "status" });
-  let listedFor = null;
+  const list = element("div", { class: "pane" });
+  const all = element("button", { type: "button", hidden: true, onclick: () => confirmMany(queue.dead_count, {}) }, "Retry all");
+  const search = searchBox("Search dead letters", "", debounce(scan, SEARCH_AFTER_MS));
+  const field = select({ "aria-label": "Search by", onchange: () => search.value && scan() }, [["reason", "by reason"], ["key", "by whole key"]]);
+  const outdated = element("small", { hidden: true }, "The dead letters have changed.");
+  const tools = element("div", { class: "letter-search", hidden: true }, search, field, element("button", { type: "button", onclick: scan }, "Refresh"), outdated);
+  const root = element("div", { class: "is-low has-cards" }, pane(["Dead letters", all], outcome, tools, list));
+  const countsOf = () => String(queue.partitions.map((partition) => partition.dead_count));
+  let [queue, listedFor, listedCounts, scanning] = [null, null, null, null];
 
-  /** Listing reads the topic of dead letters, so it is repeated only when a count has changed. */
-  async function update(queue, signal) {
-    const topic = queue.settings[DEAD_LETTER_TOPIC];
-    const key = JSON.stringify([topic, queue.partitions.map((partition) => partition.dead_count)]);
-    if (key === listedFor) return;
+  /** A scan reads the whole dead-letter queue, so a changed count only offers another one. */
+  function update(latest) {
+    queue = latest;
+    const key = JSON.stringify([queue.settings[DEAD_LETTER_TOPIC], queue.dead_count > 0]);
+    if (key !== listedFor) scan();
     listedFor = key;
+    outdated.hidden = countsOf() === listedCounts;
+  }
+
+  async function scan() {
+    scanning?.abort();
+    const { signal } = (scanning = new AbortController());
+    [listedCounts, outdated.hidden, tools.hidden] = [countsOf(), true, queue.dead_count === 0];
+    all.hidden = tools.hidden || search.value !== ""; // beside a search, "all" could be taken for the matches
+    const shown = await listing(search.value ? { [field.value]: search.value } : {}, signal).catch(errorNotice);
+    if (!signal.aborted) show(list, shown);
+  }
+
+  async function listing(filters, signal) {
+    const topic = queue.settings[DEAD_LETTER_TOPIC];
+    const remark = (...text) => element("p", { class: "muted" }, text);
     const futureTopic = () => call("getKafkaGroupConfig", { group, config: DEAD_LETTER_TOPIC }).then((one) => one.future_preset, () => null);
-    if (topic === "" && !(await futureTopic())) return show(root, pane("Dead letters", notice("warning", `This queue has no dead-letter queue, so it drops jobs that fail for good. To keep them, set ${DEAD_LETTER_TOPIC}.`)));
-    if (queue.dead_count === 0) return show(root, pane("Dead letters", outcome, element("p", { class: "muted" }, "No dead letters.")));
-    const all = element("button", { type: "button", onclick: () => retryAll(queue.dead_count) }, "Retry all");
-    const list = await firstLetters(signal).then((letters) => letterList(letters, queue.dead_count, topic), (error) => {
-      listedFor = null;
-      return errorNotice(error);
-    });
-    show(root, pane(["Dead letters", all], outcome, list));
+    if (topic === "" && !(await futureTopic())) return notice("warning", `This queue has no dead-letter queue, so it drops jobs that fail for good. To keep them, set ${DEAD_LETTER_TOPIC}.`);
+    if (queue.dead_count === 0) return remark("No dead letters.");
+    const isSearch = Object.keys(filters).length > 0;
+    const onPage = (total) => show(list, remark("Counting the dead letters…", total > 0 && ` ${count(total)} so far.`));
+    const orOldest = (error) => ([400, 403].includes(error.status) && !isSearch ? readOldest(group, signal) : Promise.reject(error));
+    onPage(0);
+    const { kinds, letters, total } = await readSummary(group, filters, signal, onPage).catch(orOldest);
+    if (isSearch && total === 0) return remark("No dead letter matches.");
+    // The time keeps an action from letters that have come since this scan, which the user has not seen.
+    const act = (one, discard) => confirmMany(one.count, { ...filters, kind: one.kind, until: one.last_timestamp && one.last_timestamp + 1, discard });
+    const whole = isSearch ? total : Math.max(total, queue.dead_count);
+    const part = letters.length < whole && `The ${total === null ? "oldest" : "newest"} ${count(letters.length)} of ${count(whole)} are listed. `;
+    return [kindList(kinds, act), letterTable(letters, topic), remark(part, "The dead-letter queue is the topic ", element("a", { href: topicAddress(topic) }, topic), ".")];
   }
 
-  async function firstLetters(signal) {
-    const letters = [];
-    let cursor = null;
-    do {
-      const page = await call("listKraftShareGroupDeadLetters", { group, cursor }, { signal });
-      letters.push(...page.letters);
-      cursor = page.cursor;
-    } while (cursor !== null && letters.length < LETTERS_SHOWN);
-    return letters.slice(0, LETTERS_SHOWN);
-  }
-
-  function letterList(letters, waitingCount, topic) {
+  function letterTable(letters, topic) {
     const open = (letter) => openLetter(letter, topic);
     const table = createTable({
       label: "Dead letters",
@@ -64,9 +82,7 @@ export function createDeadLetters(group, onChange) {
       ],
     });
     table.setRows(letters);
-    const link = element("a", { href: topicAddress(topic) }, topic);
-    const shown = letters.length < waitingCount ? `${count(letters.length)} of ${count(waitingCount)} are listed. ` : "";
-    return [table.root, element("p", { class: "muted" }, shown, "The dead-letter queue is the topic ", link, ".")];
+    return table.root;
   }
 
   function openLetter(letter, topic) {
@@ -86,26 +102,26 @@ export function createDeadLetters(group, onChange) {
       ],
       buttons: element("button", { type: "button", class: "danger", onclick: onDiscard }, "Discard…"),
       action: "Retry",
-      submit: () => send([{ partition_id, offset }]),
+      submit: () => send({ letters: [{ partition_id, offset }] }),
       dismissal: "Close",
       isWide: true,
     });
   }
 
   /** Follows the cursor until the end, or until a partition has no space for more jobs. */
-  async function send(letters) {
+  async function send(body) {
     const kept = [];
     let [clearedCount, answer] = [0, { cursor: null }];
-    if (!letters) answer = await call("retryKraftShareGroupDeadLetters", { group }, { body: { dry_run: true }, isRead: true }).catch(orElse(() => answer));
+    if (!body.letters) answer = await call("retryKraftShareGroupDeadLetters", { group }, { body: { ...body, dry_run: true }, isRead: true }).catch(orElse(() => answer));
     do {
-      answer = await call("retryKraftShareGroupDeadLetters", { group }, { body: { letters, cursor: answer.cursor } });
+      answer = await call("retryKraftShareGroupDeadLetters", { group }, { body: { ...body, cursor: answer.cursor } });
       clearedCount += answer.cleared_count;
       kept.push(...answer.kept);
     } while (answer.cursor !== null && !answer.waits_for_space);
-    announce(`Retrying ${counted(clearedCount, "dead letter")}.`);
+    announce(`${body.discard ? "Discarded" : "Retrying"} ${counted(clearedCount, "dead letter")}.`);
     show(
       outcome,
-      kept.length > 0 && notice("warning", `${counted(kept.length, "dead letter")} could not be retried. Dead letter ${kept[0].offset}: ${kept[0].problem}.`),
+      kept.length > 0 && notice("warning", `${counted(kept.length, "dead letter")} could not be ${body.discard ? "discarded" : "retried"}. Dead letter ${kept[0].offset}: ${kept[0].problem}.`),
       answer.waits_for_space && notice("warning", "A partition has no space for more jobs. Retry the remaining dead letters when its workers have caught up."),
     );
     listedFor = null;
@@ -125,13 +141,14 @@ export function createDeadLetters(group, onChange) {
         onChange();
       },
     });
-  const retryAll = (waitingCount) =>
-    confirmDeed({
-      title: `Retry ${counted(waitingCount, "dead letter")}`,
-      text: `Their original records become jobs of ${group} again. Other readers of the topics see nothing new.`,
-      action: "Retry",
-      submit: () => send(null),
-    });
 
-  return { root, update };
+  function confirmMany(waitingCount, body) {
+    const [action, effect] = body.discard
+      ? ["Discard", "Their jobs can't be retried after that. The records stay in the dead-letter queue."]
+      : ["Retry", `Their original records become jobs of ${group} again. Other readers of the topics see nothing new.`];
+    const text = [body.kind && ["They have failed with ", element("code", {}, body.kind), ". "], effect];
+    return confirmDeed({ title: `${action} ${counted(waitingCount, "dead letter")}`, text, action, submit: () => send(body) });
+  }
+
+  return { root, update, end: () => scanning?.abort() };
 }

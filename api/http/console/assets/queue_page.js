@@ -96,11 +96,12 @@ function createJobsTab(group, onChange) {
     partitions.setRows(queue.partitions);
     const members = queue.members_count > 0 ? (await call("listKafkaConsumers", { group }, { signal })).data : [];
     show(workers, workerPane(queue, members));
-    await Promise.all([jobs.update(queue, signal), letters.update(queue, signal)]);
+    letters.update(queue);
+    await jobs.update(queue, signal);
   }
 
   const failures = element("div", { class: "pane first-on-phones" }, jobs.root, letters.root);
-  return { root: element("div", { class: "pane" }, history.root, figures, failures, workers, pane("Partitions", partitions.root)), update, end: history.end };
+  return { root: element("div", { class: "pane" }, history.root, figures, failures, workers, pane("Partitions", partitions.root)), update, end: () => [history, letters].forEach((one) => one.end()) };
 }
 
 function queueTiles(queue) {
