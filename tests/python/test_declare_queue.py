@@ -8,7 +8,7 @@ from kraft_log import Refused, Reject
 from kraft_log.core.session import Session
 
 
-def test_a_declared_queue_has_its_topics_settings_and_presets_before_any_worker(kraft, topic):
+def test_a_declared_queue_has_its_topics_settings_and_presets_before_any_worker(kraft, topic, caplog):
     urgent = f"{topic}-urgent"
     kraft.declare_queue(
         topic,
@@ -34,6 +34,7 @@ def test_a_declared_queue_has_its_topics_settings_and_presets_before_any_worker(
     assert expected == {name: queue["settings"][name] for name in expected}
     assert [topic, urgent, urgent] == sorted(row["topic_name"] for row in queue["partitions"])
     assert kraft.api.get_topic(f"dlq.{topic}")
+    assert "keeps the order of a key only within each topic" in caplog.text
 
 
 def test_a_restart_keeps_an_operators_setting_unless_it_overwrites(kraft_client, topic, caplog):

@@ -75,6 +75,12 @@ async def declare(
     if overwrite not in (False, True, "declared"):
         raise ValueError(f"overwrite must be False, True or 'declared', not {overwrite!r}")
     configs = settings.texts(topics)
+    if configs.get("share.order") == "key" and settings.urgent_topics and len(topics) > 1:
+        log.warning(
+            "queue %s keeps the order of a key only within each topic, so an urgent job can run beside or before an "
+            "earlier job with its key. Send all jobs of a key to the same topic.",
+            group,
+        )
     for topic in topics:
         # The topic is looked up first, so that a user who may not create it causes no refusal at each start.
         try:
