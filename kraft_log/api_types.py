@@ -459,9 +459,10 @@ class CopiedHeader(TypedDict):
 
 
 class LetterCopy(TypedDict):
-    job_topic_name: str
-    job_partition_id: int
-    job_offset: int
+    topic_name: str
+    partition_id: int
+    offset: int
+    """The offset of the job in its own topic and partition, and not that of the dead letter."""
     seal: str
     """The text of the dead letter's header `__dlq.errors.seal`."""
     key: NotRequired[str | None]

@@ -120,8 +120,8 @@ _CONFIGS: Final = (
                   "With `key`, the jobs of each key run one at a time, in order.",
                   "none key"), metadata_version=METADATA_V9),
     _number(SHARE_LOCKS_MAX, 2_000, (1, SHARE_UNFINISHED_MAX),
-            "Maximum records of a partition that are locked, delayed, blocked by their key or becoming dead letters at "
-            "once. With 1, jobs run in the partition's order."),
+            "Maximum records of a partition that are locked, delayed or becoming dead letters at once. Up to 100,000 "
+            "records that wait for their key do not count. With 1, jobs run in the partition's order."),
     replace(_text(SHARE_PAUSED, ConfigType.BOOLEAN, "false",
                   "Pause the queue: it delivers no jobs, but running jobs finish."),
             metadata_version=METADATA_V8),

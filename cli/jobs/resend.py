@@ -57,9 +57,9 @@ def _read_copy(client: HttpClient, letter_topic: str, letter: DeadLetter) -> Let
         elif not name.startswith(ADDED_PREFIX):
             headers.append({"name": name, "value": value})
     return {
-        "job_topic_name": letter["job_topic_name"],
-        "job_partition_id": letter["job_partition_id"],
-        "job_offset": letter["job_offset"],
+        "topic_name": letter["job_topic_name"],
+        "partition_id": letter["job_partition_id"],
+        "offset": letter["job_offset"],
         "seal": seal,
         "key": None if record["key"] is None else record["key"]["data"],
         "value": None if record["value"] is None else record["value"]["data"],

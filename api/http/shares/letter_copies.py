@@ -31,9 +31,10 @@ class CopiedHeader(Struct, forbid_unknown_fields=True):
 
 
 class LetterCopy(Struct, forbid_unknown_fields=True):
-    job_topic_name: str
-    job_partition_id: PartitionField
-    job_offset: OffsetField
+    topic_name: str
+    partition_id: PartitionField
+    offset: OffsetField
+    """The offset of the job in its own topic and partition, and not that of the dead letter."""
     seal: str
     """The text of the dead letter's header `__dlq.errors.seal`."""
     key: bytes | None = None
@@ -55,7 +56,7 @@ class CopyCheck(Answer):
     needs=READ_IN_GROUP,
     second_copy=SecondCopy.HARMLESS,
     via=partial(at_coordinator_since, METADATA_V10, "resending a dead letter"),
-    example={"job_topic_name": "orders", "job_partition_id": 0, "job_offset": 7, "seal": "1.2.3"},
+    example={"topic_name": "orders", "partition_id": 0, "offset": 7, "seal": "1.2.3"},
     path_values=A_SHARE_GROUP,
 )
 async def post_check_copy(received: GroupRequest, body: LetterCopy) -> CopyCheck:
@@ -63,9 +64,9 @@ async def post_check_copy(received: GroupRequest, body: LetterCopy) -> CopyCheck
 
     The route changes nothing, and needs metadata version 10.
     """
-    (partition,) = find_partitions(received, [(body.job_topic_name, body.job_partition_id)])
+    (partition,) = find_partitions(received, [(body.topic_name, body.partition_id)])
     parts = [varint(-1) if part is None else varint(len(part)) + part for part in (body.key, body.value)]
     fields = b"".join([*parts, encode_headers([(header.name, header.value) for header in body.headers])])
-    call = CheckLetterCopy(received.group_id, partition, LetterClaim(body.job_offset, body.seal), fields)
+    call = CheckLetterCopy(received.group_id, partition, LetterClaim(body.offset, body.seal), fields)
     fate = await call_leader(received.context, partition, call, is_write=False)
     return CopyCheck(problem=None if fate is LetterFate.WAITING else PROBLEMS[fate])

@@ -61,7 +61,7 @@ def _value(name: str, kind: inspect.Type, names: Names) -> Any:
             return _object(kind, names)
         case inspect.LiteralType():
             return kind.values[0]
-        case inspect.StrType() if name == "group_id":
+        case inspect.StrType() if name in ("group_id", "key", "seal"):
             return names.group
         case inspect.StrType() if name == "name":
             return "consumer.session.timeout.ms"

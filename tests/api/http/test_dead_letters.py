@@ -300,7 +300,7 @@ async def test_a_retry_needs_the_rights_of_a_reset_and_reasons_the_right_to_read
         await set_acls(node, reading[0])
         key = {"topic_name": queue.name, "partition_id": 0, "key": "a", "end_offset": 1}
         assert 403 == (await api("POST", f"{queue.path}/jobs:cancel-key", json=key, headers=bob)).status
-        copy = {"job_topic_name": queue.name, "job_partition_id": 0, "job_offset": 0, "seal": ""}
+        copy = {"topic_name": queue.name, "partition_id": 0, "offset": 0, "seal": ""}
         assert 403 == (await api("POST", f"{path}:check-copy", json=copy, headers=bob)).status
         assert [0] == [row["dead_count"] for row in (await api("GET", f"{C}/share-groups", headers=bob)).body["data"]]
         await set_acls(node, *reading)
