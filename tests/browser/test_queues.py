@@ -76,6 +76,28 @@ async def test_each_queue_says_why_its_jobs_wait(tab, node):
     await expect(tab.get_by_role("dialog")).to_contain_text("Ordered queues read this topic: why-key.")
 
 
+async def test_jobs_and_dead_letters_show_their_task_and_settings_their_python_names(tab, node):
+    create(node, "tasks")
+    calls = [
+        '{"task":"send_mail","kwargs":{"to":"alice@example.com"},"id":"7"}',
+        f'{{"task":"import_rows","kwargs":{{"rows":"{"x" * 100_000}"}}}}',
+        '{"args": [1], "task": "<img src=x>"}',
+    ]
+    write(node, "tasks", *({"value": text(call)} for call in calls * 2))
+    acknowledge(node, "tasks", reject=acquire(node, "tasks", 6)[3:])
+    await until(lambda: ask(node, "GET", "/share-groups/tasks")["dead_count"] == 3)
+    await tab.goto(f"{address(node)}/queues?queue=tasks")
+    for table in ("Jobs", "Dead letters"):
+        for name in ("send_mail", "import_rows", "<img src=x>"):
+            await expect(row(tab, table, name).locator("strong")).to_have_text(name)
+        await button(row(tab, table, 'send_mail {"to":"alice@example.com"}'), "Details").click()
+        await expect(tab.get_by_label("Task", exact=True).locator("pre")).to_have_text("send_mail")
+        await button(tab.get_by_role("dialog"), "Close").click()
+    await tab.get_by_role("link", name="Settings").click()
+    await tab.get_by_label("Search settings").fill("max_deliveries")
+    await expect(tab.get_by_role("rowheader")).to_have_text(["share.delivery.count.limitPython: max_deliveries"])
+
+
 async def test_a_queue_is_paused_resumed_and_ordered_from_the_address_of_its_group(tab, node):
     make_queue(node, "mails", "ab")
     await tab.goto(f"{address(node)}/groups?group=mails")

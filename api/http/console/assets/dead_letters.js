@@ -6,7 +6,7 @@ import { element, pane, searchBox, select, show } from "./elements.js";
 import { count, counted, zonedTime } from "./format.js";
 import { kindList, readOldest, readSummary } from "./letter_kinds.js";
 import { announce, errorNotice, notice } from "./notices.js";
-import { cardColumn, contentText, detailsColumn, jobLink, textCell, textSection } from "./queue_jobs.js";
+import { cardColumn, contentText, detailsColumn, jobLink, payloadCell, taskSection, textCell, textSection } from "./queue_jobs.js";
 import { call, orElse } from "./request.js";
 import { debounce } from "./store.js";
 import { createTable } from "./table.js";
@@ -74,7 +74,7 @@ export function createDeadLetters(group, onChange) {
       columns: [
         cardColumn("Job", "job", jobOf, { width: "15%" }),
         cardColumn("Key", "key", (letter) => textCell(contentText(letter.key)), { width: "9%", isWide: true }),
-        cardColumn("Payload", "payload", (letter) => textCell(contentText(letter.value))),
+        cardColumn("Payload", "payload", (letter) => payloadCell(letter.value)),
         cardColumn("Failed", "state", (letter) => zonedTime(letter.failure_timestamp), { width: "210px" }),
         { title: "Deliveries", cell: (letter) => count(letter.delivery_count), isNumber: true, isWide: true, width: "90px" },
         cardColumn("Last failure", "reason", (letter) => textCell([letter.reason, letter.problem].filter(Boolean).join(" · "))),
@@ -95,6 +95,7 @@ export function createDeadLetters(group, onChange) {
       fields: [
         element("p", {}, link, facts.filter(Boolean).map((fact) => ` · ${fact}`)),
         letter.problem && notice("warning", `It can't be retried: ${letter.problem}.`),
+        taskSection(letter.value),
         textSection("Last failure", letter.reason),
         textSection("Traceback", letter.traceback),
         textSection("Key", contentText(letter.key)),

@@ -33,6 +33,29 @@ export function contentText(part) {
   return (text ?? hex(octets)) + (part.size ? "…" : "");
 }
 
+/** The name of the task that a payload calls, or null. Of a long payload, the page has only the beginning. */
+function taskName(text) {
+  for (const json of [text, `${/^\{\s*"task"\s*:\s*"(?:[^"\\]|\\.)*"/.exec(text)}}`]) {
+    try {
+      const { task } = JSON.parse(json);
+      return typeof task === "string" ? task : null;
+    } catch {
+      // it is cut short, or no JSON
+    }
+  }
+  return null;
+}
+
+/** A job's payload in a list. A task's name comes first, followed by its arguments if the record has the usual form. */
+export function payloadCell(value) {
+  const text = contentText(value);
+  const name = taskName(text);
+  if (!name) return textCell(text);
+  return element("span", { title: text }, element("strong", {}, name), " ", text.replace(/^\{"task":"[^"]*"(?:,"kwargs":|\}$)(.*?)(?:,"id":"[^"]*"\})?$/, "$1"));
+}
+
+export const taskSection = (value) => textSection("Task", taskName(contentText(value)));
+
 /** Columns for lists of jobs. On a phone each row is a card, in which `area` says where a cell stands. */
 export const cardColumn = (title, area, cell, more) => ({ title, cell, class: `${area} ${["key", "payload"].includes(area) ? "mono" : ""}`, ...more });
 export const detailsColumn = (open) => cardColumn("", "action", (row) => element("button", { type: "button", onclick: () => open(row) }, "Details"), { width: "100px" });
@@ -58,7 +81,7 @@ function createRecordCells() {
   }
 
   const draw = (name) => ({ error, ...record }) =>
-    error ? element("span", { class: "muted", title: error.message }, error.status === 403 ? "hidden" : "not read") : textCell(contentText(record[name]));
+    error ? element("span", { class: "muted", title: error.message }, error.status === 403 ? "hidden" : "not read") : name === "value" ? payloadCell(record.value) : textCell(contentText(record.key));
   const cell = createLazyCells({ read: (positions) => Promise.all(positions.map(read)), together: RECORDS_AT_ONCE, freshMs: RECORD_FRESH_MS });
   return (job, name) => cell(JSON.stringify([job.topic_name, job.partition_id, job.offset]), draw(name));
 }
@@ -116,7 +139,7 @@ async function openJob(group, job, deliveries_max, onChange) {
   const position = [job.topic_name, job.partition_id, job.offset];
   const record = element("div", { class: "pane" });
   readBeginning(...position).then(
-    ({ key, value }) => show(record, textSection("Key", contentText(key)), textSection("Payload", contentText(value))),
+    ({ key, value }) => show(record, taskSection(value), textSection("Key", contentText(key)), textSection("Payload", contentText(value))),
     (error) => show(record, notice("warning", error.message)),
   );
   const blocker = typeof job.blocked_by_offset === "number" && element("p", {}, "Blocked by ", jobLink(job.topic_name, job.partition_id, job.blocked_by_offset), ".");

@@ -10,6 +10,7 @@ import { call } from "./request.js";
 const SPREAD_MS = 1000;
 const NUMBERS = ["INT", "LONG", "SHORT", "DOUBLE"];
 const CHOICES = { "share.order": ["none", "key"] };
+const NAMES_IN_CODE = { "share.delivery.count.limit": "max_deliveries", "share.retry.delays.ms": "retry_delays_s", "share.rate.limit": "rate_limit", "share.order": "order", "share.urgent.topics": "urgent_topic" };
 const SOURCES = { PRESET_CONFIG: "preset", STATIC_BROKER_CONFIG: "node's file", DYNAMIC_DEFAULT_BROKER_CONFIG: "all nodes", DYNAMIC_BROKER_CONFIG: "node" };
 
 // Each returns `{root, end}`.
@@ -64,7 +65,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
 
   function showSections() {
     const wanted = search.value.trim().toLowerCase();
-    const found = Map.groupBy(settings.filter((one) => `${one.name} ${one.documentation}`.toLowerCase().includes(wanted)), sectionOf);
+    const found = Map.groupBy(settings.filter((one) => `${one.name} ${NAMES_IN_CODE[one.name] ?? ""} ${one.documentation}`.toLowerCase().includes(wanted)), sectionOf);
     found.get("Common")?.sort((one, other) => common.indexOf(one.name) - common.indexOf(other.name));
     const sections = ["Changed", "Common", "Other", "No effect"].filter((name) => found.has(name)).map((name) =>
       element(
@@ -84,7 +85,7 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
     return element(
       "tr",
       {},
-      element("th", { scope: "row" }, element("code", {}, one.name.split(/(?<=\.)/).map((word) => [word, element("wbr")]))),
+      element("th", { scope: "row" }, element("code", {}, one.name.split(/(?<=\.)/).map((word) => [word, element("wbr")])), nameInCode(one.name)),
       element("td", {}, value || element("span", { class: "muted" }, "none"), " ", source, one.future_preset && element("p", { class: "muted" }, `The first HTTP worker makes it ${one.future_preset}.`)),
       element("td", { class: "wide muted" }, prose(one.documentation), one.warning && one.warning !== one.documentation && element("p", { class: "warning-text" }, one.warning)),
       element("td", { class: "end" }, !one.is_read_only && element("button", { type: "button", class: "plain", "aria-label": `Change ${one.name}`, onclick: edit }, "Change")),
@@ -108,6 +109,9 @@ function createSettings({ scopes, common, isLong = false, actions = [], read }) 
   return { root: element("div", { class: "pane" }, element("div", { class: "toolbar" }, search, element("div", { class: "actions" }, actions)), place), end: () => ending.abort() };
 }
 
+/** The argument of Python's `Queue` for a setting, if it has one. */
+const nameInCode = (name) => NAMES_IN_CODE[name] && element("p", { class: "muted" }, "Python: ", element("code", {}, NAMES_IN_CODE[name]), name.endsWith(".ms") && " (seconds there, ms here)");
+
 async function change(setting, scopes) {
   const { name, value, documentation, warning } = setting;
   const own = scopes.find((one) => one.source === setting.source);
@@ -127,6 +131,7 @@ async function change(setting, scopes) {
     action: "Save",
     fields: [
       element("p", {}, prose(documentation)),
+      nameInCode(name),
       warning && element("p", { class: "notice warning" }, warning),
       field("Value", input, reading),
       scopes.length > 1 && field("For", scope, "Most settings can only be set for all nodes."),
