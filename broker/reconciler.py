@@ -34,7 +34,7 @@ from broker.replication.log_comparison import Key, LogComparisons, batch_at
 from broker.replication.replica import Replica
 from broker.replication.tiered_records import is_overruled
 from kraft.quorum import MetadataQuorum
-from logstore.log_config import LogConfig
+from logstore.log_config import DAY_MS, LogConfig
 from logstore.partition_log import PartitionLog
 from metadata import topic_configs
 from metadata.broker_settings import dynamic_topic_defaults
@@ -44,7 +44,7 @@ from metadata.directory_proofs import is_ended_by_recovery
 from metadata.directory_trust import DirectoryTrust
 from metadata.image import Image, Partition, Topic
 from metadata.remote.topic_rules import CLEANUP_POLICY
-from metadata.topic_names import INTERNAL_TOPICS
+from metadata.topic_names import INTERNAL_TOPICS, is_internal
 from runtime.background.timer import Timer
 from wire.errors import ErrorCode, RefusedError
 
@@ -542,9 +542,13 @@ class Reconciler:
         """Return the settings of a topic's logs: the topic's own settings over the broker's defaults.
 
         Compaction is left out if some records are only in the store, because a default of the brokers must not make
-        such a topic compacted.
+        such a topic compacted. Internal topics have copies of users' data, so by default they are compacted within a
+        day (E1).
         """
-        config = LogConfig.from_topic_configs(topic.configs, self._log_defaults)
+        defaults = self._log_defaults
+        if is_internal(topic) and defaults.max_compaction_lag_ms > DAY_MS:
+            defaults = LogConfig.from_topic_configs({topic_configs.MAX_COMPACTION_LAG: str(DAY_MS)}, defaults)
+        config = LogConfig.from_topic_configs(topic.configs, defaults)
         if config.compacts and self._image.remote.is_freed(topic.topic_id):
             policy = "delete" if config.deletes_old_segments else ""
             return LogConfig.from_topic_configs({CLEANUP_POLICY: policy}, config)
@@ -577,6 +581,8 @@ class Reconciler:
         try:
             if self._proofs.verdict_on((topic_id, partition)) is DirectoryTrust.FITS:
                 self._directories.delete(topic_id, partition)
+                if topic_id not in self._image.topics:
+                    self._directories.remove_tails_soon((topic_id, partition))
             else:
                 self._directories.set_unknown_aside(topic_id, partition)
                 self._proofs.settle((topic_id, partition))

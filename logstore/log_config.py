@@ -12,6 +12,7 @@ from functools import lru_cache, partial
 from typing import Any, Final, NamedTuple
 
 FOREVER_MS: Final = 2**63 - 1
+DAY_MS: Final = 24 * 3_600_000
 AS_TOTAL: Final = -2
 """The value of a `local.retention.*` setting that means "the same as the topic's total retention"."""
 TIERED_SEGMENT_BYTES_MIN: Final = 16 << 20

@@ -41,14 +41,14 @@ from logstore.log.aborts import recover_indexes
 from logstore.log.compaction_basis import restore_basis
 from logstore.log.compaction_state import CompactionState
 from logstore.log.recovery import Recovery
-from logstore.log.retention import expire_segments, prepare_expiry
+from logstore.log.retention import expire_segments, prepare_expiry, roll_if_old
 from logstore.log_config import LogConfig
 from logstore.partition_log import PartitionLog
 from logstore.producer_expiry import ProducerExpiry
 from logstore.producers.log_producers import SNAPSHOT_BATCHES_AT_CLOSE
-from logstore.redo_keeper import RedoKeeper, RedoSettings
+from logstore.redo_keeper import IDENTITY_FILE, RedoKeeper, RedoSettings
 from logstore.segments.segments import Segments
-from logstore.set_aside import SET_ASIDE, SegmentFile, expired_tails, free_path, measure
+from logstore.set_aside import SET_ASIDE, TRUNCATED_TAILS, SegmentFile, expired_tails, free_path, measure, tails_of
 from logstore.storage import TRANSIENT_ERRORS, Storage, parent_directory, replace_file
 from logstore.sync_probe import SyncProbe
 from wire.identifiers import uuid_to_text
@@ -153,6 +153,13 @@ class LogDirectory:
     def is_nearly_full(self) -> bool:
         """Whether the last `shortage` has found so little space that the disk may refuse the next large write."""
         return self._disk.is_nearly_full
+
+    def has_vanished(self) -> bool:
+        """Return whether the folder was deleted, renamed or unmounted. An error of the disk does not show that."""
+        try:
+            return self.storage.status(f"{self.path}/{IDENTITY_FILE}") is None
+        except OSError:
+            return False
 
     def shortage(self) -> Shortage | None:
         """Return a `Shortage` if the disk is full, and otherwise None. Raises OSError."""
@@ -564,6 +571,7 @@ class LogDirectory:
     def tick(self, now_ms: int) -> None:
         """Sync what `flush.ms` makes due and expire producers; call it once a second with a monotonic clock."""
         self._flusher.tick(now_ms)
+        self.redo.wipe_if_due(now_ms)
         self.redo.tick()
         self.producer_expiry.tick(now_ms)
 
@@ -578,8 +586,15 @@ class LogDirectory:
             self._flusher.request(self._probe)
 
     def prepare_retention(self, now_ms: int) -> Generator[None, None, None]:
-        """Do the slow part of `run_retention` in advance, and yield wherever the caller may do other work."""
+        """Do the slow part of `run_retention` in advance, and yield wherever the caller may do other work.
+
+        Also close the old active segments of compacted logs.
+        """
         for log in list(self.logs.values()):
+            if roll_if_old(log, now_ms):
+                log.sync_again()  # moves the recovery point out of the closed segment, so that it can be cleaned
+            if log.config.compacts:
+                yield
             yield from prepare_expiry(log, now_ms)
 
     def run_retention(self, now_ms: int) -> int:
@@ -598,6 +613,18 @@ class LogDirectory:
         """Delete a partition folder under `cut-tails/` in the background, without waiting until it expires."""
         if not self.is_offline:
             self._submit_removal(partial(self._remove_folder, folder))
+
+    def remove_tails_of(self, keys: Collection[PartitionKey]) -> None:
+        """Delete these partitions' folders under `cut-tails/` in the background. What an error leaves will expire."""
+
+        def remove() -> None:
+            with contextlib.suppress(OSError):
+                for folder in tails_of(self.storage, self.path, keys):
+                    self._remove_folder(folder)
+
+        with contextlib.suppress(OSError):
+            if not self.is_offline and self.storage.status(f"{self.path}/{TRUNCATED_TAILS}") is not None:
+                self._submit_removal(remove)
 
     def prepare_checkpoint(self, keys: Iterable[tuple[UUID, int]]) -> None:
         """Flush the indexes of these logs, so that the next checkpoint of very many logs takes less time."""

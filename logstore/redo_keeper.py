@@ -46,6 +46,10 @@ AUTOMATIC_AFTER_APPENDS: Final = 1000
 """The small appends after which the file is created by default. A short trial of Kraft does not pay for it."""
 SIZE_BYTES_MIN: Final = 64 << 10
 RETRY_AFTER_TICKS: Final = 60
+WIPE_INTERVAL_MS: Final = 12 * 3_600_000
+"""How often the records that are left in the ring's free space are overwritten (E1)."""
+FIRST_WIPE_MS: Final = 600_000
+"""The time from the start to the first wipe. It is short, because a node may never run for a whole interval."""
 _NOT_ALLOWED: Final = frozenset({errno.EACCES, errno.EPERM, errno.EINVAL})
 """The errors of a healthy disk that allows no ring: `meta.properties` is read-only, or direct writes are refused."""
 _HARMLESS: Final = TRANSIENT_ERRORS | _NOT_ALLOWED | {errno.ENOENT}
@@ -99,7 +103,7 @@ def _mark(storage: Storage, directory: str) -> None:
 
 
 class _Preparation:
-    """The creation of the ring and the start of its use, which a thread runs."""
+    """The creation of the ring and the start of its use, or the wipe of an unused ring, which a thread runs."""
 
     def __init__(self, header: Header) -> None:
         self.header = header
@@ -135,6 +139,9 @@ class RedoKeeper:
         self._preparation: _Preparation | None = None
         self._in_use: RedoLog | None = None
         self._pause_ticks = 0
+        self._wipe_at_ms: int | None = None
+        self._has_old_frames = False
+        """Whether the unused ring may still have records from before this start."""
 
     @property
     def usage(self) -> tuple[int, int]:
@@ -226,7 +233,7 @@ class RedoKeeper:
             ring_file.end_use(storage, self.path, header.size_bytes, second_first=first is not None and first != second)
         is_whole = status.size_bytes == header.size_bytes and not self._has_holes
         if is_whole and (self._settings.size_bytes or header.size_bytes == frames.RING_START):
-            self._size_bytes = header.size_bytes
+            self._size_bytes, self._has_old_frames = header.size_bytes, header.size_bytes > frames.RING_START
         else:
             ring_file.shrink_ring(storage, self.path)
 
@@ -253,6 +260,35 @@ class RedoKeeper:
             self._pause_ticks -= 1
         elif self.is_allowed and self._settings.size_bytes and disk.small_appends and self._preparation is None:
             self._prepare_if_worthwhile()
+
+    def wipe_if_due(self, now_ms: int) -> None:
+        """Begin to overwrite the ring's old records if it is time. Call it once a second, with a monotonic clock."""
+        if self._wipe_at_ms is None:
+            self._wipe_at_ms = now_ms + FIRST_WIPE_MS
+        if now_ms < self._wipe_at_ms or self._preparation is not None:
+            return
+        self._wipe_at_ms = now_ms + WIPE_INTERVAL_MS
+        if self._in_use is not None:
+            self._in_use.begin_wipe()
+        elif self._has_old_frames and not self._notices_loss() and self._disk.failure is None:
+            from logstore.redo import frames  # noqa: PLC0415 - only a directory with a redo log pays for it
+
+            # As a preparation, the wipe keeps the ring from being taken into use meanwhile.
+            wipe = self._preparation = _Preparation(frames.Header(self._size_bytes, frames.NO_SALT))
+            wipe.job = self._flusher.submit(partial(self._wipe_unused, wipe))
+
+    def _wipe_unused(self, wipe: _Preparation) -> None:
+        """Overwrite a ring that is not in use. This runs in another thread."""
+        from logstore.redo import ring_file  # noqa: PLC0415 - only a directory with a redo log pays for it
+
+        storage, size_bytes = self._disk.storage, wipe.header.size_bytes
+        try:
+            if self._salt:  # a ring with a salt and no frame would count as damaged
+                ring_file.end_use(storage, self.path, size_bytes)
+            self._has_old_frames = not ring_file.zero_ring(storage, self.path, size_bytes, lambda: wipe.is_cancelled)
+        except OSError as error:
+            wipe.error = error
+        self._flusher.post(partial(self._on_prepared, wipe))
 
     def _notices_loss(self) -> bool:
         """Return whether the file was deleted or truncated. Writes to it still succeed, but no replay finds them."""

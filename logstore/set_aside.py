@@ -1,7 +1,8 @@
 """The folders in a log directory for records that a node takes out of its logs but may not delete (S21).
 
 `set-aside/<time>-<reason>/` holds records that may have been acknowledged, and only an operator deletes them.
-`cut-tails/<time>/` holds the truncated ends of logs that were not known to be committed, for `TAILS_KEPT_MS`.
+`cut-tails/<time>/` holds the truncated ends of logs that were not known to be committed, for `TAILS_KEPT_MS` or
+until their topic is deleted.
 `unplaced/<run>/` holds records of the redo log until the broker sets them aside or deletes them (`unplaced.py`).
 
 Such a folder is a *destination*. It has partition folders with their usual names and no checkpoints, so it can be read
@@ -9,11 +10,13 @@ like a log directory.
 """
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 from itertools import count
 from typing import Final, Literal, NamedTuple
 
+from logstore.files.checkpoints import PartitionKey
+from logstore.files.partition_folder import parse_folder_name
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.storage import Storage
 from wire.record_batch import HEADER_BYTES, RecordBatch
@@ -73,6 +76,14 @@ def expired_tails(storage: Storage, directory: str, now_ms: int) -> list[str]:
     oldest = f"{directory}/{TRUNCATED_TAILS}/{time_label(max(0, now_ms - TAILS_KEPT_MS))}"
     expired = [path for path in folders_in(storage, f"{directory}/{TRUNCATED_TAILS}") if path < oldest]
     return [folder for path in expired for folder in (*folders_in(storage, path), path)]
+
+
+def tails_of(storage: Storage, directory: str, keys: Collection[PartitionKey]) -> Iterator[str]:
+    """Yield the folders under `cut-tails/` that belong to these partitions, by the id of their topic (S17)."""
+    for path in folders_in(storage, f"{directory}/{TRUNCATED_TAILS}"):
+        for name in _names_in(storage, path):
+            if (found := parse_folder_name(name)) is not None and (found.topic_id, found.partition) in keys:
+                yield f"{path}/{name}"
 
 
 def measure(storage: Storage, path: str) -> tuple[int, list[SegmentFile]]:

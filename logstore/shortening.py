@@ -1,8 +1,8 @@
 """Free the beginning of a log's first segment, by copying the part that must stay and deleting the original.
 
 Retention and trims delete only whole segments, which have 1 GiB by default. On a full disk, one segment may be all that
-a partition has. The part that stays is called the rest. The steps have this order, so that a crash at any point is
-safe:
+a partition has, and trimmed records must leave any disk (E1). The part that stays is called the rest. The steps have
+this order, so that a crash at any point is safe:
 1. If the segment is active, the log rolls, so that no append changes the segment.
 2. Another thread copies the rest with every CRC checked, and syncs it under a name that recovery deletes.
 3. The new log start is checkpointed, with a snapshot of the producers at that offset.
@@ -73,6 +73,16 @@ def find_shortening_point(log: PartitionLog, now_ms: int) -> ShorteningPoint | N
     expired = find_expired_point(log, log.config.own_retention, now_ms, upper_offset=log.high_watermark)
     if expired is not None and expired.offset >= log.log_start_offset:
         return expired
+    return find_trimmed_point(log)
+
+
+def starts_within_segment(log: PartitionLog) -> bool:
+    """Return whether the first segment may have trimmed batches, and could be shortened now. This reads no file."""
+    return len(log.segments) > 0 and log.segments[0].base_offset < log.log_start_offset and _is_usable(log)
+
+
+def find_trimmed_point(log: PartitionLog) -> ShorteningPoint | None:
+    """Return where the trimmed batches of the first segment end. Returns and raises as `find_shortening_point`."""
     return _find_point(log, lambda _: log.log_start_offset)
 
 
@@ -166,7 +176,8 @@ class Shortening:
             log.sync_again()
         self._log = log
         self._point = point
-        self._planned = log.generation, log.log_start_offset, log.config
+        self._planned = log.generation, log.config
+        self._start_offset = log.log_start_offset
         self._storage = log.disk.storage
         self._replay = (
             iter(()) if log.producers.is_unused else log.producers.replay_in_steps(log.segments, point.offset)
@@ -179,9 +190,12 @@ class Shortening:
 
     @property
     def is_current(self) -> bool:
-        """Whether the point still holds: the log was not truncated, trimmed or cleaned, and has the same settings."""
+        """Whether the point still holds: the log was not truncated or cleaned, and has the same settings.
+
+        A further trim within the segment does no harm. Otherwise no copy would end in a log that is trimmed often.
+        """
         log = self._log
-        is_same = self._planned == (log.generation, log.log_start_offset, log.config)
+        is_same = self._planned == (log.generation, log.config) and log.log_start_offset >= self._start_offset
         return is_same and _is_usable(log) and log.segments.holds([self._point.segment])
 
     def prepare(self) -> bool:

@@ -122,6 +122,7 @@ MAX_CONFIG_VALUE: Final = 32_768
 """The most characters of a value. Kafka's tools can list the replicas of a thousand partitions in a throttle."""
 _FOREVER: Final = str(MAX_INT64)
 _HOUR_MS: Final = str(3_600_000)
+MAX_COMPACTION_LAG: Final = "max.compaction.lag.ms"
 _DAY_MS: Final = str(24 * 3_600_000)
 _WEEK_MS: Final = str(7 * 24 * 3_600_000)
 
@@ -220,9 +221,9 @@ _CONFIGS: Final = (
             "`retention.bytes` applies."),
     _number("local.retention.ms", "-2", "log.local.retention.ms", (-2, MAX_INT64),
             "How long records stay on local disks once they are in remote storage. With -2, `retention.ms` applies."),
-    _number("max.compaction.lag.ms", _FOREVER, "log.cleaner.max.compaction.lag.ms", (1, MAX_INT64),
+    _number(MAX_COMPACTION_LAG, _FOREVER, "log.cleaner.max.compaction.lag.ms", (1, MAX_INT64),
             "Compact a log that has uncompacted records older than this, whatever `min.cleanable.dirty.ratio` says. A "
-            "segment is also closed at this age."),
+            "segment is also closed at this age. For internal topics, the default is at most one day."),
     _number("max.message.bytes", "1048588", "message.max.bytes", (0, MAX_INT32),
             "Largest record batch, after compression. A larger HTTP request is split into several batches, and a "
             "single record that does not fit gets 413."),

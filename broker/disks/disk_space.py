@@ -3,17 +3,28 @@
 While a disk is full, retention runs every second. It then also frees the deletable part of each log's first segment, by
 copying the rest of that segment (`logstore/shortening.py`). The copies are made one at a time and the smallest first,
 because the space that one copy frees lets larger copies fit.
+
+On any disk, the same copy erases the trimmed records of a first segment (E1). It is made at the first retention check
+after a trim, but at most once a day for each log, because Kafka Streams trims all the time.
 """
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from broker.event_log import logger
 from broker.machine import Machine
+from logstore.log_config import DAY_MS
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
-from logstore.shortening import Shortening, ShorteningPoint, find_shortening_point
+from logstore.shortening import (
+    Shortening,
+    ShorteningPoint,
+    find_shortening_point,
+    find_trimmed_point,
+    starts_within_segment,
+)
 from logstore.storage import TRANSIENT_ERRORS
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import FullDisk, UnfreedLog
@@ -24,6 +35,15 @@ SEARCH_PAUSE: Final = 10
 
 It keeps the searches from occupying the loop on a broker with thousands of logs.
 """
+ERASING_PAUSE_S: Final = 0.01
+"""The pause after each step of a copy while no disk is full, which limits the copy to 25 MiB a second."""
+
+
+class _Erasure(NamedTuple):
+    """The log's generation and start offset when its trimmed records were last erased, and the monotonic time."""
+
+    start: tuple[int, int]
+    began_ms: float
 
 
 class DiskSpace:
@@ -54,11 +74,25 @@ class DiskSpace:
         The log that needs the smallest copy comes first.
         """
         self._is_due = asyncio.Event()
+        self._trimmed: dict[PartitionLog, None] = {}
+        """The logs whose trimmed records are due to be erased, as an ordered set."""
+        self._erasures: dict[PartitionLog, _Erasure] = {}
 
     def check(self) -> None:
         """Read the free space, and have `run` free some if a disk is full; call it once a second."""
         if self.full_disks():
             self._is_due.set()
+
+    def erase_trimmed_soon(self) -> None:
+        """Have `run` erase the trimmed records that are due. Call it at each retention check. It reads no file."""
+        now_ms = self._clock.monotonic_ms()
+        self._erasures = {log: last for log, last in self._erasures.items() if not log.is_closed}
+        for directory in self._directories:
+            for log in filter(starts_within_segment, directory.logs.values()):
+                last = self._erasures.get(log)
+                if last is None or (last.start != _start_of(log) and now_ms - last.began_ms >= DAY_MS):
+                    self._trimmed[log] = None
+                    self._is_due.set()
 
     def full_disks(self) -> tuple[FullDisk, ...]:
         """Return the directories that are full now. Log an event when a directory gets full or has space again."""
@@ -90,19 +124,29 @@ class DiskSpace:
         )
 
     async def run(self) -> None:
-        """Free space on full disks until cancelled."""
+        """Free space on full disks and erase trimmed records, until cancelled. Full disks come first."""
         while True:
-            await self._is_due.wait()
+            if not self._trimmed:
+                await self._is_due.wait()
+            is_due = self._is_due.is_set()
             self._is_due.clear()
-            began_ms, full = self._clock.monotonic_ms(), list(self._full)
-            await self._run_retention()
-            found = [(directory, await self._shortenable(directory)) for directory in full]
-            search_s = (self._clock.monotonic_ms() - began_ms) / 1000
-            for directory, logs in found:
-                unfreed = [unfit for log in logs if (unfit := await self._free(log, directory)) is not None]
-                if directory in self._full:
-                    self._full[directory] = unfreed
-            await asyncio.sleep(SEARCH_PAUSE * search_s)
+            if is_due and self._full:
+                await self._free_full_disks()
+            if self._trimmed:
+                log = next(iter(self._trimmed))
+                await self._erase(log)
+                del self._trimmed[log]
+
+    async def _free_full_disks(self) -> None:
+        began_ms, full = self._clock.monotonic_ms(), list(self._full)
+        await self._run_retention()
+        found = [(directory, await self._shortenable(directory)) for directory in full]
+        search_s = (self._clock.monotonic_ms() - began_ms) / 1000
+        for directory, logs in found:
+            unfreed = [unfit for log in logs if (unfit := await self._free(log, directory)) is not None]
+            if directory in self._full:
+                self._full[directory] = unfreed
+        await asyncio.sleep(SEARCH_PAUSE * search_s)
 
     def close(self) -> None:
         """Wait for the current step of a copy; cancel `run` first."""
@@ -133,18 +177,39 @@ class DiskSpace:
             self._on_failure(log, error)
         return None
 
-    async def _shorten(self, log: PartitionLog, point: ShorteningPoint) -> None:
+    async def _erase(self, log: PartitionLog) -> None:
+        """Remove the trimmed batches from the log's first segment. After a failure, the next check tries again."""
+        await asyncio.sleep(0)
+        if not starts_within_segment(log):
+            return
+        erasure, disk = _Erasure(_start_of(log), self._clock.monotonic_ms()), log.disk
+        try:
+            if (point := find_trimmed_point(log)) is None:
+                # Either no whole batch is trimmed, or all are and the start lies in a hole at the segment's end.
+                log.compaction.trimmed_offset = log.log_start_offset
+                self._erasures[log] = erasure if log.config.compacts else erasure._replace(began_ms=-math.inf)
+            elif disk.storage.free_bytes(disk.path) < (needed_bytes := point.kept_bytes + disk.reserved_bytes):
+                self._log.warning("trimmed records not erased", log=log.name, needed_bytes=needed_bytes)
+            elif await self._shorten(log, point):
+                self._erasures[log] = erasure
+        except (RefusedError, OSError) as error:
+            self._on_failure(log, error)
+
+    async def _shorten(self, log: PartitionLog, point: ShorteningPoint) -> bool:
+        """Shorten the log's first segment. Return False if the log has changed meanwhile."""
         shortening, loop = Shortening(log, point), asyncio.get_running_loop()
         try:
             while shortening.prepare():  # noqa: ASYNC110 - each iteration does a step of the work
                 await asyncio.sleep(0)
             while shortening.is_current and await loop.run_in_executor(self._executor, shortening.copy):
-                pass
-            if shortening.replace():
+                if not self._full:
+                    await asyncio.sleep(ERASING_PAUSE_S)
+            if is_replaced := shortening.replace():
                 self._log.info("segment shortened", log=log.name, freed_bytes=point.freed_bytes, offset=point.offset)
         finally:
             discarded = loop.run_in_executor(self._executor, shortening.discard)  # after a step that still runs
         await discarded
+        return is_replaced
 
     def _on_failure(self, log: PartitionLog, error: RefusedError | OSError) -> None:
         """Handle an error of a shortening: leave a passing error to the next round, and fail the disk for any other.
@@ -155,6 +220,10 @@ class DiskSpace:
             self._log.warning("segment not shortened", log=log.name, reason=str(error))
         else:
             log.disk.fail(error)
+
+
+def _start_of(log: PartitionLog) -> tuple[int, int]:
+    return log.generation, log.log_start_offset
 
 
 def reported_path(path: str) -> str:

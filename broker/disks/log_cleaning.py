@@ -180,7 +180,7 @@ class LogCleaning:
         now_ms, drops_tombstones = terms
         try:
             plan = plan_cleaning(found, now_ms, drops_tombstones=drops_tombstones)
-        except RefusedError as error:
+        except (RefusedError, OSError) as error:
             self._stop(log, error)
             return True
         cleaning = Cleaning(log.disk.storage, plan, buffer_bytes=self._settings().buffer_bytes, rest=self._rest)
@@ -213,7 +213,7 @@ class LogCleaning:
                 if not is_wanted:
                     cleaning.discard()
                     return
-        except asyncio.CancelledError:
+        except (asyncio.CancelledError, RefusedError):
             if step is not None and not step.done():
                 step.add_done_callback(partial(_discard, cleaning))
             else:

@@ -166,6 +166,9 @@ class LogDirectories:
         self._homes: dict[tuple[UUID, int], LogDirectory] = {}
         """The directory in which each partition lies."""
         self._opened: list[LogDirectory] = []
+        self._vanished: list[LogDirectory] = []
+        self._deleted: set[tuple[UUID, int]] = set()
+        """The partitions of deleted topics whose truncated tails are still to be removed."""
         self._sync_queues: list[KernelSyncs] = []
         self._removals: list[Removals] = []
         self._directories = [self._directory(str(path)) for path in config.log_directories]
@@ -329,6 +332,8 @@ class LogDirectories:
                     directory.producer_expiry.step()
             self.space.check()
             self._unplaced.finish()
+            self._remove_deleted_tails()
+            self._vanished = [directory for directory in self._opened if directory.has_vanished()]
             if now_ms >= self._measure_at_ms:
                 self._measure_set_aside()
             if now_ms - checkpoint_ms >= self._config.log_flush_offset_checkpoint_interval_ms:
@@ -339,6 +344,7 @@ class LogDirectories:
             if has_clock_again or now_ms - retention_ms >= self._config.log_retention_check_interval_ms:
                 retention_ms = now_ms
                 await self._expire_in_steps()
+                self.space.erase_trimmed_soon()
 
     def _time_syncs(self, directory: LogDirectory, now_ms: float) -> None:
         times = self._sync_times[directory]
@@ -391,6 +397,7 @@ class LogDirectories:
         """Sync all logs and write checkpoints and clean-shutdown markers."""
         for removals in self._removals:
             removals.hurry()
+        self._remove_deleted_tails()
         self.space.close()
         self.proofs.close()
         for directory in self._opened:
@@ -490,6 +497,16 @@ class LogDirectories:
         home = self._homes.pop((topic_id, partition), None)
         if home is not None:
             home.delete_log(topic_id, partition)
+
+    def remove_tails_soon(self, key: tuple[UUID, int]) -> None:
+        """Delete all truncated tails of a partition. Call it only if the deletion of its topic is committed (S21)."""
+        self._deleted.add(key)
+
+    def _remove_deleted_tails(self) -> None:
+        """Remove the tails of all partitions together, because that needs a search of `cut-tails/`."""
+        keys, self._deleted = self._deleted, set()
+        for directory in self._opened if keys else ():
+            directory.remove_tails_of(keys)
 
     def remove_tail(self, key: tuple[UUID, int], folder: str) -> None:
         """Delete a truncated tail of this partition. Call it when the partition's log has the tail's records again."""
@@ -598,8 +615,15 @@ class LogDirectories:
             *(Finding(Condition.LOG_DAMAGED, self._damage_reason(log)) for log in damaged),
         ]
 
-    def notices(self) -> Iterable[Finding]:
-        return producer_notices(self._config.node_id, self._opened)
+    def findings(self) -> Iterable[Finding]:
+        """Yield the findings that heartbeats bring to all nodes."""
+        yield from producer_notices(self._config.node_id, self._opened)
+        for directory in self._vanished:
+            yield Finding(
+                Condition.DISK_MISSING,
+                f"log directory {reported_path(directory.path)} of node {self._config.node_id} was deleted, renamed or "
+                "unmounted while the node runs: put it back, or stop the node",
+            )
 
     def _damage_reason(self, log: PartitionLog) -> str:
         if log.is_only_unreadable:

@@ -128,6 +128,11 @@ class Condition(Enum):
         "A log directory has failed.",
         "operate/disk-failures.md#disk-io-error-eio-failed-fsync",
     )
+    DISK_MISSING = (
+        "critical",
+        "A log directory has vanished while its node runs.",
+        "operate/disk-failures.md#a-log-directory-has-vanished",
+    )
     LOG_DAMAGED = ("critical", "A partition's files are damaged.", "operate/disk-failures.md#data-corruption")
     PRODUCERS_FORGOTTEN = (
         "notice",

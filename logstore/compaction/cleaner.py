@@ -20,7 +20,7 @@ from logstore.log.aborts import find_aborts
 from logstore.log.compaction_basis import extend_basis
 from logstore.log.compaction_state import Basis
 from logstore.log.damage import add_gaps, mark_damaged
-from logstore.log.record_age import newest_record_ms
+from logstore.log.record_age import first_record_ms, newest_record_ms
 from logstore.log_config import FOREVER_MS
 from logstore.producers.producer_state import NO_PRODUCERS
 from logstore.segments.segment import LOG_SUFFIX, Segment
@@ -47,7 +47,7 @@ class CleanableLog(NamedTuple):
     clean_bytes: int
     dirty_bytes: int
     is_overdue: bool
-    """Whether a cleaning is due at any dirty ratio, as `max.compaction.lag.ms` has passed or markers can go."""
+    """Whether a cleaning is due at any dirty ratio, for `max.compaction.lag.ms`, old markers or a trim."""
     tombstone_segments: tuple[Segment, ...]
     """The clean segments that have tombstones which can go now."""
 
@@ -93,13 +93,15 @@ def find_cleanable(
     dirty = [segment for segment in segments[:count] if segment.next_offset > first_dirty_offset]
     dirty_bytes = sum(segment.size_bytes for segment in dirty)
     due_ms = compaction.markers_due_ms
+    has_due_markers = drops_tombstones and due_ms is not None and due_ms <= now_ms
+    has_trimmed_batches = compaction.cleaned_start_offset < min(compaction.trimmed_offset, log.log_start_offset)
     return CleanableLog(
         log,
         count,
         first_dirty_offset,
         clean_bytes=sum(segment.size_bytes for segment in segments[:count]) - dirty_bytes,
         dirty_bytes=dirty_bytes,
-        is_overdue=(drops_tombstones and due_ms is not None and due_ms <= now_ms) or _exceeds_lag(log, dirty, now_ms),
+        is_overdue=has_trimmed_batches or has_due_markers or _exceeds_lag(log, dirty, now_ms),
         tombstone_segments=_tombstone_segments(log, segments, first_dirty_offset, now_ms) if drops_tombstones else (),
     )
 
@@ -138,11 +140,11 @@ def _cleanable_end_offset(log: PartitionLog) -> int:
 
 def _exceeds_lag(log: PartitionLog, dirty: list[Segment], now_ms: int) -> bool:
     lag_ms = log.config.max_compaction_lag_ms
-    return lag_ms < FOREVER_MS and any(0 <= segment.first_timestamp_ms < now_ms - lag_ms for segment in dirty)
+    return lag_ms < FOREVER_MS and any(first_record_ms(segment) < now_ms - lag_ms for segment in dirty)
 
 
 def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -> CleaningPlan:
-    """Collect what the cleaner's thread needs for a cleaning. Raise KAFKA_STORAGE_ERROR if the disk can't read it.
+    """Collect what the cleaner's thread needs for a cleaning. Raises OSError or KAFKA_STORAGE_ERROR.
 
     The plan is partial if the log is due only for its tombstones.
 
@@ -156,10 +158,8 @@ def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -
     return CleaningPlan(
         folder=log.folder,
         segments=segments,
-        files=tuple(
-            SegmentFile(segment.file.path, segment.base_offset, segment.next_offset, segment.size_bytes)
-            for segment in segments
-        ),
+        files=tuple(_file_of(log, segment, now_ms) for segment in segments),
+        log_start_offset=log.log_start_offset,
         first_dirty_offset=found.first_dirty_offset,
         config=log.config,
         now_ms=now_ms,
@@ -171,6 +171,13 @@ def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -
         generation=log.generation,
         is_partial=is_partial,
     )
+
+
+def _file_of(log: PartitionLog, segment: Segment, now_ms: int) -> SegmentFile:
+    file = SegmentFile(segment.file.path, segment.base_offset, segment.next_offset, segment.size_bytes)
+    if log.config.total_retention.age_ms < 0:
+        return file
+    return file._replace(first_ms=first_record_ms(segment), newest_ms=newest_record_ms(segment, log.config, now_ms))
 
 
 def _aborts(log: PartitionLog, segments: tuple[Segment, ...], *, is_partial: bool) -> tuple[Abort, ...]:
@@ -252,11 +259,13 @@ def complete(log: PartitionLog, cleaning: Cleaning) -> None:
     if not is_current(log, plan):
         return
     compaction.has_unsynced_names = False
+    compaction.cleanings_count += 1
     unread = {offset: due_ms for offset, due_ms in compaction.tombstones_due_ms.items() if not plan.covers(offset)}
     compaction.tombstones_due_ms = unread | cleaning.tombstones_due_ms
     if not plan.is_partial:
         compaction.clean_end_offset = max(compaction.clean_end_offset, cleaning.end_offset)
         compaction.markers_due_ms = cleaning.markers_due_ms
+        compaction.cleaned_start_offset = plan.log_start_offset
 
 
 def note_damage_found(log: PartitionLog, plan: CleaningPlan, damaged: DamagedSegmentError) -> bool:

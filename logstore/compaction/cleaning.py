@@ -3,7 +3,7 @@
 A cleaning runs step by step in the cleaner's thread, and reads only segments that are not active. It uses only the
 storage, and the node's loop puts each resulting `CleanedSegment` in place (`cleaner.py`). The cleaning first fills an
 `OffsetMap` with the keys of the dirty part, until the map is full. It then copies all segments up to that offset
-without the superseded records, and merges small segments. Sources: Kafka's Cleaner, KIP-58, KIP-534.
+without superseded or trimmed records, and merges small segments. Sources: Kafka's Cleaner, KIP-58, KIP-534.
 
 A *partial* cleaning, which is due only for tombstones, copies only the clean segments that have due tombstones, each by
 itself. It removes these tombstones and nothing else. It sets no delete horizon, and does not move the clean part's end.
@@ -31,6 +31,7 @@ from logstore.compaction.cleaned_file import CleanedFile, CleanedSegment
 from logstore.compaction.offset_map import OffsetMap
 from logstore.compaction.rests import Rests
 from logstore.files.disk import storage_refusal
+from logstore.log_config import DAY_MS
 from logstore.segments.aborted_transactions import Abort
 from logstore.segments.batch_walk import OFFSET_SPAN, BrokenBatchError, scan_batches
 from logstore.segments.gaps import Gap, next_intact
@@ -121,6 +122,9 @@ class SegmentFile(NamedTuple):
     base_offset: int
     next_offset: int
     size_bytes: int
+    first_ms: int = 0
+    newest_ms: int = 0
+    """The times of the segment's first and newest records. Both are 0 unless retention by age applies to the log."""
 
 
 class CleaningPlan(NamedTuple):
@@ -132,6 +136,7 @@ class CleaningPlan(NamedTuple):
     folder: str
     segments: tuple[Segment, ...]
     files: tuple[SegmentFile, ...]
+    log_start_offset: int
     first_dirty_offset: int
     config: LogConfig
     now_ms: int
@@ -365,11 +370,11 @@ class Cleaning:
             )
         if is_changed and cleaned_file.size_bytes < OFFSET_SPAN:
             cleaned_file.finish(modified_ms=self._modified_ms(files))
-            self._file = None
+            # If the caller can't use the copy, `discard` must still find it, or its records would stay on the disk.
             yield CleanedSegment(plan.segments[first : first + count], cleaned_file.size_bytes, aborts)
         else:
             cleaned_file.discard()
-            self._file = None
+        self._file = None
 
     def _placeholder(self, last: RecordBatch) -> Bytes:
         """Return a batch for a cleaned segment that would otherwise be empty, so that it still has a timestamp.
@@ -438,8 +443,9 @@ class Cleaning:
             return batch.source
         spans = record_spans(batch, data, paced=self._paced)
         drops_tombstones = self._drops_tombstones(batch) and not self._has_passed_unread_batch
-        committed = self._paced(spans) if self._transactions.abort_of(batch) is None else []
-        kept = [span for span in committed if self._is_kept(batch, span, drops_tombstones=drops_tombstones)]
+        is_readable = self._transactions.abort_of(batch) is None and batch.next_offset > self.plan.log_start_offset
+        readable = self._paced(spans) if is_readable else []
+        kept = [span for span in readable if self._is_kept(batch, span, drops_tombstones=drops_tombstones)]
         self.totals.removed_records += len(spans) - len(kept)
         if not kept:
             if not self._must_stay(batch):
@@ -541,13 +547,19 @@ def _groups(plan: CleaningPlan, end_offset: int) -> Iterator[tuple[int, int]]:
     """Yield (first index, count) for each group of consecutive segments that can be merged into one segment.
 
     Only the segments that begin below `end_offset` are included.
+
+    Retention counts from a segment's newest record, so a merge makes the older records stay longer. A group therefore
+    spans at most `segment.ms` (E1). If that is short, it may span a tenth of the retention, but at most a day.
     """
+    span_ms = max(plan.config.segment_ms, min(plan.config.retention_ms // 10, DAY_MS))
     first = count = size_bytes = 0
     for index, file in enumerate(plan.files):
         if file.base_offset >= end_offset:
             break
         fits = count < MERGED_SEGMENTS_MAX and size_bytes + file.size_bytes <= plan.config.segment_bytes
-        if count and not (fits and file.next_offset - plan.files[first].base_offset < OFFSET_SPAN):
+        merged = plan.files[first : index + 1]
+        is_close = max(one.newest_ms for one in merged) - min(one.first_ms for one in merged) <= span_ms
+        if count and not (fits and is_close and file.next_offset - plan.files[first].base_offset < OFFSET_SPAN):
             yield first, count
             first, count, size_bytes = index, 0, 0
         count += 1

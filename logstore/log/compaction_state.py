@@ -57,6 +57,14 @@ class CompactionState:
     Only a pass over the whole log removes markers. Waiting for the last marker and not for the first limits the passes
     that markers cause to one in `delete.retention.ms`.
     """
+    rolled_ms: int = 0
+    """The wall-clock time at which a retention check has last closed the active segment for its age."""
+    trimmed_offset: int = 0
+    """A log start before which trimmed batches are left that no shortening can remove."""
+    cleaned_start_offset: int = 0
+    """The log start at the last full cleaning. A cleaning is due while this is below `trimmed_offset`."""
+    cleanings_count: int = 0
+    """The number of cleanings that this process has completed. A copy from before a cleaning may have more records."""
     stopped_by: str | None = None
     """The error that excludes this log from cleaning until a restart."""
     refused_hole: tuple[int, int] = (NO_OFFSET, NO_OFFSET)

@@ -1,4 +1,4 @@
-"""Decide how old a segment's newest record is, for retention and for the compaction lag.
+"""Decide how old a segment's records are, for retention and for the compaction lag.
 
 Producers set the timestamps. A timestamp far in the future, such as microseconds instead of milliseconds, would keep a
 segment for ever, so the file's modification time is used in its place. But a future timestamp still counts if the
@@ -31,3 +31,9 @@ def newest_record_ms(segment: Segment, config: LogConfig, now_ms: int) -> int:
     if newest_ms >= 0 and (newest_ms <= modified_ms + ahead_max_ms or segment.disk.clock_went_back(now_ms)):
         return newest_ms
     return modified_ms
+
+
+def first_record_ms(segment: Segment) -> int:
+    """Return the time of the segment's first batch, or of its last write if that batch has none. Raises OSError."""
+    first_ms = segment.first_timestamp_ms
+    return first_ms if first_ms >= 0 else segment.modified_ms

@@ -2,8 +2,8 @@
 
 The log start moves in memory first and then in the checkpoint. After that the files are deleted in steps, oldest first
 (`files/deletion.py`). Only committed records, which are below the high watermark, are deleted. Retention deletes whole
-segments, and it rolls the log before it deletes the active segment. On a full disk, `logstore/shortening.py` also frees
-a part of a segment.
+segments, and it rolls the log before it deletes the active segment. After a trim and on a full disk,
+`logstore/shortening.py` also frees a part of a segment.
 
 Sources: Kafka's `UnifiedLog.deleteOldSegments`, KIP-107.
 """
@@ -14,7 +14,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from logstore.log.damage import forget_gaps, keep_producer_snapshot
-from logstore.log.record_age import newest_record_ms
+from logstore.log.record_age import first_record_ms, newest_record_ms
 from logstore.log.rolling import roll
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.segments.segments import close_segments
@@ -79,6 +79,27 @@ def prepare_expiry(log: LogState, now_ms: int) -> Generator[None, None, None]:
             break
         yield
     yield
+
+
+def roll_if_old(log: LogState, now_ms: int) -> bool:
+    """Close the active segment of a compacted log at its age, and return whether that was done (E1).
+
+    The cleaner leaves the active segment alone, and on a quiet partition no append would ever close it. This happens
+    at most once in `roll_ms`, because records with old timestamps would otherwise get a segment at every check.
+    """
+    active, roll_ms = log.segments.active, log.config.roll_ms
+    if not log.config.compacts or active is None or not active.size_bytes:
+        return False
+    is_usable = not log.is_closed and log.damaged_from is None and log.disk.failure is None
+    if not is_usable or abs(now_ms - log.compaction.rolled_ms) <= roll_ms:
+        return False
+    try:
+        if now_ms - first_record_ms(active) <= roll_ms or not _try_roll(log):
+            return False
+    except (RefusedError, OSError):
+        return False  # the next read or write reports the error
+    log.compaction.rolled_ms = now_ms
+    return True
 
 
 def expire_segments(logs: Iterable[LogState], now_ms: int) -> int:

@@ -414,12 +414,13 @@ class LogProducers:
     def end_save(self, segments: Segments, *, log_start_offset: int, synced_end_offset: int) -> list[str]:
         """Note that the snapshots of `begin_save` are durable, and return the paths of the snapshots to delete."""
         known = sorted({*self._snapshots, *self._saving})
-        self._saving = NOTHING
+        saved, self._saving = self._saving, NOTHING
         first = segments[0].base_offset if len(segments) else 0
         kept = {segment.base_offset for segment in segments}
         kept.update([offset for offset in known if offset <= synced_end_offset][-SNAPSHOTS_KEPT:])
         kept.update([offset for offset in known if offset <= first][-1:])
-        # Shortening may soon make a segment begin at the log start.
+        # Shortening may soon make a segment begin at the log start, or before it if a trim came during the copy.
+        kept.update(offset for offset in saved if first < offset <= log_start_offset)
         kept.update([offset for offset in known if offset <= log_start_offset][-1:])
         kept.update(offset for offset in known if offset > synced_end_offset)
         self._snapshots = tuple(offset for offset in known if offset in kept)

@@ -37,6 +37,8 @@ class FrameWrite:
         self.frame = frame
         self.blocks = blocks
         self.points = points
+        self.is_wipe = False
+        """Whether this write only overwrites free space. Of `frame`, only the position counts then."""
         self.proof_path: str | None = None
         """The directory's proof, if it must be synced before the frame (S22)."""
         self.proof_sequence = 0

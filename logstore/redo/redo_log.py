@@ -8,6 +8,7 @@ Invariants:
 - S26: a frame stays in the ring until the segments of its entries are synced (`deferred_syncs.py`).
 - S27: before a segment changes in any other way than by an append, it is synced and its entries are voided (`void`).
   The ring keeps one block free for each log that has entries, so a void always fits.
+- E1: a *wipe* overwrites each block of the ring once, when that block is free. Its writes take turns with frames.
 - S19: after a failure nothing is written any more, and the ring stays as it is for the next start.
 """
 
@@ -15,12 +16,20 @@ from __future__ import annotations
 
 import errno
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from logstore.redo.coverage import NO_FRAME, Coverage
 from logstore.redo.deferred_syncs import DeferredSyncs
 from logstore.redo.frame_write import FrameWrite, WriteQueue
-from logstore.redo.frames import BLOCK_BYTES, ENTRY_HEAD_BYTES, FRAME_HEAD_BYTES, encode_frame, frame_bytes_max
+from logstore.redo.frames import (
+    BLOCK_BYTES,
+    ENTRY_HEAD_BYTES,
+    FRAME_HEAD_BYTES,
+    RING_START,
+    encode_frame,
+    frame_bytes_max,
+)
+from logstore.redo.ring_file import FIRST_FRAME
 from logstore.redo.ring_space import RingSpace
 from logstore.storage import aligned_buffer, error_of
 
@@ -32,6 +41,9 @@ if TYPE_CHECKING:
     from logstore.redo.frames import Header
     from logstore.segments.segment import Segment
     from logstore.storage import Bytes, DurableFile
+
+WIPE_BYTES: Final = 256 << 10
+"""How much a wipe overwrites in a tick. The default ring then takes four minutes, and the largest five hours."""
 
 
 class RedoLog:
@@ -75,6 +87,14 @@ class RedoLog:
         gets one more frame before any segment changes, or else at the next tick.
         """
         self._is_closing = False
+        self._wiped_from = RING_START
+        """The position from which the last wipe has overwritten the file. It is `RING_START` when that is complete.
+
+        A wipe goes backward. So the frames that are in its way move past it, and do not stay ahead of it for ever.
+        """
+        self._wipe_sequence = NO_FRAME
+        """The next frame's sequence number when the last wipe began."""
+        self._is_wipe_due = False
         if queue is not None:
             queue.on_results = self._on_queue_results
 
@@ -134,12 +154,16 @@ class RedoLog:
 
     def tick(self) -> None:
         """Sync the segments that are due, and record which frames are no longer needed. Call it once a second."""
+        self._is_wipe_due = False  # the frames of this tick come first, because they free space
         self._syncs.tick(self.space.next_sequence)
         self._replayed = {key: one for key, one in self._replayed.items() if one.last_sequence >= self.space.tail}
         self._start()
         is_due = (self._has_stray_frame or self._needs_successor) and self._writing is None
         if is_due and self._disk.failure is None and self.space.largest_frame_bytes(len(self._replayed)):
             self._submit(self._make_write(b"", [], has_void=False))
+        if self._wiped_from > RING_START:
+            self._is_wipe_due = True
+            self._start()
 
     def unfinished_ms(self) -> float | None:
         """Return how long the frame that is being written has taken so far, or None if there is none."""
@@ -151,6 +175,8 @@ class RedoLog:
         """Begin to write the waiting appends. Without any, write an empty frame if its tail frees entries."""
         self._starts_soon = False
         if self._writing is not None or self._disk.failure is not None:
+            return
+        if self._is_wipe_due and self._start_wipe_step():
             return
         self._has_several, self._requests = self._requests > 1, 0
         parts: list[bytes] = []
@@ -251,6 +277,9 @@ class RedoLog:
     def _end(self, write: FrameWrite) -> None:
         """Apply the result of a write to the ring and to the logs' safe points, without calling the logs' owners."""
         self._writing = None
+        if write.is_wipe:
+            self._end_wipe_step(write)
+            return
         self._has_stray_frame = write.is_given_up
         if write.is_given_up:
             self.space.move_to(write.frame)
@@ -273,7 +302,7 @@ class RedoLog:
         """Let the logs acknowledge the records of an ended write, and begin the next write."""
         self._flusher.on_synced(write.took_ms)
         # The next frame begins first, so that the disk works while the answers are sent.
-        if self._waiting:
+        if self._waiting or self._is_wipe_due:
             self._start()
         results = [log.sync_again if write.is_given_up else log.finish_redo for log, _ in write.points]
         self._flusher.apply_results(results)
@@ -290,6 +319,38 @@ class RedoLog:
                 pass
         self._end(write)
         self._flusher.post(partial(self._report, write))
+
+    # ---- wiping (E1)
+
+    def begin_wipe(self) -> None:
+        """Have the next ticks overwrite all that the ring has now, unless it has got no entry since the last wipe."""
+        if self._wiped_from == RING_START and self._last_entry_sequence >= self._wipe_sequence:
+            self._wiped_from, self._wipe_sequence = RING_START + self.space.capacity_bytes, self.space.next_sequence
+
+    def _start_wipe_step(self) -> bool:
+        """Begin to overwrite the next blocks if they are free, and return whether a write has begun."""
+        self._is_wipe_due = False
+        if self._is_closing or self._has_stray_frame:
+            return False
+        size_bytes = min(self.space.wipeable_bytes(self._wiped_from), WIPE_BYTES, self._frame_bytes_max)
+        if not size_bytes:
+            # The ticks sync the segments. After that, empty frames must move the tail, even if no append comes.
+            self._needs_successor |= not self._syncs.holds
+            return False
+        position, blocks = self._wiped_from - size_bytes, self._buffer[:size_bytes]
+        blocks[:] = bytes(size_bytes)
+        if position == RING_START:
+            encode_frame(blocks, self._salt, FIRST_FRAME, b"")  # a replay without a header finds the salt here
+        write = self._writing = FrameWrite(FIRST_FRAME._replace(position=position), blocks, [])
+        write.is_wipe, write.began_ms = True, self._flusher.now_ms()
+        self._submit(write)
+        return True
+
+    def _end_wipe_step(self, write: FrameWrite) -> None:
+        if write.error is None:
+            self._wiped_from = write.frame.position
+        elif not write.is_given_up:
+            self._disk.fail(write.error)
 
     # ---- changes other than appends (S27)
 

@@ -61,14 +61,22 @@ def create_ring(storage: Storage, path: str, size_bytes: int, is_cancelled: Call
         storage.close(storage.open(temporary, create=True))
         with _durable_writes(storage, temporary) as write:
             write(2 * encode_header(Header(size_bytes, NO_SALT)), 0)
-            for position in range(RING_START, size_bytes, FILL_BYTES):
-                if is_cancelled():
-                    return False
-                write(bytes(min(FILL_BYTES, size_bytes - position)), position)
+        if not zero_ring(storage, temporary, size_bytes, is_cancelled):
+            return False
         storage.rename(temporary, path)
     finally:
         unlink_all(storage, [temporary])
     storage.fsync_directory(parent_directory(path))
+    return True
+
+
+def zero_ring(storage: Storage, path: str, size_bytes: int, is_cancelled: Callable[[], bool]) -> bool:
+    """Write zeros to all of an unused ring except its header. Return False if that was cancelled."""
+    with _durable_writes(storage, path) as write:
+        for position in range(RING_START, size_bytes, FILL_BYTES):
+            if is_cancelled():
+                return False
+            write(bytes(min(FILL_BYTES, size_bytes - position)), position)
     return True
 
 

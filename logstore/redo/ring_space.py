@@ -24,6 +24,8 @@ class RingSpace:
         self._starts = deque([0])
         """The distance at which each frame from the tail on begins."""
         self._end = BLOCK_BYTES
+        self._former_start = 0
+        """The distance of the tail that the last frame but one has named."""
 
     @property
     def used_bytes(self) -> int:
@@ -34,6 +36,16 @@ class RingSpace:
         free_bytes = self.capacity_bytes - self.used_bytes - spare_blocks * BLOCK_BYTES
         before_end_bytes = self.capacity_bytes - self._end % self.capacity_bytes
         return max(min(free_bytes, before_end_bytes), free_bytes - before_end_bytes)
+
+    def wipeable_bytes(self, end_position: int) -> int:
+        """Return how many bytes directly before this position of the file are free, and may become zeros.
+
+        What only the last frame has freed does not count. If that frame is damaged later, a replay uses the frame
+        before it. Without that one too, the replay would take an old frame for the newest (S27).
+        """
+        ahead_bytes = (end_position - RING_START - self._end) % self.capacity_bytes
+        is_free = self._end + ahead_bytes <= self._former_start + self.capacity_bytes
+        return min(ahead_bytes, end_position - RING_START) if is_free else 0
 
     def next_frame(self, body_bytes: int, *, tail: int, has_void: bool) -> Frame:
         """Return the position and numbers of the next frame. Nothing changes until `on_written`."""
@@ -52,6 +64,7 @@ class RingSpace:
     def on_written(self, frame: Frame) -> None:
         assert frame.sequence == self.next_sequence
         self.move_to(frame)
+        self._former_start = self._starts[0]
         self._starts.append(self._end)
         self._end += whole_blocks(FRAME_HEAD_BYTES + frame.body_bytes)
         self.next_sequence += 1

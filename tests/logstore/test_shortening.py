@@ -146,7 +146,7 @@ def test_a_compacted_log_is_shortened_in_a_hole():
     ("change", "offsets"),
     [
         (lambda log: log.truncate_to(35), range(35)),
-        (lambda log: log.delete_records_before(33), range(33, 40)),
+        (lambda log: log.delete_records_before(40), range(0)),
         (lambda log: setattr(log, "config", KEEPS), range(40)),
     ],
 )
@@ -162,6 +162,24 @@ def test_records_that_are_appended_during_the_copy_stay():
     _, log = forty_records(replace(KEEPS, retention_bytes=10 * BATCH_BYTES))
     assert shorten(log, meanwhile=lambda: append(log, [b"record-040"], epoch=3))
     assert records(range(30, 41)) == read_all(log)
+
+
+def test_a_further_trim_during_the_copy_keeps_the_copy_and_its_producers():
+    def trim_beyond_later_snapshots():
+        for offset in (12, 14, 16):
+            *_, state = log.producers.replay_in_steps(log.segments, offset)
+            log.producers.add_snapshot(offset, state)
+        log.delete_records_before(13)
+
+    storage = SimulatedStorage()
+    _, log = transactions(storage)
+    assert shorten(log, meanwhile=trim_beyond_later_snapshots)
+    assert (10, 13) == (log.segments[0].base_offset, log.log_start_offset)
+    assert storage.paths(f"{10:020}.snapshot")
+    storage.crash(Random(0))
+    log = Owner(storage).open(KEEPS).log(config=KEEPS)
+    assert [b"3-6", b"3-7"] == [value for _, _, value in read_committed(log)]
+    assert send(log, 1, b"early", sequence=0, is_transactional=False).is_duplicate
 
 
 def test_damage_in_the_part_that_stays_is_not_copied():

@@ -1,0 +1,86 @@
+"""Trimmed records leave the disk at the next retention check, but with at most one copy a day for each log (E1)."""
+
+import asyncio
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from broker.disks.disk_space import DiskSpace
+from broker.machine import Machine
+from logstore.compaction.cleaner import find_cleanable
+from logstore.log_config import DAY_MS
+from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
+from tests.logstore.owner import Owner, append
+from tests.logstore.simulated_storage import SimulatedStorage
+from tests.waiting import until
+
+
+@pytest.fixture
+def owner():
+    return Owner(SimulatedStorage()).open()
+
+
+@pytest.fixture
+async def check(owner):
+    """`await check(now_ms)` runs a retention check, and returns the bytes of all files afterwards."""
+    clock, storage = SimpleNamespace(), owner.directory.storage
+    space = DiskSpace(1, [owner.directory], machine=Machine(clock=clock), run_retention=None, deletion_ms=None)
+
+    async def run(now_ms):
+        clock.monotonic_ms = lambda: now_ms
+        space.erase_trimmed_soon()
+        await until(lambda: not space._trimmed)
+        owner.settle()
+        return b"".join(storage.file(path).live for path in storage.paths())
+
+    task = asyncio.create_task(space.run())
+    yield run
+    task.cancel()
+    await asyncio.wait([task])
+    space.close()
+
+
+@pytest.fixture
+def log(owner):
+    log = owner.log()
+    for values in ([b"first", b"second"], [b"third"], [b"fourth", b"fifth"]):
+        append(log, values)
+    commit(owner, log)
+    return log
+
+
+async def test_a_log_is_copied_at_most_once_a_day_and_not_without_a_new_trim(log, check):
+    log.delete_records_before(1)
+    assert b"first" in await check(0), "a batch stays whole"
+    log.delete_records_before(2)
+    assert b"first" not in await check(1)
+    log.delete_records_before(4)
+    assert b"third" in await check(DAY_MS)
+    assert b"third" not in await check(DAY_MS + 1)
+    log.disk.storage.calls.clear()
+    assert b"fifth" in await check(3 * DAY_MS)
+    assert not log.disk.storage.calls
+
+
+async def test_a_copy_that_would_make_the_disk_full_waits_for_space(log, check):
+    log.delete_records_before(2)
+    log.disk.storage.capacity_bytes = log.disk.reserved_bytes
+    assert b"first" in await check(0)
+    log.disk.storage.capacity_bytes *= 2
+    assert b"first" not in await check(1)
+
+
+async def test_a_trim_into_the_hole_at_the_end_of_a_segment_is_left_to_one_cleaning(owner, check):
+    log = owner.log(config=replace(COMPACT, cleanup_policy="compact,delete", segment_bytes=160))
+    for key in (b"secret", b"a", b"a", b"b", b"c"):
+        append_keyed(log, [(key, b"v")])
+    commit(owner, log)
+    clean(log)
+    log.delete_records_before(1)
+    assert b"secret" in await check(0)
+    assert find_cleanable(log, 0, drops_tombstones=True).is_due
+    clean(log)
+    assert b"secret" not in await check(1)
+    assert not find_cleanable(log, 0, drops_tombstones=True).is_due
+    assert [2, 3, 4] == [offset for offset, _, _ in read_keyed(log)]
