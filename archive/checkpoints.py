@@ -87,7 +87,8 @@ class TopicCopy(Struct, frozen=True, kw_only=True):
     retention: Mapping[str, str]
     """The values of `RETENTION_KEYS` that were in force, even if they came from the brokers' defaults.
 
-    They are stored so that a restore into a cluster with other defaults deletes no record.
+    They are stored so that a restore into a cluster with other defaults deletes no record. From metadata version 10
+    on, a compacted topic also has `max.compaction.lag.ms` here if the brokers have a default for it (E1).
     """
     partitions: tuple[PartitionCopy, ...]
     has_records: bool = True

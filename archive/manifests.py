@@ -11,11 +11,13 @@ from collections.abc import Sequence
 from typing import Final
 from uuid import UUID
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from archive.names import FileName
 
 PAGE_ENTRIES: Final = 1_000
+SHORTENING_INTERVAL_MS: Final = 24 * 3_600_000
+"""The least time between two rewrites of a copy's first object, because some programs trim all the time (E1)."""
 
 
 class Entry(Struct, frozen=True, array_like=True, gc=False):
@@ -64,10 +66,18 @@ class Manifest(Struct, frozen=True, kw_only=True):
     """
     pages: tuple[Entry, ...] = ()
     objects: tuple[Entry, ...] = ()
+    shortened_ms: int | UnsetType = UNSET
+    """When a backup has last rewritten the first object. Nodes never set it, and releases before 0.8.0 ignore it."""
 
     @property
     def size_bytes(self) -> int:
         return sum(entry.size_bytes for entry in (*self.pages, *self.objects))
+
+    @property
+    def has_trimmed_records(self) -> bool:
+        """Whether the first object begins below `start_offset`."""
+        entries = self.pages or self.objects
+        return bool(entries) and entries[0].base_offset < self.start_offset
 
 
 def entries_from(entries: Sequence[Entry], offset: int) -> tuple[Entry, ...]:

@@ -13,6 +13,7 @@ from uuid import UUID
 
 from crc32c import crc32c
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from archive.frames import damaged_file, decode_frame, encode_frame
 from wire.record_batch import LENGTH_END, Buffer
@@ -149,6 +150,24 @@ def build_object(
     )
     frame = encode_frame(_KIND, head)
     return ArchiveObject(head, len(frame), b"".join((frame, *parts)))
+
+
+def shorten_object(whole: ArchiveObject, start_offset: int) -> ArchiveObject:
+    """Return the object from `start_offset` on. The batch with that offset stays whole. Call this in a thread."""
+    head, batches, at = whole.head, whole.batches, 0
+    while at < len(batches):
+        offset, length, _, last_offset_delta, _ = _BATCH.unpack_from(batches, at)
+        if offset + last_offset_delta >= start_offset:
+            break
+        at += LENGTH_END + length
+    return build_object(
+        [batches[at:]],
+        topic_id=head.topic_id,
+        partition=head.partition,
+        base_offset=start_offset,
+        end_offset=head.end_offset,
+        aborts=[astuple(abort) for abort in head.aborts if abort.marker_offset >= start_offset],
+    )
 
 
 def decode_head(data: Buffer, *, label: str) -> ObjectHead:

@@ -4,7 +4,9 @@ Every read checks CRCs, and that the file is the one that was asked for. Nothing
 All methods raise StoreError.
 """
 
+import asyncio
 from collections.abc import AsyncIterator, Sequence
+from concurrent.futures import Executor
 from typing import Final
 from uuid import UUID
 
@@ -14,7 +16,7 @@ from archive import manifests
 from archive.frames import damaged_file, decode_frame, encode_frame
 from archive.manifests import Entry, Manifest, Page, entries_from, is_gapless, page_entry
 from archive.names import FileKind, Writer, partition_prefix
-from archive.objects import ArchiveObject, Block, ObjectHead, check_blocks, decode_head, decode_object
+from archive.objects import ArchiveObject, Block, ObjectHead, check_blocks, decode_head, decode_object, shorten_object
 from archive.store import Store, missing_file, truncated_file
 
 _MANIFEST: Final = b"KRmf"
@@ -132,11 +134,7 @@ class PartitionFiles:
         head = built.head
         assert (head.topic_id, head.partition) == (self.topic_id, self.partition), "the object is another partition's"
         assert head.base_offset == draft.end_offset < head.end_offset, "the object does not continue the draft (R2)"
-        name = writer.new_name(draft.number, FileKind.OBJECT)
-        await self.store.put(self.prefix + name, built.data)
-        entry = Entry(
-            name, head.base_offset, head.end_offset, head.size_bytes, head.newest_ms, built.head_bytes, now_ms
-        )
+        entry = await self._put_object(draft, built, writer, now_ms)
         epoch = head.last_leader_epoch if head.blocks else draft.last_leader_epoch
         return replace(await self.add_entry(draft, entry, writer), last_leader_epoch=epoch)
 
@@ -144,10 +142,7 @@ class PartitionFiles:
         """Return the draft with the entry of an object that is already in the store. Write a page if that fills it."""
         pages, objects = draft.pages, (*draft.objects, entry)
         if len(objects) >= manifests.PAGE_ENTRIES:
-            name = writer.new_name(draft.number, FileKind.PAGE)
-            page = Page(topic_id=self.topic_id, partition=self.partition, objects=objects)
-            await self.store.put(self.prefix + name, encode_frame(_PAGE, page))
-            pages, objects = (*pages, page_entry(name, objects)), ()
+            pages, objects = (*pages, await self._put_page(draft, objects, writer)), ()
         return replace(draft, end_offset=entry.end_offset, pages=pages, objects=objects)
 
     async def trim(self, draft: Manifest, start_offset: int) -> Manifest:
@@ -164,6 +159,34 @@ class PartitionFiles:
             kept = entries_from(await self.read_page(pages[0]), start_offset)
             pages = (page_entry(pages[0].name, kept), *pages[1:])
         return replace(draft, start_offset=start_offset, pages=pages, objects=entries_from(draft.objects, start_offset))
+
+    async def shorten(self, draft: Manifest, writer: Writer, *, thread: Executor | None = None) -> Manifest:
+        """Write the draft's first object again without its trimmed batches, and return the draft with that object.
+
+        The records come from the store, because no disk may have them. The object and its page get new names, so all
+        earlier manifests stay complete (R3, R7). The object keeps the time of its upload.
+        """
+        first, *others = await self.read_page(draft.pages[0]) if draft.pages else draft.objects
+        whole = await self.read_object(first)
+        rest = await asyncio.get_running_loop().run_in_executor(thread, shorten_object, whole, draft.start_offset)
+        del whole
+        objects = (await self._put_object(draft, rest, writer, first.stored_ms), *others)
+        if not draft.pages:
+            return replace(draft, objects=objects)
+        return replace(draft, pages=(await self._put_page(draft, objects, writer), *draft.pages[1:]))
+
+    async def _put_object(self, draft: Manifest, built: ArchiveObject, writer: Writer, stored_ms: int) -> Entry:
+        name, head = writer.new_name(draft.number, FileKind.OBJECT), built.head
+        await self.store.put(self.prefix + name, built.data)
+        return Entry(
+            name, head.base_offset, head.end_offset, head.size_bytes, head.newest_ms, built.head_bytes, stored_ms
+        )
+
+    async def _put_page(self, draft: Manifest, objects: tuple[Entry, ...], writer: Writer) -> Entry:
+        name = writer.new_name(draft.number, FileKind.PAGE)
+        page = Page(topic_id=self.topic_id, partition=self.partition, objects=objects)
+        await self.store.put(self.prefix + name, encode_frame(_PAGE, page))
+        return page_entry(name, objects)
 
     async def put_manifest(self, draft: Manifest, writer: Writer) -> str:
         """Write the manifest; returns its name."""

@@ -21,8 +21,9 @@ from broker.groups.all_offsets import OffsetsByGroup
 from broker.steps import collect
 from metadata.access.access_state import AccessControl
 from metadata.broker_settings import CLUSTER_WIDE
-from metadata.image import LATEST_METADATA_VERSION, Image, Topic
-from metadata.topic_configs import MIRROR_SOURCE, in_force
+from metadata.image import LATEST_METADATA_VERSION, METADATA_V10, Image, Topic
+from metadata.remote.topic_rules import is_compacted
+from metadata.topic_configs import MAX_COMPACTION_LAG, MIRROR_SOURCE, in_force
 from metadata.topic_names import is_internal
 
 
@@ -57,7 +58,7 @@ async def cluster_state(
         history=history_of(image),
         metadata_version=image.cluster_metadata_version,
         writer_version=LATEST_METADATA_VERSION,
-        topics=tuple(await collect(_topic_copy(topic, topic_defaults) for topic in topics)),
+        topics=tuple(await collect(_topic_copy(topic, topic_defaults, image) for topic in topics)),
         groups=dict(await collect(groups)),
         settings=image.broker_configs.get(CLUSTER_WIDE, {}),
         access=AccessCopy(
@@ -76,13 +77,17 @@ def history_of(image: Image) -> History:
     return History(formation_id=image.formation_id, timelines=image.timelines, index=image.applied_index)
 
 
-def _topic_copy(topic: Topic, defaults: Mapping[str, str]) -> TopicCopy:
+def _topic_copy(topic: Topic, defaults: Mapping[str, str], image: Image) -> TopicCopy:
+    keys = [*RETENTION_KEYS]
+    has_default_lag = MAX_COMPACTION_LAG in defaults and is_compacted(topic.configs, defaults)
+    if has_default_lag and image.cluster_metadata_version >= METADATA_V10:
+        keys.append(MAX_COMPACTION_LAG)
     copy = TopicCopy(
         topic_id=topic.topic_id,
         name=topic.name,
         replication_factor=topic.partitions[0].target_count,
         configs={key: value for key, value in topic.configs.items() if key != MIRROR_SOURCE},
-        retention={key: in_force(key, topic.configs, defaults) for key in RETENTION_KEYS},
+        retention={key: in_force(key, topic.configs, defaults) for key in keys},
         partitions=(PartitionCopy(),) * len(topic.partitions),
         mirror_source=topic.configs.get(MIRROR_SOURCE, ""),
     )

@@ -128,7 +128,7 @@ async def _read_last_crc(files: PartitionFiles, manifest: Manifest, *, is_compac
     copy the log again.
     """
     with suppress(MissingFileError, DamagedFileError):
-        batch = await _batch_before(files, manifest, manifest.end_offset)
+        batch = await batch_before(files, manifest, manifest.end_offset)
         if batch is not None and (is_compacted or is_as_written(batch)):
             return batch.crc
     return 0 if is_compacted else UNKNOWN_CRC
@@ -157,7 +157,7 @@ async def _find_fork(context: RemoteContext, files: PartitionFiles, leader_id: i
         if (own := answer.batch) is None:
             return offset < answer.log_start_offset
         with suppress(MissingFileError, DamagedFileError):
-            uploaded = await _batch_before(files, manifest, offset + 1)
+            uploaded = await batch_before(files, manifest, offset + 1)
             if uploaded is not None and is_as_written(uploaded):
                 return is_same_batch(uploaded, CopyEnd(own.next_offset, own.leader_epoch, own.crc))
         return True  # the store has no batch to compare, for example because the topic was once compacted
@@ -280,7 +280,7 @@ async def _are_equal_up_to(files: PartitionFiles, first: Manifest, second: Manif
     with suppress(MissingFileError, DamagedFileError):
         if await _object_before(files, first, end_offset) == await _object_before(files, second, end_offset):
             return True
-        batch, other = await _batch_before(files, first, end_offset), await _batch_before(files, second, end_offset)
+        batch, other = await batch_before(files, first, end_offset), await batch_before(files, second, end_offset)
         if batch is not None and other is not None and is_as_written(batch) and is_as_written(other):
             return is_same_batch(batch, CopyEnd(other.next_offset, other.partition_leader_epoch, other.crc))
     return True
@@ -290,7 +290,7 @@ async def _object_before(files: PartitionFiles, manifest: Manifest, end_offset: 
     return await anext(files.objects_from(manifest, end_offset - 1), None)
 
 
-async def _batch_before(files: PartitionFiles, manifest: Manifest, end_offset: int) -> RecordBatch | None:
+async def batch_before(files: PartitionFiles, manifest: Manifest, end_offset: int) -> RecordBatch | None:
     """Download and return the uploaded batch with the offset `end_offset - 1`, or None if compaction had removed it."""
     if (entry := await _object_before(files, manifest, end_offset)) is None:
         return None

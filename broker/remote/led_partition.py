@@ -1,10 +1,11 @@
 """The upload state of a partition with remote storage that this broker leads. The state lasts for one leader epoch."""
 
 import asyncio
+import math
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from archive.manifests import Entry
+from archive.manifests import SHORTENING_INTERVAL_MS, Entry
 from broker.remote.context import RemoteContext
 from broker.replication.replica import Replica
 from broker.replication.tiered_records import CopyEnd, continues, uploaded_end
@@ -40,6 +41,10 @@ class LedPartition:
     """
     copied_clean_end: int = 0
     """The offset up to which the cleaner had compacted the log when the last fresh copy of the log began."""
+    copied_cleanings: int = -1
+    """The log's `cleanings_count` at that moment, or -1 if no fresh copy was made in this leader epoch."""
+    shorten_at_ms: float = -math.inf
+    """The monotonic time from which the first object may be written again without its trimmed records."""
     checks_asked: int = 0
     checks_done: int = 0
     """How many of the `checks_asked` requests to check the partition's files in the store have been served.
@@ -83,6 +88,13 @@ class LedPartition:
     @property
     def has_lost_records(self) -> bool:
         return self.loss is not None and self.uploaded.start_offset < self.loss.end_offset
+
+    @property
+    def may_shorten(self) -> bool:
+        return self.context.node.clock.monotonic_ms() >= self.shorten_at_ms
+
+    def postpone_shortening(self) -> None:
+        self.shorten_at_ms = self.context.node.clock.monotonic_ms() + SHORTENING_INTERVAL_MS
 
     def check_current(self) -> None:
         if not self.is_current:

@@ -19,8 +19,10 @@ from archive.names import Writer, parse_key
 from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, Store
 from broker import steps
+from broker.remote.adoption import batch_before
 from broker.remote.context import Key, RemoteContext
 from broker.remote.uploads import with_crc
+from broker.replication.tiered_records import CopyEnd, is_same_batch
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.remote.remote_changes import NewManifest, StorePartitions
 from metadata.remote.remote_state import UploadedPartition
@@ -99,7 +101,7 @@ async def _repair(context: RemoteContext, store: Store, key: Key, other_name: st
     last_crc = image.remote.last_crc(*key)
     if not own.is_freed:  # the disks have all records, so the leader just copies them again
         draft, name = files.empty_manifest(number=own.number + 1, offset=own.start_offset), None
-    elif other_name is not None and (part := await _own_part(files, other_name, own)) is not None:
+    elif other_name is not None and (part := await _own_part(files, other_name, own, last_crc)) is not None:
         draft = replace(part, number=own.number + 1, last_leader_epoch=own.last_leader_epoch, last_crc=last_crc)
         writer = Writer(image.quorum_id, lambda bits: context.node.machine.new_id().int % (1 << bits))
         name = await files.put_manifest(draft, writer)
@@ -120,11 +122,12 @@ async def _repair(context: RemoteContext, store: Store, key: Key, other_name: st
     return with_crc(change, draft.last_crc, image)
 
 
-async def _own_part(files: PartitionFiles, name: str, own: UploadedPartition) -> Manifest | None:
+async def _own_part(files: PartitionFiles, name: str, own: UploadedPartition, last_crc: int) -> Manifest | None:
     """Return the other owner's manifest `name`, shortened to the objects that this cluster had uploaded.
 
     Return None if that manifest does not begin with this cluster's objects. In that case, either no object ends where
-    this cluster's copy ended, or the object that ends there was written later.
+    this cluster's copy ended, or the object that ends there was written later and has another last batch. With the same
+    last batch, the other owner has only written the object or its page again after a trim.
     """
     with suppress(MissingFileError, DamagedFileError):
         other = await files.read_manifest(name)
@@ -136,6 +139,9 @@ async def _own_part(files: PartitionFiles, name: str, own: UploadedPartition) ->
         if pages or objects:
             last = (*pages, *objects)[-1]
             key = parse_key(files.prefix + last.name)
-            if last.end_offset == own.end_offset and key is not None and key.number <= own.number:
+            is_own = key is not None and key.number <= own.number
+            if not is_own and (batch := await batch_before(files, other, own.end_offset)) is not None:
+                is_own = is_same_batch(batch, CopyEnd(own.end_offset, own.last_leader_epoch, last_crc))
+            if last.end_offset == own.end_offset and is_own:
                 return replace(other, end_offset=own.end_offset, pages=pages, objects=objects)
     return None

@@ -19,7 +19,8 @@ from archive.manifests import Entry, Manifest
 from archive.names import FileKind, Writer, parse_key
 from archive.objects import BLOCK_BYTES, ArchiveObject, build_object
 from archive.partition_files import PartitionFiles
-from archive.store import DamagedFileError, MissingFileError, StoreError
+from archive.store import ArchivedFileError, DamagedFileError, MissingFileError, StoreError
+from broker.event_log import logger
 from broker.remote.budget import Budget
 from broker.remote.context import RemoteContext
 from broker.remote.index_files import IndexFiles
@@ -68,9 +69,10 @@ def is_manifest_due(led: LedPartition, now_ms: int) -> bool:
         is_needed = oldest.end_offset > uploaded.start_offset and not _has_expired(
             led, oldest, uploaded.size_bytes, now_ms
         )
-        led.is_retention_due = not is_needed
-    is_checked = led.is_retention_due or led.wanted_offset > 0
-    return led.is_retention_due or not uploaded.has_records or (is_checked and needs_fresh_copy(led, uploaded))
+        led.is_retention_due = not is_needed or (oldest.base_offset < uploaded.start_offset and led.may_shorten)
+    if led.is_retention_due or not uploaded.has_records:
+        return True
+    return led.wanted_offset > 0 and (needs_fresh_copy(led, uploaded) or _is_renewal_due(led, uploaded, now_ms))
 
 
 def _is_object_due(led: LedPartition, offset: int) -> bool:
@@ -97,16 +99,36 @@ def needs_fresh_copy(led: LedPartition, uploaded: UploadedPartition) -> bool:
     the compacted log.
     """
     log = led.log
-    is_whole = not log.config.is_tiered or log.log_start_offset <= uploaded.start_offset
-    if not uploaded.has_records or uploaded.is_freed or not is_whole or log.config.remote_log_copy_disable:
-        return False
-    if log.damaged_from is not None or not led.replica.knows_high_watermark:
+    if not _can_copy_afresh(led, uploaded):
         return False
     if uploaded.manifest == led.broken_manifest or not led.continues_store():
         return True
     # If the cleaner has passed the copy's end, it may have removed a tombstone for a key that the copy still has.
     is_passed = log.compaction.clean_end_offset > max(uploaded.end_offset, led.copied_clean_end)
     return is_passed or (log.config.compacts and uploaded.size_bytes > 2 * log.size_bytes)
+
+
+def _can_copy_afresh(led: LedPartition, uploaded: UploadedPartition) -> bool:
+    """Return whether the partition has a copy that may be replaced, because the disk has all its records (R1)."""
+    log = led.log
+    is_whole = not log.config.is_tiered or log.log_start_offset <= uploaded.start_offset
+    if not uploaded.has_records or uploaded.is_freed or not is_whole or log.config.remote_log_copy_disable:
+        return False
+    return log.damaged_from is None and led.replica.knows_high_watermark
+
+
+def _is_renewal_due(led: LedPartition, uploaded: UploadedPartition, now_ms: int) -> bool:
+    """Return whether a fresh copy is due so that the values which compaction has removed leave the store too (E1).
+
+    It is if the copy is older than `max.compaction.lag.ms`, and the log may have been cleaned since. Unlike with
+    `needs_fresh_copy`, nothing is wrong with the present copy, so checkpoints use it meanwhile.
+    """
+    config, compaction = led.log.config, led.log.compaction
+    if not config.compacts or led.oldest is None or led.oldest[0] != uploaded.manifest:
+        return False
+    is_cleaned = compaction.clean_end_offset > 0 and compaction.cleanings_count != led.copied_cleanings
+    is_old = now_ms - led.oldest[1].stored_ms >= config.max_compaction_lag_ms
+    return is_cleaned and is_old and _can_copy_afresh(led, uploaded)
 
 
 def _has_expired(led: LedPartition, entry: Entry, copy_bytes: int, now_ms: int) -> bool:
@@ -186,8 +208,9 @@ class Uploads:
         """
         log, uploaded, files = led.log, led.uploaded, self._index.files(led.log.key)
         writer = self.writer()
-        is_fresh = needs_fresh_copy(led, uploaded)
-        clean_end = log.compaction.clean_end_offset
+        is_needed = needs_fresh_copy(led, uploaded)
+        is_fresh = is_needed or _is_renewal_due(led, uploaded, self._context.node.clock_check.deletion_ms())
+        cleaned = log.compaction.clean_end_offset, log.compaction.cleanings_count
         if mended is None or is_fresh:
             draft = before = await self._first_draft(led, files, uploaded, is_fresh=is_fresh)
         else:
@@ -195,8 +218,12 @@ class Uploads:
         if not is_fresh:
             start_offset = uploaded.start_offset if log.config.is_tiered else log.log_start_offset
             draft = await self._retain(led, files, await files.trim(draft, start_offset))
+        if shortens := draft.has_trimmed_records and led.may_shorten:
+            draft = await self._shorten(led, files, draft, writer)
         if draft.end_offset >= log.log_start_offset:
             draft = await self._add_objects(led, files, draft, writer, is_fresh=is_fresh)
+        if is_fresh and not is_needed and draft.end_offset < uploaded.end_offset:
+            return None  # a trim has interrupted the renewal, so the present copy stays
         has_objects = bool(draft.pages or draft.objects)
         is_same = (draft.number, draft.end_offset) == (uploaded.number + 1, uploaded.end_offset)
         if is_same and draft == before and not is_fresh and has_objects == (uploaded.manifest is not None):
@@ -207,7 +234,9 @@ class Uploads:
             self._index.add(name, draft)
         await self._note_oldest(led, name, draft)
         if is_fresh:
-            led.copied_clean_end = clean_end
+            led.copied_clean_end, led.copied_cleanings = cleaned
+        if shortens:
+            led.postpone_shortening()
         change = NewManifest(
             topic_id=log.topic_id,
             partition=log.partition,
@@ -251,6 +280,22 @@ class Uploads:
                     break
                 start_offset, size_bytes = entry.end_offset, size_bytes - entry.size_bytes
         return await files.trim(draft, start_offset)
+
+    async def _shorten(self, led: LedPartition, files: PartitionFiles, draft: Manifest, writer: Writer) -> Manifest:
+        """Return the draft without the trimmed batches of its first object (E1).
+
+        An object that is lost or archived stays as it is, because it must not keep new records from being uploaded.
+        """
+        size_bytes = min((draft.pages or draft.objects)[0].size_bytes, objects.OBJECT_BYTES)
+        await self._memory.take(size_bytes)
+        try:
+            return await files.shorten(draft, writer, thread=self._thread)
+        except (MissingFileError, DamagedFileError, ArchivedFileError) as error:
+            logger().warning("trimmed records not erased", log=led.log.name, reason=str(error))
+            led.postpone_shortening()
+            return draft
+        finally:
+            self._memory.give_back(size_bytes)
 
     async def _note_oldest(self, led: LedPartition, name: str | None, manifest: Manifest) -> None:
         if name is not None:

@@ -51,6 +51,8 @@ from cli.copying.schema_restore import with_schemas
 from cli.copying.workers import CopyProgress, run_requests
 from cli.terminal.failure import ExitCode, Failure
 from metadata.image import LATEST_METADATA_VERSION
+from metadata.remote.topic_rules import is_compacted
+from metadata.topic_configs import MAX_COMPACTION_LAG, in_force
 from wire.identifiers import uuid_to_text
 
 WRITER: Final = Writer(UUID(int=0), secrets.randbits)
@@ -231,6 +233,11 @@ def _matching_names(client: HttpClient, pattern: re.Pattern[str]) -> set[str]:
     return set(filter(pattern.fullmatch, (row["topic_name"] for row in list_topics(client, internal=False))))
 
 
+def _compaction_lag_ms(topic: TopicCopy) -> int | None:
+    """Return the `max.compaction.lag.ms` of a compacted topic, or None for any other topic."""
+    return int(in_force(MAX_COMPACTION_LAG, topic.configs, topic.retention)) if is_compacted(topic.retention) else None
+
+
 class _Run:
     """Copies the records of all partitions for one backup, and saves its progress every few seconds."""
 
@@ -241,10 +248,17 @@ class _Run:
         self._partitions: dict[tuple[UUID, int], PartitionBackup] = {}
         for topic in state.topics:
             copies = dict(enumerate(earlier.copies.get(topic.topic_id, topic).partitions))
+            lag_ms = _compaction_lag_ms(topic)
             for index in range(len(topic.partitions)):
                 files, name = PartitionFiles(store, topic.topic_id, index), f"{topic.name}-{index}"
                 self._partitions[topic.topic_id, index] = PartitionBackup(
-                    files, WRITER, copies.get(index), name=name, may_be_archived=may_be_archived
+                    files,
+                    WRITER,
+                    copies.get(index),
+                    name=name,
+                    may_be_archived=may_be_archived,
+                    now_ms=state.created_ms,
+                    lag_ms=lag_ms,
                 )
         self._jobs = [(topic, index) for topic in state.topics for index in range(len(topic.partitions))]
         self.failures: dict[tuple[UUID, int], Failure] = {}

@@ -4,16 +4,20 @@ A copy is continued only if all its files can be read, the log still has its las
 record after that batch. A removed record may have been the tombstone for a key in the copy. So a manifest always
 describes one history without gaps (R2).
 
+Deleted records must leave the backup too (E1). So the first object is written again after a trim, and the copy of a
+compacted topic begins again when it is older than the topic's `max.compaction.lag.ms`.
+
 The *draft* is the manifest that is being built. It becomes the partition's copy when it is saved to the store.
 """
 
 import asyncio
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from archive.checkpoints import Gap, GapCause, PartitionCopy
-from archive.manifests import Manifest
+from archive.manifests import SHORTENING_INTERVAL_MS, Manifest
 from archive.names import Writer
 from archive.partition_files import PartitionFiles
 from archive.store import ArchivedFileError, DamagedFileError, MissingFileError
@@ -21,6 +25,8 @@ from broker.copying.next_object import LastBatch, NextObject
 from cli.copying.partition_routes import PartitionReader
 from cli.copying.workers import CopyProgress
 from cli.terminal.failure import Failure
+from wire.record_batch import iterate_batches
+from wire.record_filter import delete_horizon_ms
 
 SAVE_S: Final = 5.0
 """How often the progress is written to the store, so that the next backup can continue an interrupted one."""
@@ -45,8 +51,13 @@ class PartitionBackup:
         *,
         name: str,
         may_be_archived: bool = False,
+        now_ms: int = 0,
+        lag_ms: int | None = None,
     ) -> None:
-        """With `may_be_archived`, every object of the earlier copy is tried before that copy is continued."""
+        """With `may_be_archived`, every object of the earlier copy is tried before that copy is continued.
+
+        `now_ms` is the time of the backup by the cluster's clock. A copy that is `lag_ms` old begins again.
+        """
         self.name = name
         self.copy = earlier or PartitionCopy()
         """The latest copy whose files are all in the store. A checkpoint can use it even after `run` has failed."""
@@ -54,13 +65,18 @@ class PartitionBackup:
         """Whether the partition has lost records of the earlier copy, which retention or compaction can't explain."""
         self._files = files
         self._writer = writer
+        self._now_ms = now_ms
+        self._lag_ms = lag_ms
         self._last_crc: int | None = None
         """The CRC of the draft's last batch, or None before the first object of a new copy."""
         self._is_continued = False
         """Whether the draft has records of an earlier backup."""
         self._may_be_archived = may_be_archived
-        self._is_archived = False
-        """Whether the bucket has archived a file of the copy that the draft continues."""
+        self._begins_again = False
+        """Whether the copy must be replaced, because it is too old or one of its files can't be read.
+
+        The log is still asked first whether it continues that copy, so that lost records are noticed (R8).
+        """
         self._setbacks = 0
         self._wanted_offset = 0
         """The offset that a complete copy must reach: the high watermark in the leader's first answer (R5)."""
@@ -93,25 +109,26 @@ class PartitionBackup:
         goal: int | None = None
         replaces_copy, saved_s = False, now_s()
         is_refused = is_cleaned = False
+        shortened_ms = draft.shortened_ms
         try:
-            while goal is None or draft.end_offset < goal:
+            while goal is None or draft.end_offset < goal or self._begins_again:
                 last = None if self._last_crc is None else LastBatch(draft.last_leader_epoch, self._last_crc)
                 found = await reader.read_object(draft.end_offset, last)
-                if found is None or self._is_archived or self._may_lack_tombstones(draft, found):
+                if found is None or self._begins_again or self._may_lack_tombstones(draft, found):
                     self._count_setback("compaction or a new leader changes its records")
                     is_refused |= found is None and self._is_continued and draft.end_offset == self.copy.end_offset
                     draft = self._files.empty_manifest(number=draft.number, offset=0)
-                    goal, self._last_crc, self._is_continued, self._is_archived = None, None, False, False
+                    goal, self._last_crc, self._is_continued, self._begins_again = None, None, False, False
                     # A draft that replaces an existing copy is saved only at the end, so that a failure leaves the old
                     # copy in place.
                     replaces_copy = self.copy.manifest is not None
                 else:
                     if goal is None or found.is_cleaned or found.last_stable_offset < goal:
                         goal = found.last_stable_offset
-                    draft = await self._extend(draft, found, goal)
+                    draft = await self._shorten_if_due(await self._extend(draft, found, goal), progress)
                     progress.add(found.archived.head.size_bytes)
                     self._note_end(found)
-                    is_cleaned |= found.is_cleaned
+                    is_cleaned |= found.is_cleaned or (is_refused and self._has_marked_last_batch(found))
                 # Free this object's memory before the next object arrives.
                 del found
                 if goal is not None and goal <= draft.end_offset < self._wanted_offset and now_s() < wait_until_s:
@@ -126,7 +143,8 @@ class PartitionBackup:
         if is_refused and draft.start_offset < self.copy.end_offset:
             # Compaction may have removed the copy's last batch, but it never makes a log end earlier.
             self.has_lost_records |= not is_cleaned or self._wanted_offset < self.copy.end_offset
-        if replaces_copy or (draft.start_offset, draft.end_offset) != (self.copy.start_offset, self.copy.end_offset):
+        has_moved = (draft.start_offset, draft.end_offset) != (self.copy.start_offset, self.copy.end_offset)
+        if replaces_copy or has_moved or draft.shortened_ms != shortened_ms:
             await self._save(draft)
 
     def _note_end(self, answer: NextObject) -> None:
@@ -144,10 +162,13 @@ class PartitionBackup:
                 await files.check_sizes(manifest, copy.start_offset)
                 if self._may_be_archived:
                     await files.check_not_archived(manifest, copy.start_offset)
+                if self._lag_ms is not None:
+                    oldest = (await files.read_page(manifest.pages[0]) if manifest.pages else manifest.objects)[0]
+                    self._begins_again = self._now_ms - oldest.stored_ms >= self._lag_ms
             except ArchivedFileError:
                 # Archived records are not lost. So before `run` begins a new copy, it must still ask whether the log
                 # continues this one, or else `--keep` could delete records that only this copy has (R8).
-                self._last_crc, self._is_continued, self._is_archived = copy.last_crc, True, True
+                self._last_crc, self._is_continued, self._begins_again = copy.last_crc, True, True
                 draft = files.empty_manifest(number=1, offset=copy.end_offset)
                 return replace(draft, last_leader_epoch=copy.last_leader_epoch)
             except (DamagedFileError, MissingFileError) as error:
@@ -168,11 +189,35 @@ class PartitionBackup:
             self._is_continued = False
         draft = await self._files.trim(draft, found.log_start_offset)
         if found.archived.head.end_offset > draft.end_offset:
-            draft = await self._files.append(draft, found.archived, self._writer)
+            draft = await self._files.append(draft, found.archived, self._writer, now_ms=self._now_ms)
             self._last_crc = found.last_crc
         elif draft.end_offset < goal:
             self._count_setback("its leader returns no records")
         return draft
+
+    async def _shorten_if_due(self, draft: Manifest, progress: CopyProgress) -> Manifest:
+        """Return the draft without the trimmed batches of its first object, unless that was done within a day."""
+        is_recent = draft.shortened_ms is not UNSET and abs(self._now_ms - draft.shortened_ms) < SHORTENING_INTERVAL_MS
+        if is_recent or not draft.has_trimmed_records:
+            return draft
+        try:
+            return replace(await self._files.shorten(draft, self._writer), shortened_ms=self._now_ms)
+        except (ArchivedFileError, DamagedFileError, MissingFileError) as error:
+            progress.notice(f"{error}; copying {self.name} again.")
+            self._begins_again = True
+            return draft
+
+    def _has_marked_last_batch(self, found: NextObject) -> bool:
+        """Whether the object has the earlier copy's last batch with a delete horizon.
+
+        The cleaner writes that into a batch with a tombstone. So it changes the CRC even if it removes no record.
+        """
+        head, copy = found.archived.head, self.copy
+        return head.base_offset < copy.end_offset <= head.end_offset and any(
+            (batch.next_offset, batch.partition_leader_epoch) == (copy.end_offset, copy.last_leader_epoch)
+            and delete_horizon_ms(batch) is not None
+            for batch in iterate_batches(found.archived.batches)
+        )
 
     def _count_setback(self, reason: str) -> None:
         self._setbacks += 1
