@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from api.certificate_renewal import CertificateRenewal
@@ -28,6 +29,7 @@ from api.kafka.settings import KafkaSettings
 from api.loop_stalls import LoopStalls
 from api.node_identity import ALONE_S, format_node, identity_of, name_metadata_directory
 from api.node_tls import NodeTls, admit_older_brokers, read_node_tls
+from api.own_folder import OwnFolder
 from api.served_node import FIRST_USERS_S, READY_POLL_S, ServedNode
 from api.systemd import Systemd
 from broker import event_log, log_file
@@ -130,7 +132,10 @@ def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, com
         )
     try:
         announcement = _Announcement(compiled_state, options.ready_line)
-        serve = partial(_serve, config, tls, identity, parent=parent, systemd=systemd, announcement=announcement)
+        folder = None if options.ends_with is None else OwnFolder(Path(options.ends_with))
+        serve = partial(
+            _serve, config, tls, identity, parent=parent, systemd=systemd, announcement=announcement, folder=folder
+        )
         return _run(config, serve, formation, is_new=is_new)
     except (ConfigError, StartError, DamagedError, ForeignMetadataError, RefusedError, OSError) as error:
         if (message := full_disk_message(error, config)) is not None:
@@ -164,6 +169,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     )
     parser.add_argument("--set", metavar="KEY=VALUE", action="append", default=[], help="override one setting")
     parser.add_argument("--format-directory", action="store_true", help="format an empty data directory for this node")
+    parser.add_argument("--ends-with", metavar="FOLDER", help="end when FOLDER, the working directory, is gone")
     parser.add_argument("--ready-line", metavar="TEXT", help="print TEXT on standard output when the node is ready")
     parser.add_argument(
         "--insecure-listeners", action="store_true", help="let other machines connect without a login or encryption"
@@ -194,12 +200,13 @@ async def _serve(
     *,
     systemd: Systemd,
     announcement: _Announcement,
+    folder: OwnFolder | None,
     is_new: bool,
 ) -> int:
     process = _Process(config, tls, identity, formation, parent, systemd=systemd, announcement=announcement)
     try:
         await process.start(is_new=is_new)
-        await process.run()
+        await process.run(folder)
     finally:
         await process.stop()
     process.exit_if_failed()  # a bug may also show while the node stops
@@ -324,13 +331,17 @@ class _Process:
             for at in self._config.http_listeners
         ]
 
-    async def run(self) -> None:
+    async def run(self, folder: OwnFolder | None) -> None:
         """Wait for a signal or a failure of the node. After a signal, hand over the leaderships and finish requests.
 
         Raise OtherHistoryError if the node must start again, and OlderCopyError if its directories are an outdated
         copy. Any other failure ends the process at once.
         """
+        if folder is not None:
+            self._node.tasks.start(folder.watch(), "watch of the folder")
         await first_results((self._stop_requested.wait(), self._node.failed.wait()))
+        if folder is not None:
+            folder.require()  # a clean stop writes files
         self._tasks.cancel()
         if isinstance(error := self._node.failure, OtherHistoryError | OlderCopyError):
             await self._served.drain(ALONE_S)

@@ -22,6 +22,7 @@ def purge(data_directory: str) -> None:
             raise Failure(f"{nodes_text(running)} running: kraft down first", ExitCode.CONFLICT)
         used = sum(file.stat().st_size for file in cluster.directory.rglob("*") if file.is_file())
         invocation.confirm(f"Delete {folder} with {count(len(cluster.nodes), 'node')} and {size(used)} of data?")
-        delete_cluster(cluster)
+        for notice in delete_cluster(cluster):
+            invocation.notice(f"kraft: {notice}")
     document = {"deleted": str(cluster.directory), "cluster_id": cluster.cluster_id}
     print_document(invocation, document, [f"Deleted {folder}."])

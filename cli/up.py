@@ -6,6 +6,7 @@ Slow modules are imported late, so that an existing cluster starts fast.
 import os
 import time
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -25,9 +26,11 @@ from cli.local.data_directory import (
     read_cluster,
     require_cluster,
     require_empty,
+    split_directories,
     write_cluster,
 )
-from cli.local.startup import OUT_OF_SPACE, PortTakenFailure, check_ports, full_disk_text, start_all
+from cli.local.git_ignore import ignore_cluster_in_git, remove_if_unused
+from cli.local.startup import OUT_OF_SPACE, STOP_TIMEOUT_S, PortTakenFailure, check_ports, full_disk_text, start_all
 from cli.local.up_text import report
 from cli.terminal.advice import START
 from cli.terminal.failure import ExitCode, Failure
@@ -182,8 +185,8 @@ def up(
                 # has already created the cluster and written its settings.
                 _up(invocation, directory, replace(options, settings=(), fresh=False), status_line)
     except BaseException as error:
-        if was_created and not any(directory.iterdir()):
-            directory.rmdir()
+        if was_created:
+            remove_if_unused(directory)
         if isinstance(error, OSError) and error.errno in OUT_OF_SPACE:
             raise Failure(full_disk_text(directory)) from None
         raise
@@ -211,13 +214,14 @@ def _up(invocation: Invocation, directory: Path, options: _Options, status_line:
     if cluster is not None and options.fresh:
         if cluster.secure is not None:
             options = replace(options, secure=True, hosts=options.hosts or cluster.secure.names)
-        _delete(cluster, options)
+        _delete(invocation, cluster, options)
         cluster = None
     overrides: Sequence[str] = ()
     if cluster is None:
         cluster = _form(invocation, directory, options)
     else:
         _check_nodes(cluster, options.nodes, directory)
+        _prepare_folder(invocation, cluster)
         cluster = _with_security(invocation, cluster, options)
         if options.any_port and cluster.may_change_ports and not _running_ids(cluster):
             from cli.local import formation  # noqa: PLC0415 - slow to import
@@ -248,6 +252,14 @@ def _up(invocation: Invocation, directory: Path, options: _Options, status_line:
     status_line.clear()
     seconds = time.monotonic() - began_s
     report(invocation, cluster, directory, started=len(down) + added, added=added, voters=voters, seconds=seconds)
+
+
+def _prepare_folder(invocation: Invocation, cluster: LocalCluster) -> None:
+    """Bring the folder of an existing cluster up to date, and stop the nodes that still use its former path."""
+    with suppress(OSError):  # a cluster must also start on a full disk
+        ignore_cluster_in_git(cluster.directory)
+    _notice(invocation, (warning for warning, _ in split_directories(cluster)))
+    node_process.stop(list(filter(node_process.has_moved, cluster.nodes)), timeout_s=STOP_TIMEOUT_S)
 
 
 def _grow(
@@ -282,12 +294,12 @@ def _grow(
     return cluster, voters
 
 
-def _delete(cluster: LocalCluster, options: _Options) -> None:
+def _delete(invocation: Invocation, cluster: LocalCluster, options: _Options) -> None:
     from cli.local import formation  # noqa: PLC0415 - slow to import
 
     _refuse_running(cluster)
     formation.check_new_settings(options.settings, _environment(), is_secure=options.secure)  # before data is lost
-    delete_cluster(cluster, keep_folder=True)
+    _notice(invocation, delete_cluster(cluster, keep_folder=True))
 
 
 def _form(invocation: Invocation, directory: Path, options: _Options) -> LocalCluster:
@@ -301,6 +313,7 @@ def _form(invocation: Invocation, directory: Path, options: _Options) -> LocalCl
     nodes = _cores() if options.uses_cores else options.nodes or 1
     cluster = formation.plan(directory, nodes, any_port=options.any_port, hosts=hosts, voters_max=options.voters)
     check_ports(cluster.nodes, advice=OTHER_PORTS)
+    ignore_cluster_in_git(directory)
     formation.form(cluster, _new_settings(options.settings, uses_cores=options.uses_cores))
     return cluster
 

@@ -61,6 +61,12 @@ def load_config(
             settings[setting.key] = _without_unit(setting, unmet)
     settings = with_valid_values(adapt_kafka_defaults(settings, warnings), unmet)
     values, topic_defaults = _parse(settings)
+    if file is not None and any("," in path for path in values.get("log_directories", ())):
+        from broker.configuration.split_paths import directories_in_use  # noqa: PLC0415 - few paths have a comma
+
+        values["log_directories"] = directories_in_use(
+            values["log_directories"], values.get("node_directory"), Path(file).absolute(), warnings
+        )
     config = assemble(values, topic_defaults, settings, warnings)
     hidden = {name for name, key in KEYS.items() if key.kind == HIDDEN}
     stated = {key: setting.value for key, setting in settings.items() if not (is_secret(key) or key in hidden)}
@@ -112,7 +118,13 @@ def _with_paths_from(folder: Path, setting: Setting) -> Setting:
             for written in split_list(setting.written)
             for path in ([written] if os.path.lexists(folder / written) else split_list(unescaped(written)))
         ]
-    return setting._replace(value=",".join(os.path.normpath(folder / path) for path in paths))
+    absolute = tuple(os.path.normpath(folder / path) for path in paths)
+    joined = ",".join(absolute)
+    if setting.key in KEYS and KEYS[setting.key].kind == "paths":
+        return setting._replace(value=joined, paths=absolute)
+    # Releases before 0.8.0 split a single path too. A folder that they have created under the result stays in use.
+    is_whole = len(paths) < 2 or os.path.lexists(joined)
+    return setting._replace(value=joined if is_whole else os.path.normpath(folder / setting.value))
 
 
 def _without_unit(setting: Setting, unmet: list[str]) -> Setting:
@@ -200,7 +212,7 @@ def _parse(settings: Mapping[str, Setting]) -> tuple[dict[str, Any], dict[str, s
         if (setting := settings.get(name)) is None or name in LISTENER_KEYS:  # parsed where a listener uses them
             continue
         try:
-            value: Any = key.parse(setting.value)
+            value: Any = setting.paths or key.parse(setting.value)
         except ValueError as error:
             raise refuse(setting, f"expected {error}") from None
         if key.topic_key:

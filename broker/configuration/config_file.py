@@ -23,6 +23,8 @@ class Setting(NamedTuple):
     source: str
     written: str = ""
     """The value as it is written in a properties file, with its escapes. It is empty for other sources."""
+    paths: tuple[str, ...] = ()
+    """The absolute paths of a list of folders in a file. They may have commas, so `value` must not be split again."""
 
 
 def refuse(setting: Setting, reason: str) -> ConfigError:

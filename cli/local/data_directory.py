@@ -12,13 +12,14 @@ import json
 import os
 import shutil
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
 from broker.configuration.config_file import read_config_file, read_text, with_lines
 from broker.configuration.config_values import ConfigError, format_endpoint, listeners, split_list
+from cli.local.git_ignore import remove_if_unused
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.access import local_cluster
 
@@ -299,8 +300,12 @@ def delete_node(cluster: LocalCluster, node: LocalNode) -> LocalCluster:
     return left
 
 
-def delete_cluster(cluster: LocalCluster, *, keep_folder: bool = False) -> None:
-    """Delete the cluster's files. Delete the folder too if it is empty afterwards, unless `keep_folder` is set."""
+def delete_cluster(cluster: LocalCluster, *, keep_folder: bool = False) -> list[str]:
+    """Delete the cluster's files. Delete the folder too if it is empty afterwards, unless `keep_folder` is set.
+
+    Nothing outside the folder is deleted. Return a notice for each place outside where `kraft up` has left records.
+    """
+    outside = [path for _, paths in split_directories(cluster) for path in paths]
     for node in cluster.nodes:
         if node.directory.exists():
             shutil.rmtree(node.directory)
@@ -310,8 +315,21 @@ def delete_cluster(cluster: LocalCluster, *, keep_folder: bool = False) -> None:
         shutil.rmtree(cluster.security_directory)
     # This file goes last, so that an interrupted purge can be run again.
     (cluster.directory / "cluster.json").unlink()
-    if not keep_folder and not any(cluster.directory.iterdir()):
-        cluster.directory.rmdir()
+    if not keep_folder:
+        remove_if_unused(cluster.directory)
+    return [f"{path} still has records of the deleted cluster, because it is outside its folder" for path in outside]
+
+
+def split_directories(cluster: LocalCluster) -> Iterator[tuple[str, list[Path]]]:
+    """For each node whose `log.dirs` an earlier release has split, yield its warning and its folders outside."""
+    for node in cluster.nodes if "," in str(cluster.directory) else ():
+        from broker.configuration.config import load_config  # noqa: PLC0415 - slow to import
+        from broker.configuration.split_paths import SPLIT_WARNING  # noqa: PLC0415 - the same
+
+        with suppress(ConfigError):  # the node reports it when it starts
+            config, warnings = load_config(node.config_file, {}, ())
+            outside = [path for path in config.log_directories if not path.is_relative_to(cluster.directory)]
+            yield from ((warning, outside) for warning in warnings if warning.startswith(SPLIT_WARNING))
 
 
 def create_directory(directory: Path) -> bool:

@@ -45,7 +45,7 @@ def with_absolute_paths(settings: Sequence[str]) -> list[str]:
         if key == STORE_URL:
             found[key] = store_url(value)
         elif value and "${" not in value and (key in PATH_KEYS or is_path(key) or key == FIRST_USERS_KEY):
-            found[key] = ",".join(str(Path(path.strip()).absolute()) for path in value.split(","))
+            found[key] = str(Path(value).absolute())  # the only list of paths is log.dirs, which can't be given
     return [f"{key}={value}" for key, value in found.items()]
 
 

@@ -1,7 +1,8 @@
 """Starts, finds and stops the processes of nodes.
 
 Invariant: only a node's own process gets signals. A pid belongs to the node only if its start time equals the one in
-the pid file and its command line names the node's configuration file.
+the pid file and its command line names the node's configuration file. After a rename of the folder, it counts instead
+that the process runs in the node's folder with a configuration file of that name.
 """
 
 import os
@@ -14,7 +15,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from cli.local.data_directory import LocalNode
-from runtime.system.processes import process_identity
+from runtime.system.processes import process_identity, works_in
 
 POLL_INTERVAL_S: Final = 0.01
 
@@ -38,7 +39,7 @@ def start(node: LocalNode, settings: Sequence[str], environment: Mapping[str, st
     environment = {name: value for name, value in environment.items() if name != "NOTIFY_SOCKET"}
     with node.log_file.open("ab") as log:
         process = subprocess.Popen(  # noqa: S603 - our own command, no shell
-            node_command(["-c", str(node.config_file), *overrides]),
+            node_command(["-c", str(node.config_file), "--ends-with", str(node.directory), *overrides]),
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
@@ -81,7 +82,16 @@ def running_pid(node: LocalNode) -> int | None:
     identity = process_identity(pid)
     if identity is None or identity.started != started:
         return None
-    return pid if not identity.arguments or identity.names(node.config_file) else None
+    if not identity.arguments or identity.names(node.config_file):
+        return pid
+    has_config = any(text.endswith(f"/{node.config_file.name}") for text in identity.arguments)
+    return pid if has_config and works_in(pid, node.directory) else None
+
+
+def has_moved(node: LocalNode) -> bool:
+    """Return whether the node runs, but was started when its folder had another path."""
+    identity = None if (pid := running_pid(node)) is None else process_identity(pid)
+    return identity is not None and not identity.names(node.config_file)
 
 
 def send_signal(node: LocalNode, number: signal.Signals) -> bool:

@@ -40,6 +40,7 @@ from cli.local.formation import (
     voter_count,
     with_contacts,
 )
+from cli.local.git_ignore import ignore_in_git
 from cli.local.given_settings import keys_with_users
 from cli.local.ports import usual_ports
 from cli.local.secure_formation import certify_node, create_authority, plan_administrator, read_authority
@@ -95,6 +96,7 @@ def create(
     if wanted_voters not in (None, voters_count):
         settings = [f"controller.quorum.wanted.voters={wanted_voters}", *settings]
     with _appearing(directory) as building:
+        ignore_in_git(building)
         nodes = tuple(
             _node(number, host, building, voters_count=voters_count) for number, host in enumerate(hosts, start=1)
         )

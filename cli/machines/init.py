@@ -8,6 +8,7 @@ from typing import Any, Final
 import click
 
 from cli.local.data_directory import LocalCluster, LocalNode, display_path
+from cli.local.git_ignore import ignore_in_git
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.rendering import count, print_document
@@ -74,6 +75,7 @@ def init(*, hosts: str | None, output: str, voters: str | None, settings: tuple[
             "to /etc/kraft/server.properties",
             ExitCode.CONFLICT,
         )
+    ignore_in_git(directory)
     known = {node.host for node in cluster.nodes}
     new = [host for host in chosen if host.name not in known]
     timeout_s = invocation.timeout_s or ANSWER_S

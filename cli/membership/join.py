@@ -263,9 +263,9 @@ def _check(config_file: Path, cluster: JoinedCluster, settings: Sequence[str]) -
 
 
 def _from_folder(setting: str, folder: Path) -> str:
-    """Return the setting with its path resolved against `folder` if it is `node.directory` or `log.dirs`."""
+    """Return the setting with its path resolved against `folder` if it is `node.directory`."""
     key, _, value = setting.partition("=")
-    return f"{key}={folder / value}" if key in ("node.directory", "log.dirs") else setting
+    return f"{key}={folder / value}" if key == "node.directory" else setting
 
 
 def _write(config_file: Path, lines: Sequence[str]) -> None:

@@ -37,6 +37,14 @@ def process_identity(pid: int) -> ProcessIdentity | None:
     return None if _has_ended(folder, fields[0]) else ProcessIdentity(fields[19], tuple(filter(None, arguments)))
 
 
+def works_in(pid: int, folder: Path) -> bool:
+    """Return whether `folder` is the working directory of the process. Without /proc, the answer is always False."""
+    try:
+        return folder.samefile(f"/proc/{pid}/cwd")
+    except OSError:
+        return False
+
+
 def _has_ended(folder: Path, state: str) -> bool:
     """Return whether the process has ended with all its threads. While a thread runs, its sockets may still be open."""
     if state == "X":

@@ -1,0 +1,38 @@
+"""Makes a cluster's folder ignore itself in Git, as pytest's cache does, because it has records, keys and passwords."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+HEADING: Final = b"# Written by kraft. This folder has a cluster's data, private keys and passwords.\n"
+EVERYTHING: Final = HEADING + b"*\n"
+CLUSTER_ONLY: Final = HEADING + b"/.gitignore\n/cluster.json\n/node-[0-9]*/\n/remote/\n/security/\n"
+"""The content for `kraft up --data-dir .`, where Git must still see the user's own files."""
+
+
+def ignore_in_git(directory: Path, content: bytes = EVERYTHING) -> None:
+    """Write the folder's `.gitignore`, unless it has one or is the top of a repository. Raises OSError."""
+    if os.path.lexists(directory / ".git"):
+        return
+    path = directory / ".gitignore"
+    with suppress(FileExistsError), path.open("xb", buffering=0) as file:
+        try:
+            file.write(content)
+        except OSError:
+            path.unlink()  # an empty file would never be replaced
+            raise
+
+
+def ignore_cluster_in_git(directory: Path) -> None:
+    """Do `ignore_in_git` for the folder of `kraft up`."""
+    ignore_in_git(directory, CLUSTER_ONLY if Path.cwd().is_relative_to(directory.resolve()) else EVERYTHING)
+
+
+def remove_if_unused(directory: Path) -> None:
+    """Delete the folder if it is empty, or has only the `.gitignore` that Kraft has written."""
+    path = directory / ".gitignore"
+    if list(directory.iterdir()) == [path] and path.is_file() and path.read_bytes() in (EVERYTHING, CLUSTER_ONLY):
+        path.unlink()
+    if not any(directory.iterdir()):
+        directory.rmdir()
