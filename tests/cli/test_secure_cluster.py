@@ -1,6 +1,8 @@
 """`kraft up -n 3 --secure`: a real cluster that lets in only users, and commands and clients that find their way in."""
 
 import json
+import re
+import shlex
 import ssl
 import stat
 import subprocess
@@ -12,7 +14,8 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
-from tests.cli.real_cluster import SecureCluster
+from cli.terminal.failure import ExitCode
+from tests.cli.real_cluster import PROJECT, Cluster, SecureCluster
 from tests.programs import skip_without
 from tests.waiting import wait_until
 
@@ -45,6 +48,23 @@ def test_commands_log_in_by_themselves_and_writes_are_on_three_nodes(cluster):
     assert b"hello\n" == cluster.run("consume", "pay", "--from-beginning", "-n", "1")
     status = json.loads(cluster.run("status", "--format", "json"))
     assert (True, ["ready"] * 3) == (status["healthy"], [node["state"] for node in status["nodes"]])
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_the_commands_of_the_manual_let_a_team_run_a_queue_under_its_prefix(cluster):
+    page = (PROJECT / "docs/operate/access-control.md").read_text()
+    create, *grants = (shlex.split(line) for line in re.findall(r"(?m)^kraft (\w+ \w+ shop\b.*)", page))
+    password = cluster.run(*create).decode().strip()
+    for grant in grants:
+        cluster.run(*grant)
+    team = Cluster(cluster.folder)
+    team.environment |= {"KRAFT_USER": "shop", "KRAFT_PASSWORD": password}
+    team.run("topic", "create", "shop-mails")
+    team.run("produce", "shop-mails", "hello")
+    assert b"hello" in team.run("work", "shop-mails", "-g", "shop-mailers", "--drain", "--", "cat")
+    team.run("consume", "dlq.shop-mailers", "--from-beginning")
+    team.run("topic", "create", "other", expected=ExitCode.DENIED)
 
 
 @pytest.mark.long
