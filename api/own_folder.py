@@ -1,7 +1,8 @@
 """Ends a node of `kraft up` when its folder is deleted, renamed or replaced, because no command could find it then.
 
 The node stands still from the moment it notices that. It writes by path, and the path may already lead to the folder of
-a new cluster. For the same reason it ends as at a `kill -9`, which loses no acknowledged record.
+a new cluster. For the same reason it ends as at a `kill -9`, which loses no acknowledged record. The quorum's thread
+continues until then, but opens no file in another folder (`kraft/files/disk.py`).
 """
 
 import asyncio

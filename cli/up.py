@@ -29,7 +29,7 @@ from cli.local.data_directory import (
     split_directories,
     write_cluster,
 )
-from cli.local.git_ignore import ignore_cluster_in_git, remove_if_unused
+from cli.local.git_ignore import ignore_cluster_in_git, is_ignored, remove_if_unused
 from cli.local.startup import OUT_OF_SPACE, STOP_TIMEOUT_S, PortTakenFailure, check_ports, full_disk_text, start_all
 from cli.local.up_text import report
 from cli.terminal.advice import START
@@ -314,6 +314,8 @@ def _form(invocation: Invocation, directory: Path, options: _Options) -> LocalCl
     cluster = formation.plan(directory, nodes, any_port=options.any_port, hosts=hosts, voters_max=options.voters)
     check_ports(cluster.nodes, advice=OTHER_PORTS)
     ignore_cluster_in_git(directory)
+    if options.secure and not is_ignored(directory):
+        _notice(invocation, [f"add security/ and node-*/ to {directory / '.gitignore'}: they have private keys"])
     formation.form(cluster, _new_settings(options.settings, uses_cores=options.uses_cores))
     return cluster
 

@@ -156,6 +156,8 @@ class LogDirectory:
 
     def has_vanished(self) -> bool:
         """Return whether the folder was deleted, renamed or unmounted. An error of the disk does not show that."""
+        if not isinstance(self.failure, FileNotFoundError | None):
+            return False  # a call to a failed disk may hang
         try:
             return self.storage.status(f"{self.path}/{IDENTITY_FILE}") is None
         except OSError:

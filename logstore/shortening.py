@@ -19,9 +19,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logstore.compaction.cleaned_file import CleanedFile
-from logstore.files.disk import METADATA_BYTES, storage_refusal
+from logstore.files.disk import METADATA_BYTES, read_refusal, storage_refusal
 from logstore.log.aborts import find_aborts
 from logstore.log.damage import note_damage
+from logstore.log.record_age import first_record_ms, newest_record_ms
 from logstore.producers.replay import BrokenHeadersError
 from logstore.segments.batch_walk import BrokenBatchError, scan_batches
 from logstore.segments.segment import LOG_SUFFIX, Segment
@@ -81,6 +82,17 @@ def starts_within_segment(log: PartitionLog) -> bool:
     return len(log.segments) > 0 and log.segments[0].base_offset < log.log_start_offset and _is_usable(log)
 
 
+def is_expiring(log: PartitionLog, now_ms: int, *, within_ms: int) -> bool:
+    """Return whether retention by age has reached the first segment, and deletes all of it `within_ms`."""
+    first, age_ms = log.segments[0], log.config.own_retention.age_ms
+    if age_ms < 0 or first is log.segments.active:
+        return False
+    try:
+        return max(first_record_ms(first), newest_record_ms(first, log.config, now_ms) - within_ms) < now_ms - age_ms
+    except OSError as error:
+        raise read_refusal(first.file.path, error) from error
+
+
 def find_trimmed_point(log: PartitionLog) -> ShorteningPoint | None:
     """Return where the trimmed batches of the first segment end. Returns and raises as `find_shortening_point`."""
     return _find_point(log, lambda _: log.log_start_offset)
@@ -107,6 +119,8 @@ def _find_point(log: PartitionLog, offset_in: Callable[[Segment], int]) -> Short
     except BrokenBatchError as broken:
         note_damage(log, segment, broken)
         return None
+    except OSError as error:
+        raise read_refusal(segment.file.path, error) from error
 
 
 def _is_usable(log: PartitionLog) -> bool:
@@ -219,6 +233,8 @@ class Shortening:
             note_damage(self._log, found.segment, found.broken)
         except BrokenBatchError as broken:
             note_damage(self._log, self._point.segment, broken)
+        except OSError as error:
+            raise read_refusal(self._point.segment.file.path, error) from error
 
     def copy(self) -> bool:
         """Copy about `STEP_BYTES` more of the part that stays, and return whether to call again."""
@@ -233,11 +249,17 @@ class Shortening:
         storage, point, log = self._storage, self._point, self._log
         self._check_space(point.kept_bytes)
         handle = storage.open_read_only(path)
+
+        def read_at(size_bytes: int, position: int) -> bytes:
+            try:
+                return storage.pread(handle, size_bytes, position)
+            except OSError as error:  # a failed read must not take the whole directory offline
+                raise read_refusal(path, error) from error
+
         try:
             interval_bytes = point.segment.index_interval_bytes
             file = self._file = CleanedFile(storage, log.folder, point.offset, index_interval_bytes=interval_bytes)
             start, end, paused_at = point.freed_bytes, point.freed_bytes + point.kept_bytes, 0
-            read_at = partial(storage.pread, handle)
             for _, batch in scan_batches(
                 read_at, start, end, point.offset, end_offset=end_offset, may_have_holes=may_have_holes
             ):

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from broker.configuration.config_values import split_list
+from broker.configuration.config_values import ConfigError, split_list
 from broker.configuration.meta_properties import META_PROPERTIES, read_meta_properties
 
 SPLIT_WARNING: Final = "an earlier release has split log.dirs at a comma in its path"
@@ -28,7 +28,15 @@ def directories_in_use(paths: Sequence[str], node_directory: str | None, file: P
         # that, because it is the same for all nodes below that folder.
         node_directory = f"{first[0]}/__cluster_metadata"
     owner = _owner(Path(node_directory or f"{paths[0]}/__cluster_metadata"))
-    used = [one for path in paths for one in [str(at) for at in parts.get(path, ()) if _owner(at) == owner] or [path]]
+    used: list[str] = []
+    for path in paths:
+        own = [str(part) for part in parts.get(path, ()) if _owner(part) == owner]
+        if 0 < len(own) < len(split_list(path)):
+            raise ConfigError(
+                f"{SPLIT_WARNING}, and of its folders only {' and '.join(own)} was found. Give the project its former "
+                f"path again, or list all folders with partitions under log.dirs in {file}, relative to that file"
+            )
+        used += own or [path]
     if used != list(paths):
         stated = ",".join(os.path.relpath(path, file.parent) if "," in path else path for path in used)
         warnings.append(

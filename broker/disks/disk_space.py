@@ -9,7 +9,6 @@ after a trim, but at most once a day for each log, because Kafka Streams trims a
 """
 
 import asyncio
-import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
@@ -23,6 +22,7 @@ from logstore.shortening import (
     ShorteningPoint,
     find_shortening_point,
     find_trimmed_point,
+    is_expiring,
     starts_within_segment,
 )
 from logstore.storage import TRANSIENT_ERRORS
@@ -37,13 +37,17 @@ It keeps the searches from occupying the loop on a broker with thousands of logs
 """
 ERASING_PAUSE_S: Final = 0.01
 """The pause after each step of a copy while no disk is full, which limits the copy to 25 MiB a second."""
+ERASING_RETRY_MS: Final = 3_600_000
+"""The pause after a copy that has failed, because it may have read a whole segment up to a bad sector."""
 
 
 class _Erasure(NamedTuple):
-    """The log's generation and start offset when its trimmed records were last erased, and the monotonic time."""
+    """The last attempt to erase a log's trimmed records."""
 
-    start: tuple[int, int]
-    began_ms: float
+    start: tuple[int, int] | None
+    """The log's generation and start offset at that time, or None if the attempt has failed."""
+    next_ms: float
+    """The monotonic time before which no further attempt is made."""
 
 
 class DiskSpace:
@@ -90,7 +94,7 @@ class DiskSpace:
         for directory in self._directories:
             for log in filter(starts_within_segment, directory.logs.values()):
                 last = self._erasures.get(log)
-                if last is None or (last.start != _start_of(log) and now_ms - last.began_ms >= DAY_MS):
+                if last is None or (last.start != _start_of(log) and now_ms >= last.next_ms):
                     self._trimmed[log] = None
                     self._is_due.set()
 
@@ -178,21 +182,25 @@ class DiskSpace:
         return None
 
     async def _erase(self, log: PartitionLog) -> None:
-        """Remove the trimmed batches from the log's first segment. After a failure, the next check tries again."""
+        """Remove the trimmed batches from the log's first segment. After a failure, a later check tries again."""
         await asyncio.sleep(0)
         if not starts_within_segment(log):
             return
-        erasure, disk = _Erasure(_start_of(log), self._clock.monotonic_ms()), log.disk
+        now_ms, disk = self._clock.monotonic_ms(), log.disk
+        erasure = _Erasure(_start_of(log), now_ms + DAY_MS)
         try:
+            if is_expiring(log, self._deletion_ms(), within_ms=DAY_MS // 2):
+                return  # as on a follower whose segments have other borders than those that its leader deletes
             if (point := find_trimmed_point(log)) is None:
                 # Either no whole batch is trimmed, or all are and the start lies in a hole at the segment's end.
                 log.compaction.trimmed_offset = log.log_start_offset
-                self._erasures[log] = erasure if log.config.compacts else erasure._replace(began_ms=-math.inf)
+                self._erasures[log] = erasure if log.config.compacts else erasure._replace(next_ms=now_ms)
             elif disk.storage.free_bytes(disk.path) < (needed_bytes := point.kept_bytes + disk.reserved_bytes):
                 self._log.warning("trimmed records not erased", log=log.name, needed_bytes=needed_bytes)
             elif await self._shorten(log, point):
                 self._erasures[log] = erasure
         except (RefusedError, OSError) as error:
+            self._erasures[log] = _Erasure(None, now_ms + ERASING_RETRY_MS)
             self._on_failure(log, error)
 
     async def _shorten(self, log: PartitionLog, point: ShorteningPoint) -> bool:
@@ -204,8 +212,11 @@ class DiskSpace:
             while shortening.is_current and await loop.run_in_executor(self._executor, shortening.copy):
                 if not self._full:
                     await asyncio.sleep(ERASING_PAUSE_S)
+            began_ms = self._clock.monotonic_ms()
             if is_replaced := shortening.replace():
                 self._log.info("segment shortened", log=log.name, freed_bytes=point.freed_bytes, offset=point.offset)
+            if not self._full:  # `replace` blocks the loop for a checkpoint, and thousands of logs may be due
+                await asyncio.sleep(SEARCH_PAUSE * (self._clock.monotonic_ms() - began_ms) / 1000)
         finally:
             discarded = loop.run_in_executor(self._executor, shortening.discard)  # after a step that still runs
         await discarded

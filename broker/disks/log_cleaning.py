@@ -182,7 +182,7 @@ class LogCleaning:
             plan = plan_cleaning(found, now_ms, drops_tombstones=drops_tombstones)
         except (RefusedError, OSError) as error:
             self._stop(log, error)
-            return True
+            return log.compaction.stopped_by is not None
         cleaning = Cleaning(log.disk.storage, plan, buffer_bytes=self._settings().buffer_bytes, rest=self._rest)
         try:
             await self._run_steps(log, cleaning)
@@ -255,6 +255,10 @@ class LogCleaning:
         return True
 
     def _stop(self, log: PartitionLog, error: Exception) -> None:
+        """Clean the log no more until a restart, unless the error will pass."""
+        if isinstance(error, OSError) and error.errno in TRANSIENT_ERRORS:
+            self._log.warning("compaction postponed", log=log.name, reason=str(error))
+            return
         log.compaction.stopped_by = str(error)
         self._log.error("compaction stopped until restart", log=log.name, reason=str(error))
 

@@ -8,6 +8,7 @@ A directory of another cluster or node is refused. Invariants:
 
 import asyncio
 import contextlib
+import itertools
 import math
 import threading
 from collections.abc import Callable, Iterable
@@ -56,6 +57,8 @@ More would not be faster, because a file system's journal commits for all files 
 switch. With 4, a replicated GB takes a fifth more CPU time than with 2.
 """
 TICK_S: Final = 1.0
+PRESENCE_TICKS: Final = 5
+"""The ticks between two checks that the directories are still there."""
 CHECKPOINTED_AT_ONCE: Final = 200
 MEASURING_SHARE: Final = 0.005
 """The share of the loop's time that may be spent on measuring the size of the records that are set aside."""
@@ -320,7 +323,7 @@ class LogDirectories:
     async def maintain(self) -> None:
         """Until cancelled: sync by time, write checkpoints, delete old segments."""
         checkpoint_ms, retention_ms = 0.0, 0.0
-        while True:
+        for tick in itertools.count():
             await asyncio.sleep(TICK_S)
             now_ms = self._clock.monotonic_ms()
             for directory in self._directories:
@@ -333,7 +336,8 @@ class LogDirectories:
             self.space.check()
             self._unplaced.finish()
             self._remove_deleted_tails()
-            self._vanished = [directory for directory in self._opened if directory.has_vanished()]
+            if tick % PRESENCE_TICKS == 0:
+                self._vanished = [directory for directory in self._opened if directory.has_vanished()]
             if now_ms >= self._measure_at_ms:
                 self._measure_set_aside()
             if now_ms - checkpoint_ms >= self._config.log_flush_offset_checkpoint_interval_ms:

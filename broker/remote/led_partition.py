@@ -43,6 +43,8 @@ class LedPartition:
     """The offset up to which the cleaner had compacted the log when the last fresh copy of the log began."""
     copied_cleanings: int = -1
     """The log's `cleanings_count` at that moment, or -1 if no fresh copy was made in this leader epoch."""
+    renew_at_s: float = 0.0
+    """The loop's time before which the copy is not replaced only for its age."""
     shorten_at_ms: float = -math.inf
     """The monotonic time from which the first object may be written again without its trimmed records."""
     checks_asked: int = 0

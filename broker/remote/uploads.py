@@ -7,8 +7,8 @@ Invariant (R2): objects have only records below the last stable offset, and foll
 """
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Final
 
@@ -38,6 +38,8 @@ MEMORY_BYTES: Final = 32 << 20
 """The limit on the total size of the objects that are being uploaded. Building an object takes its size once more."""
 OBJECTS_A_MANIFEST: Final = 16
 LATER_MANIFESTS_TRIED: Final = 10
+RENEWAL_PAUSE: Final = 4
+"""The least pause after a fresh copy, as a multiple of the time that it took. New records wait during such a copy."""
 
 
 def storable_end(log: PartitionLog) -> int:
@@ -126,9 +128,21 @@ def _is_renewal_due(led: LedPartition, uploaded: UploadedPartition, now_ms: int)
     config, compaction = led.log.config, led.log.compaction
     if not config.compacts or led.oldest is None or led.oldest[0] != uploaded.manifest:
         return False
+    if led.failures_count or led.context.now_s < led.renew_at_s:
+        return False  # the new records go first
     is_cleaned = compaction.clean_end_offset > 0 and compaction.cleanings_count != led.copied_cleanings
     is_old = now_ms - led.oldest[1].stored_ms >= config.max_compaction_lag_ms
     return is_cleaned and is_old and _can_copy_afresh(led, uploaded)
+
+
+@contextmanager
+def _pausing_renewals(led: LedPartition) -> Iterator[None]:
+    """Postpone the next renewal by `RENEWAL_PAUSE` times as long as the block takes, even if it fails."""
+    began_s = led.context.now_s
+    try:
+        yield
+    finally:
+        led.renew_at_s = led.context.now_s + RENEWAL_PAUSE * (led.context.now_s - began_s)
 
 
 def _has_expired(led: LedPartition, entry: Entry, copy_bytes: int, now_ms: int) -> bool:
@@ -221,7 +235,8 @@ class Uploads:
         if shortens := draft.has_trimmed_records and led.may_shorten:
             draft = await self._shorten(led, files, draft, writer)
         if draft.end_offset >= log.log_start_offset:
-            draft = await self._add_objects(led, files, draft, writer, is_fresh=is_fresh)
+            with _pausing_renewals(led) if is_fresh else nullcontext():
+                draft = await self._add_objects(led, files, draft, writer, is_fresh=is_fresh)
         if is_fresh and not is_needed and draft.end_offset < uploaded.end_offset:
             return None  # a trim has interrupted the renewal, so the present copy stays
         has_objects = bool(draft.pages or draft.objects)

@@ -248,7 +248,7 @@ class _Run:
         self._partitions: dict[tuple[UUID, int], PartitionBackup] = {}
         for topic in state.topics:
             copies = dict(enumerate(earlier.copies.get(topic.topic_id, topic).partitions))
-            lag_ms = _compaction_lag_ms(topic)
+            lag_ms = None if earlier.is_resumed else _compaction_lag_ms(topic)
             for index in range(len(topic.partitions)):
                 files, name = PartitionFiles(store, topic.topic_id, index), f"{topic.name}-{index}"
                 self._partitions[topic.topic_id, index] = PartitionBackup(

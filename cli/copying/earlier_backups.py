@@ -32,6 +32,8 @@ class EarlierBackups:
     """The numbers of the checkpoints whose files the new checkpoint may use."""
     abandoned_numbers: set[int] = field(default_factory=set)
     """The `Checkpoint.abandoned_numbers` that earlier backups of this history have found."""
+    is_resumed: bool = False
+    """Whether `copies` has the progress of an interrupted backup, which must not be thrown away for its age."""
 
 
 def covers(checkpoint: Checkpoint, pattern: str | None) -> bool:
@@ -58,6 +60,7 @@ async def read_earlier_backups(
         if continues(state, unfinished):
             found.copies = {topic.topic_id: topic for topic in unfinished.topics if topic.topic_id in wanted}
             found.abandoned_numbers.update(unfinished.abandoned_numbers)
+            found.is_resumed = True
     async for checkpoint in _newest_first(store, numbers, state, takes_over=takes_over):
         number = checkpoint.number
         topics = [topic for topic in checkpoint.topics if topic.topic_id in wanted]

@@ -1,6 +1,7 @@
 """Makes a cluster's folder ignore itself in Git, as pytest's cache does, because it has records, keys and passwords."""
 
 import os
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -9,6 +10,7 @@ HEADING: Final = b"# Written by kraft. This folder has a cluster's data, private
 EVERYTHING: Final = HEADING + b"*\n"
 CLUSTER_ONLY: Final = HEADING + b"/.gitignore\n/cluster.json\n/node-[0-9]*/\n/remote/\n/security/\n"
 """The content for `kraft up --data-dir .`, where Git must still see the user's own files."""
+_OWN_NAME: Final = re.compile(r"cluster\.json|node-\d+|remote|security")
 
 
 def ignore_in_git(directory: Path, content: bytes = EVERYTHING) -> None:
@@ -25,14 +27,21 @@ def ignore_in_git(directory: Path, content: bytes = EVERYTHING) -> None:
 
 
 def ignore_cluster_in_git(directory: Path) -> None:
-    """Do `ignore_in_git` for the folder of `kraft up`."""
-    ignore_in_git(directory, CLUSTER_ONLY if Path.cwd().is_relative_to(directory.resolve()) else EVERYTHING)
+    """Do `ignore_in_git` for the folder of `kraft up`, but hide no files that the user has or may put there."""
+    has_other_files = not all(_OWN_NAME.fullmatch(path.name) for path in directory.iterdir())
+    ignore_in_git(directory, CLUSTER_ONLY if has_other_files or directory.samefile(".") else EVERYTHING)
+
+
+def is_ignored(directory: Path) -> bool:
+    """Return whether the folder has a `.gitignore` that Kraft has written."""
+    path = directory / ".gitignore"
+    return path.is_file() and path.read_bytes() in (EVERYTHING, CLUSTER_ONLY)
 
 
 def remove_if_unused(directory: Path) -> None:
     """Delete the folder if it is empty, or has only the `.gitignore` that Kraft has written."""
     path = directory / ".gitignore"
-    if list(directory.iterdir()) == [path] and path.is_file() and path.read_bytes() in (EVERYTHING, CLUSTER_ONLY):
+    if list(directory.iterdir()) == [path] and is_ignored(directory):
         path.unlink()
     if not any(directory.iterdir()):
         directory.rmdir()

@@ -8,6 +8,7 @@ mark pages as clean that never reached the disk.
 """
 
 import contextlib
+import errno
 import fcntl
 import os
 from collections.abc import Iterable
@@ -112,6 +113,7 @@ class PosixDisk:
         self._directory.mkdir(parents=True, exist_ok=True)
         for made in missing:
             _sync_directory(made.parent)
+        self._status = self._directory.stat()
         self._lock = -1
 
     def path(self, name: str) -> str:
@@ -134,10 +136,17 @@ class PosixDisk:
         return self._open(name, 0)
 
     def _open(self, name: str, flags: int) -> File:
+        self._check_not_replaced()
         return PosixFile(os.open(self._directory / name, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC | flags, 0o600))
 
     def rename(self, old: str, new: str) -> None:
+        self._check_not_replaced()
         (self._directory / old).rename(self._directory / new)
+
+    def _check_not_replaced(self) -> None:
+        """Raise OSError if the path now leads to another folder, whose files may be those of another cluster (S16)."""
+        if not os.path.samestat(self._directory.stat(), self._status):
+            raise OSError(errno.ESTALE, "the metadata directory was replaced while the node runs", str(self._directory))
 
     def sync_directory(self) -> None:
         _sync_directory(self._directory)

@@ -160,6 +160,7 @@ def plan_cleaning(found: CleanableLog, now_ms: int, *, drops_tombstones: bool) -
         segments=segments,
         files=tuple(_file_of(log, segment, now_ms) for segment in segments),
         log_start_offset=log.log_start_offset,
+        log_end_offset=log.log_end_offset,
         first_dirty_offset=found.first_dirty_offset,
         config=log.config,
         now_ms=now_ms,

@@ -17,6 +17,8 @@ it is. Invariants:
 - A batch that is too large to decompress stays whole. All tombstones after it stay too, because it may have their keys.
 - The last five batches of a producer stay, without records if necessary, because retries are recognised from the log
   alone (S13). The last batch of the cleaned part stays too, so that the log's end does not change.
+- The log's last batch gets no delete horizon, so its tombstones stay until a record follows. Each replica would write
+  another time, but replicas and copies are compared by the CRC of that batch (S6, R2).
 - Records of aborted transactions supersede nothing, and are removed (T1). A marker stays as long as a batch of its
   transaction does, and is then removed like a tombstone. A producer's last marker stays, because it fences (T4).
 """
@@ -137,6 +139,7 @@ class CleaningPlan(NamedTuple):
     segments: tuple[Segment, ...]
     files: tuple[SegmentFile, ...]
     log_start_offset: int
+    log_end_offset: int
     first_dirty_offset: int
     config: LogConfig
     now_ms: int
@@ -530,6 +533,8 @@ class Cleaning:
         if batch.last_offset >= self.end_offset or not any(span.is_tombstone or batch.is_control for span in kept):
             return None
         known_ms = delete_horizon_ms(batch)
+        if known_ms is None and batch.next_offset == self.plan.log_end_offset:
+            return None
         wanted_ms = min(self.plan.now_ms + self.plan.config.delete_retention_ms, HORIZON_MAX_MS)
         is_clean = batch.last_offset < self.plan.first_dirty_offset and not begins_again
         horizon_ms = None if known_ms is not None and (is_clean or known_ms >= wanted_ms) else wanted_ms

@@ -340,7 +340,9 @@ class RedoLog:
         position, blocks = self._wiped_from - size_bytes, self._buffer[:size_bytes]
         blocks[:] = bytes(size_bytes)
         if position == RING_START:
-            encode_frame(blocks, self._salt, FIRST_FRAME, b"")  # a replay without a header finds the salt here
+            # A replay without a header finds the salt here. The frame's tail does not exist, so a replay that has lost
+            # all later frames reports damage.
+            encode_frame(blocks, self._salt, FIRST_FRAME._replace(tail=NO_FRAME), b"")
         write = self._writing = FrameWrite(FIRST_FRAME._replace(position=position), blocks, [])
         write.is_wipe, write.began_ms = True, self._flusher.now_ms()
         self._submit(write)

@@ -12,11 +12,12 @@ from types import SimpleNamespace
 import pytest
 
 from api import own_folder
-from broker.configuration.config import load_config
+from broker.configuration.config import ConfigError, load_config
 from broker.configuration.meta_properties import identify_directory, new_cluster_id
 from cli.local import formation, node_process
 from cli.local.data_directory import read_cluster
 from cli.local.given_settings import with_absolute_paths
+from kraft.files.disk import PosixDisk
 from runtime.system.processes import process_identity
 from tests.cli.real_cluster import PROJECT, Cluster
 from tests.programs import skip_without
@@ -63,6 +64,10 @@ def test_git_still_sees_other_files_beside_a_cluster_in_the_working_directory(kr
     assert 0 == kraft("up", "--any-port", "--data-dir", ".").code
     Path("app.py").touch()
     assert {"shop/app.py"} == untracked(away)
+    Path(".gitignore").unlink()
+    monkeypatch.chdir(away)
+    assert 0 == kraft("up", "--data-dir", "shop").code
+    assert {"shop/app.py"} == untracked(away)
 
 
 def test_no_path_is_split_at_a_comma_of_its_folder(tmp_path):
@@ -106,6 +111,10 @@ def test_a_cluster_that_070_has_split_keeps_both_folders(kraft, away):
     assert advised in warning
     (edited := node.directory / "edited.properties").write_text(f"{node.config_file.read_text()}\n{advised}\n")
     assert load_config(node.config_file, {}, ())[0].log_directories == load_config(edited, {}, ())[0].log_directories
+    renamed = project.folder.rename(project.folder.with_name("store"))
+    with pytest.raises(ConfigError, match="former path"):
+        load_config(renamed / "kraft-data/node-1/server.properties", {}, ())
+    renamed.rename(project.folder)
     outside = set((away / "Acme").rglob("*"))
     assert f"{away}/Acme still has records" in kraft("purge", "-y", "--data-dir", str(data)).err
     assert outside == set((away / "Acme").rglob("*"))
@@ -159,3 +168,13 @@ def test_nodes_whose_folders_are_deleted_or_replaced_end_and_write_nothing(tmp_p
         for pid in filter(process_identity, pids):
             os.kill(pid, 9)
     assert {data, data / "node-1"} == set(tmp_path.rglob("*"))
+
+
+def test_the_quorum_changes_no_file_in_a_folder_that_has_replaced_its_own(tmp_path):
+    disk = PosixDisk(str(folder := tmp_path / "metadata"))
+    folder.rename(tmp_path / "former")
+    folder.mkdir()
+    (folder / "journal").write_text("of another cluster")
+    for change in (disk.create, disk.open, lambda name: disk.rename(name, "other")):
+        with pytest.raises(OSError, match="was replaced"):
+            change("journal")

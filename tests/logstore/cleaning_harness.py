@@ -1,5 +1,7 @@
 """Write keyed records to a log, read them, and run its cleanings step by step."""
 
+from unittest.mock import patch
+
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import complete, find_cleanable, plan_cleaning, replace_segments
 from logstore.compaction.cleaning import Cleaning
@@ -24,6 +26,12 @@ def commit(owner, log: PartitionLog) -> None:
     log.advance_high_watermark(log.log_end_offset)
     owner.directory.checkpoint()
     owner.settle()
+
+
+def as_if_followed():
+    """Return a decorator under which cleanings treat the log's last batch as if a further record followed it."""
+    plan = plan_cleaning
+    return patch(f"{__name__}.plan_cleaning", lambda *given, **more: plan(*given, **more)._replace(log_end_offset=-1))
 
 
 def begin(log: PartitionLog, *, now_ms=0, drops_tombstones=True, buffer_bytes=1 << 16, **options):

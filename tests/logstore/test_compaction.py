@@ -6,7 +6,16 @@ import pytest
 
 from logstore.compaction import cleaning, offset_map, rests
 from logstore.compaction.cleaner import find_cleanable
-from tests.logstore.cleaning_harness import COMPACT, append_keyed, as_map, clean, commit, read_batches, read_keyed
+from tests.logstore.cleaning_harness import (
+    COMPACT,
+    append_keyed,
+    as_if_followed,
+    as_map,
+    clean,
+    commit,
+    read_batches,
+    read_keyed,
+)
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire import record_filter
@@ -145,6 +154,7 @@ def test_a_cleaning_survives_a_restart(owner):
     assert (29, 1029) == log.offset_for_timestamp(1029, upper_offset=31)[:2]
 
 
+@as_if_followed()
 def test_a_reader_comes_to_the_end_also_where_the_last_record_was_a_deletion(owner):
     config = replace(COMPACT, delete_retention_ms=0)
     log = owner.log(config=config)
@@ -159,6 +169,7 @@ def test_a_reader_comes_to_the_end_also_where_the_last_record_was_a_deletion(own
     assert [0, 1] == [batch.last_offset for batch in read_batches(log)]
 
 
+@as_if_followed()
 def test_a_tombstone_is_not_dropped_by_the_cleaning_that_drops_what_it_deletes(owner):
     """A follower may get it with its leader's horizon, while its own log still holds the deleted record."""
     log = owner.log(config=replace(COMPACT, delete_retention_ms=1000))
@@ -205,6 +216,7 @@ def test_records_older_than_the_maximum_lag_are_due_however_few_they_are(owner):
 @pytest.mark.parametrize(
     ("batch_records", "compression"), [(3000, Compression.NONE), (3000, Compression.ZSTD), (300, Compression.ZSTD)]
 )
+@as_if_followed()
 def test_the_cleaner_rests_within_a_batch_however_few_bytes_its_records_take(
     owner, monkeypatch, batch_records, compression
 ):

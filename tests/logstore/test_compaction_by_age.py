@@ -7,7 +7,7 @@ import pytest
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import replace_segments
 from logstore.log_config import DAY_MS
-from tests.logstore.cleaning_harness import COMPACT, append_keyed, begin, clean, commit, read_keyed
+from tests.logstore.cleaning_harness import COMPACT, append_keyed, begin, clean, commit, read_batches, read_keyed
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
 
@@ -69,3 +69,16 @@ def test_a_cleaned_copy_whose_segments_were_trimmed_meanwhile_is_deleted():
     assert not replace_segments(log, cleaning.plan, cleaned)
     cleaning.discard()
     assert [] == owner.directory.storage.paths(".cleaned")
+
+
+def test_the_last_batch_keeps_its_crc_and_its_tombstone_until_a_record_follows():
+    owner, log = new_log(LAGGING)
+    append_keyed(log, [(b"key", None)])
+    (written,) = read_batches(log)
+    for day in range(1, 5):
+        if day == 3:
+            assert [written.crc] == [batch.crc for batch in read_batches(log)]
+            append_keyed(log, [(b"other", b"value")])
+        segments_after_check(owner, log, day * DAY_MS)
+        clean(log, now_ms=day * DAY_MS)
+    assert [(1, b"other", b"value")] == read_keyed(log)

@@ -5,7 +5,15 @@ from dataclasses import replace
 
 import pytest
 
-from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_batches, read_keyed
+from tests.logstore.cleaning_harness import (
+    COMPACT,
+    append_keyed,
+    as_if_followed,
+    clean,
+    commit,
+    read_batches,
+    read_keyed,
+)
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.record_batch import iterate_batches
@@ -62,6 +70,7 @@ def test_a_consumer_gets_nothing_while_the_next_records_are_not_readable(owner):
         assert not read_for_consumer(log, 1, upper_offset=upper_offset).data
 
 
+@as_if_followed()
 def test_an_empty_batch_leads_a_consumer_to_the_end_of_the_log(owner):
     log = owner.log(config=replace(COMPACT, delete_retention_ms=0))
     for value in (b"1", None):

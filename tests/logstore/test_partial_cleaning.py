@@ -11,6 +11,7 @@ from logstore.compaction.cleaner import find_cleanable, replace_segments
 from tests.logstore.cleaning_harness import (
     COMPACT,
     append_keyed,
+    as_if_followed,
     as_map,
     begin,
     clean,
@@ -76,6 +77,7 @@ def test_each_tombstone_goes_on_time_and_costs_only_its_segment():
     assert not table.is_due(10**9)
 
 
+@as_if_followed()
 def test_a_later_tombstone_of_the_same_segment_stays_until_its_own_time():
     table = Table()
     table.add_segment((b"a", None))
@@ -163,6 +165,7 @@ def test_tombstones_after_a_batch_that_is_too_large_stay_although_they_are_dated
     assert [b"late", b"later"] == table.tombstones()
 
 
+@as_if_followed()
 def test_s13_the_last_batches_of_a_producer_and_of_the_log_stay():
     table = Table()
     for sequence in range(7):

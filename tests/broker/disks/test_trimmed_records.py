@@ -1,12 +1,13 @@
 """Trimmed records leave the disk at the next retention check, but with at most one copy a day for each log (E1)."""
 
 import asyncio
+import errno
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
-from broker.disks.disk_space import DiskSpace
+from broker.disks.disk_space import ERASING_RETRY_MS, DiskSpace
 from broker.machine import Machine
 from logstore.compaction.cleaner import find_cleanable
 from logstore.log_config import DAY_MS
@@ -24,11 +25,13 @@ def owner():
 @pytest.fixture
 async def check(owner):
     """`await check(now_ms)` runs a retention check, and returns the bytes of all files afterwards."""
-    clock, storage = SimpleNamespace(), owner.directory.storage
-    space = DiskSpace(1, [owner.directory], machine=Machine(clock=clock), run_retention=None, deletion_ms=None)
+    clock, storage = SimpleNamespace(monotonic_ms=lambda: clock.now_ms), owner.directory.storage
+    space = DiskSpace(
+        1, [owner.directory], machine=Machine(clock=clock), run_retention=None, deletion_ms=lambda: clock.now_ms
+    )
 
     async def run(now_ms):
-        clock.monotonic_ms = lambda: now_ms
+        clock.now_ms = now_ms
         space.erase_trimmed_soon()
         await until(lambda: not space._trimmed)
         owner.settle()
@@ -84,3 +87,22 @@ async def test_a_trim_into_the_hole_at_the_end_of_a_segment_is_left_to_one_clean
     assert b"secret" not in await check(1)
     assert not find_cleanable(log, 0, drops_tombstones=True).is_due
     assert [2, 3, 4] == [offset for offset, _, _ in read_keyed(log)]
+
+
+@pytest.mark.parametrize("after", range(3))
+async def test_a_failed_read_leaves_the_directory_online_and_is_retried_later(log, check, after):
+    log.delete_records_before(2)
+    log.disk.storage.fail("pread", errno.EIO, path=".log", after=after)
+    await check(0)
+    assert log.disk.failure is None
+    assert b"first" in await check(1)
+    assert b"first" not in await check(ERASING_RETRY_MS)
+
+
+@pytest.mark.parametrize(("span_ms", "is_copied"), [(DAY_MS // 4, False), (DAY_MS, True)])
+async def test_a_segment_that_retention_deletes_soon_is_not_copied(owner, log, check, span_ms, is_copied):
+    append(log, [b"newest"], timestamp_ms=span_ms, now_ms=span_ms)
+    log.roll()
+    commit(owner, log)
+    log.delete_records_before(2)
+    assert is_copied == (b"first" not in await check(log.config.retention_ms + 2000))

@@ -2,15 +2,19 @@
 
 import asyncio
 import re
-import shutil
 from uuid import uuid4
 
 import pytest
+from msgspec.structs import replace
 
+from archive.checkpoints import encode_checkpoint, read_checkpoint
+from archive.folder_store import FolderStore
 from archive.store import StoreError
 from broker.clock import SystemClock
 from broker.health.conditions import Condition
 from broker.remote.uploads import Uploads
+from broker.replication.log_comparison import batch_at
+from cli.copying.earlier_backups import UNFINISHED
 from logstore.files.partition_folder import folder_name
 from logstore.log_config import DAY_MS
 from logstore.set_aside import tail_folder
@@ -192,6 +196,9 @@ async def test_no_file_has_deleted_data_after_two_days(tmp_path, folder, backup,
         for name in ("replaced", "trimmed"):
             assert await site.read(name) == await site.read(f"back-{name}")
         await kraft(site, "log", "verify", "--replicas")
+        logs = [replica.log for node in site.cluster.running_nodes for replica in node.replicas()]
+        last_batches = {((log.key, log.log_end_offset), batch_at(log, log.log_end_offset - 1)) for log in logs}
+        assert len(dict(last_batches)) == len(last_batches), "replicas are compared by their last batch (S6)"
 
 
 @pytest.mark.parametrize("later_count", [1, pytest.param(60, marks=pytest.mark.long)], ids=["object", "page"])
@@ -296,7 +303,12 @@ async def test_a_compacted_copy_begins_again_once_for_each_lag(tmp_path, folder,
         assert second == await objects(), "within the lag"
         site.replica().log.compaction.cleanings_count -= 1
         move_time(DAY_MS)
-        assert second[0] == (await objects())[0], "without a cleaning"
+        third = await objects()
+        assert second[0] == third[0], "without a cleaning"
+        move_time(DAY_MS)
+        last = await read_checkpoint(FolderStore(str(backup)), numbers_in(backup)[-1])
+        (backup / UNFINISHED).write_bytes(encode_checkpoint(replace(last, number=last.number + 1)))
+        assert third == await objects(), "after an interruption"
 
 
 @pytest.mark.long
@@ -306,6 +318,7 @@ async def test_a_last_tombstone_with_a_new_delete_horizon_is_no_other_history(tm
         await site.create(**LAGGING)
         await put(site, "unknown", None)
         await kraft(site, "backup", backup)
+        await put(site, "other", "value")
         move_time(2 * HOUR_MS)
         await until(lambda: site.replica().log.compaction.clean_end_offset)
         await kraft(site, "backup", backup, "--keep", 1)
@@ -314,13 +327,13 @@ async def test_a_last_tombstone_with_a_new_delete_horizon_is_no_other_history(tm
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_coordinators_load_logs_whose_last_records_are_compacted_away(tmp_path, folder, move_time):
+async def test_internal_topics_follow_a_shorter_default_and_load_when_wholly_compacted(tmp_path, folder, move_time):
     settings = (*OFTEN, f"log.cleaner.max.compaction.lag.ms={HOUR_MS}")
     async with tiered_site(tmp_path / "site", folder, settings=settings) as site:
         await site.create()
         await write_in_every_way(site, "t")
-        await site.commit("<gone-group>", 1)
-        await site.http("DELETE", "/consumer-groups/<gone-group>")
+        await site.commit("group", 1)
+        await site.http("DELETE", "/consumer-groups/group")
         await trim(site, site.replica().high_watermark)
         logs = [replica.log for replica in site.node.replicas() if replica.log.config.compacts]
         assert {HOUR_MS} == {log.config.max_compaction_lag_ms for log in logs}
@@ -333,16 +346,16 @@ async def test_coordinators_load_logs_whose_last_records_are_compacted_away(tmp_
         await site.cluster.members[1].stop()
         await site.start_again()
         await write_in_every_way(site, "t")
-        await site.commit("<gone-group>", 1)
+        await site.commit("group", 1)
 
 
 async def test_health_reports_a_vanished_log_directory_until_it_is_back(site):
     def is_reported():
         return any(finding.condition is Condition.DISK_MISSING for finding in site.node.health().findings)
 
-    identity = site.cluster.directories[1] / "data" / "meta.properties"
+    data = site.cluster.directories[1] / "data"
     assert not is_reported()
-    away = shutil.move(identity, identity.with_name("away"))
+    away = data.rename(data.with_name("away"))
     await until(is_reported)
-    shutil.move(away, identity)
-    await until(lambda: not site.reasons())
+    away.rename(data)
+    await until(lambda: not is_reported())

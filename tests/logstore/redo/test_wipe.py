@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from logstore.redo.frames import BLOCK_BYTES, FRAME_HEAD_BYTES
+from logstore.redo.frames import BLOCK_BYTES, FRAME_HEAD_BYTES, RING_START
 from logstore.redo.redo_log import RedoLog
 from logstore.redo.ring_reader import read_ring
 from logstore.redo_keeper import FIRST_WIPE_MS, WIPE_INTERVAL_MS
@@ -140,3 +140,12 @@ def test_no_history_with_constant_wipes_loses_a_record_or_brings_one_back(monkey
     for seed in seeds:
         history(seed).run()
     assert len(steps) > len(seeds)
+
+
+def test_a_wiped_ring_that_loses_its_last_frames_is_damaged():
+    storage, owner, _ = using_the_ring(1)
+    wipe(owner)
+    file = storage.file(RING)
+    file.live[RING_START + BLOCK_BYTES :] = bytes(len(file.live) - RING_START - BLOCK_BYTES)
+    file.sync()
+    assert read_ring(storage, RING).damage is not None
