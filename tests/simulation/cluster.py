@@ -254,6 +254,7 @@ class SimulatedCluster:
     def heal(self) -> None:
         """Start all nodes, reconnect all links, and repair clocks and disks."""
         self.network.slowness = 0.0
+        self.network.slow_links.clear()
         self.network.refused.clear()
         self.network.widen()
         self.metadata.rejected.clear()

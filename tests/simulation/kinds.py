@@ -6,6 +6,7 @@ from tests.simulation.backups.course import BackupCourse, BackupNemesis
 from tests.simulation.clock_faults import ClockCourse, OnlyClocks
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.course import Course, ReplicationCourse
+from tests.simulation.distance.course import DistanceCourse
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.course import EverythingCourse
 from tests.simulation.everything.faults import MachineFaults
@@ -46,6 +47,7 @@ from tests.simulation.transactions.scenarios import SCENARIOS
 REPLICATION: Final = "replication"
 CLOCKS: Final = "clocks"
 SLOW_DISKS: Final = "slow-disks"
+DISTANCE: Final = "distance"
 FLOODS: Final = "floods"
 LATE_JOINS: Final = "late-joins"
 FEW_PRODUCERS: Final = "few-producers"
@@ -84,6 +86,7 @@ KINDS: Final = {
     REPLICATION: Kind(ReplicationCourse, Nemesis),
     CLOCKS: Kind(ClockCourse, OnlyClocks),
     SLOW_DISKS: Kind(SlowDiskCourse, Nemesis),
+    DISTANCE: Kind(DistanceCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     FLOODS: Kind(FloodCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     LATE_JOINS: Kind(LateJoinCourse, Nemesis),
     FEW_PRODUCERS: Kind(FewProducersCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),

@@ -3,15 +3,18 @@
 A connection delivers bytes in order. A blocked link (source, target) holds data until it is unblocked, as TCP does by
 retransmitting. Peers of a killed process learn of it at once; after a power failure they do only when they write to the
 restarted machine. A firewall can also block one port for one machine, which stops only the connections to that port.
+A link can have a delay and a limited rate, which all its connections share.
 Listeners are identified by port, machines by small numbers.
 """
 
 import asyncio
 import contextlib
 import errno
+import math
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from random import Random
 from typing import Any, Final
 from unittest.mock import patch
@@ -24,6 +27,23 @@ HANDSHAKES_S: Final = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0)
 """How long a kernel waits before it repeats a handshake, as in Linux."""
 FIRST_DESCRIPTOR: Final = 1 << 24
 """Above the descriptors of any system."""
+
+
+@dataclass
+class SlowLink:
+    """One direction between two machines."""
+
+    delay_s: float
+    bytes_per_s: float
+    free_s: float = 0.0
+    """When the link will have sent all that it was given."""
+    sent_bytes: int = 0
+
+    def send(self, size_bytes: int, now_s: float) -> float:
+        """Queue a packet, and return when it arrives."""
+        self.sent_bytes += size_bytes
+        self.free_s = max(self.free_s, now_s) + size_bytes / self.bytes_per_s
+        return self.free_s + self.delay_s
 
 
 class Network:
@@ -42,6 +62,7 @@ class Network:
         """The pairs (machine, port) whose connections a firewall rejects."""
         self.narrow: set[tuple[int, int]] = set()
         """The links with a wrong MTU. A connection gets no further on them than its first large packet."""
+        self.slow_links: dict[tuple[int, int], SlowLink] = {}
         self.slowness = 0.0
         """The share of deliveries that take a hundred times as long."""
         self._listeners: dict[int, Listener] = {}
@@ -56,6 +77,16 @@ class Network:
         rng = self.rng
         delay_s = rng.uniform(0.00005, 0.0006)
         return delay_s * 100 if self.slowness and rng.random() < self.slowness else delay_s
+
+    def slow_down(self, one: int, other: int, *, round_trip_s: float, bytes_per_s: float = math.inf) -> None:
+        """Give both directions between two machines a delay and a rate."""
+        for link in (one, other), (other, one):
+            self.slow_links[link] = SlowLink(round_trip_s / 2, bytes_per_s)
+
+    def distance_s(self, source: int, target: int) -> float:
+        """The time that a slow link adds to a small packet."""
+        link = self.slow_links.get((source, target))
+        return 0.0 if link is None else link.delay_s
 
     def is_open(self, source: int, target: int) -> bool:
         return source == target or (source, target) not in self.blocked
@@ -123,8 +154,10 @@ class Network:
         os_process = current_process()
         for retransmit_s in HANDSHAKES_S:
             await asyncio.sleep(self.delay_s())
-            listener = self._listeners.get(port)
             source = os_process.address
+            if (far := self._listeners.get(port)) and (distance_s := self.distance_s(source, far.os_process.address)):
+                await asyncio.sleep(2 * distance_s)  # sleeps: virtual time
+            listener = self._listeners.get(port)
             if (source, port) not in self.dropped_ports:
                 link = None if listener is None else (source, listener.os_process.address)
                 if link is None or link in self.refused or (source, port) in self.refused_ports:

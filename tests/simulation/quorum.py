@@ -170,7 +170,8 @@ class MetadataLog:
                 self._later(node, lambda node=node, term=self.term: node.on_leader(term, leader_id))
 
     def _later(self, node: "SimulatedQuorum", event: Callable[[], None]) -> None:
-        self.loop.call_later(self.network.delay_s(), event, context=node.os_process.context)
+        distance_s = self.network.distance_s(self.leader_id or node.node_id, node.node_id)
+        self.loop.call_later(self.network.delay_s() + distance_s, event, context=node.os_process.context)
 
     # ---- commands
 
@@ -178,7 +179,8 @@ class MetadataLog:
         """Accept a command, and commit it after the time that disks and network take."""
         if pending.command is not None:
             self.on_propose(pending.command)
-        delay_s = 2 * self.network.delay_s() + self.rng.uniform(0.0002, 0.002)
+        distances_s = sorted(self.network.distance_s(node.node_id, voter) for voter in self.voters)
+        delay_s = 2 * (self.network.delay_s() + distances_s[len(distances_s) // 2]) + self.rng.uniform(0.0002, 0.002)
         self.loop.call_later(delay_s, self._commit, node, pending, context=no_process())
 
     def _commit(self, node: "SimulatedQuorum", pending: PendingProposal) -> None:
@@ -462,11 +464,14 @@ class SimulatedQuorum:
     async def request(self, node_id: int, payload: bytes, *, timeout_s: float) -> bytes:
         log, me = self._log, current_process()
         future: asyncio.Future[bytes] = log.loop.create_future()
+        distance_s = log.network.distance_s(self.node_id, node_id)
 
         def answer(result: bytes | None, error: BaseException | None) -> None:
             peer = log.nodes.get(node_id)
             if peer is None or log.network.is_open(node_id, self.node_id):
-                log.loop.call_later(log.network.delay_s(), settle, future, result, error, context=me.context)
+                log.loop.call_later(
+                    log.network.delay_s() + distance_s, settle, future, result, error, context=me.context
+                )
 
         def deliver() -> None:
             peer = log.nodes.get(node_id)
@@ -475,7 +480,7 @@ class SimulatedQuorum:
             elif log.network.is_open(self.node_id, node_id):
                 log.loop.call_soon(peer.serve, self.node_id, payload, answer, context=peer.os_process.context)
 
-        log.loop.call_later(log.network.delay_s(), deliver, context=no_process())
+        log.loop.call_later(log.network.delay_s() + distance_s, deliver, context=no_process())
         if log.rng.random() < TWICE:  # as if the sender had missed the answer and tried again
             log.loop.call_later(log.rng.uniform(0, log.rng.choice(TWICE_WITHIN_S)), deliver, context=no_process())
         try:

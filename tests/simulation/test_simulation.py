@@ -20,6 +20,7 @@ from tests.simulation.campaign import checked
 from tests.simulation.kinds import (
     BACKUPS,
     CLOCKS,
+    DISTANCE,
     EVERYTHING,
     FEW_PRODUCERS,
     FLAPPING,
@@ -100,6 +101,11 @@ def test_l9_a_flood_moves_nothing_and_a_node_that_freezes_in_it_is_fenced(seed: 
 @each_seed(few(range(2)), many(range(2, 4)))
 def test_s9_a_request_for_a_follower_s_former_process_does_not_put_it_in_sync(seed: int) -> None:
     assert checked(seed, LATE_JOINS).faults["late join"]
+
+
+@each_seed(few(range(1)), many(range(1, 8)))
+def test_nodes_on_long_and_thin_links_keep_every_promise(seed: int) -> None:
+    assert checked(seed, DISTANCE).acknowledged
 
 
 @each_seed(few(range(1)), many(range(1, 8)))

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 TCP_USER_TIMEOUT: Final[int] = getattr(socket, "TCP_USER_TIMEOUT", 18)
 WINDOW_BYTES: Final = 256 * 1024
 NARROW_BYTES: Final = 1400
+BURST_BYTES: Final = 64 * 1024
+"""A slow link delivers so much at once. Real packets would only cost more time."""
 RETRANSMIT_S: Final = 0.25
 """The time after which a kernel sends unacknowledged data again to a machine without power."""
 
@@ -66,6 +68,8 @@ class Transport(_FlowControlMixin):
         """asyncio's write buffer: what the kernel has not accepted."""
         self._sent: deque[bytes | None] = deque()
         """In transit to the other end; None is the end of the stream."""
+        self._on_slow_link: deque[tuple[float, bytes | None]] = deque()
+        """The packets that a slow link delays before they are in `_sent`, each with the end of its delay."""
         self._received: deque[bytes | None] = deque()
         self._unread_bytes = 0
         """Accepted by the kernel, and not known to be read by the other end."""
@@ -114,7 +118,7 @@ class Transport(_FlowControlMixin):
         """Called by asyncio's TLS layer too, also during `close`."""
         if not self._is_lost:
             self._is_closing = True
-            self._sent.clear()
+            self._drop_sent()
             self.reset_peer()
             self._lose(error)
 
@@ -158,17 +162,40 @@ class Transport(_FlowControlMixin):
         if count <= 0:
             return 0
         self._unread_bytes += count
-        self._sent.append(bytes(data) if count == len(data) else bytes(memoryview(data)[:count]))
-        self.schedule()
+        self._transmit(bytes(data) if count == len(data) else bytes(memoryview(data)[:count]))
         return count
+
+    def _transmit(self, data: bytes | None) -> None:
+        link = self.connection.network.slow_links.get((self.os_process.address, self.peer.os_process.address))
+        if link is None and not self._on_slow_link:
+            self._sent.append(data)
+            self.schedule()
+            return
+        now_s = self._loop.time()
+        packets = [None] if data is None else [data[at : at + BURST_BYTES] for at in range(0, len(data), BURST_BYTES)]
+        for packet in packets:
+            due_s = now_s if link is None else link.send(len(packet or b""), now_s)
+            if not self._on_slow_link:
+                self._loop.call_at(due_s, self._leave_slow_link, context=Context())
+            self._on_slow_link.append((due_s, packet))
+
+    def _leave_slow_link(self) -> None:
+        if self._on_slow_link:
+            self._sent.append(self._on_slow_link.popleft()[1])
+            self.schedule()
+        if self._on_slow_link:
+            self._loop.call_at(self._on_slow_link[0][0], self._leave_slow_link, context=Context())
+
+    def _drop_sent(self) -> None:
+        self._sent.clear()
+        self._on_slow_link.clear()
 
     def _end_stream(self) -> None:
         """End the stream after all data was sent; as in a kernel, unread received data causes a reset."""
         if self._received or self.peer._buffer:
             self.reset_peer()
         else:
-            self._sent.append(None)
-            self.schedule()
+            self._transmit(None)
         self._lose(None)
 
     def flush(self) -> None:
@@ -225,7 +252,7 @@ class Transport(_FlowControlMixin):
             if peer.is_dead and not network.listens(peer.os_process.address):
                 self.schedule(RETRANSMIT_S)
                 return
-            self._sent.clear()
+            self._drop_sent()
             self._loop.call_soon(self._lose, ConnectionResetError("reset"), context=self.os_process.context)
             return
         if network.narrow and self._is_stuck():
@@ -290,13 +317,14 @@ class Transport(_FlowControlMixin):
         network, peer = self.connection.network, self.peer
         if self._reaches_peer():
             error = ConnectionResetError("reset by peer")
-            self._loop.call_later(network.delay_s(), peer._lose, error, context=peer.os_process.context)
+            delay_s = network.delay_s() + network.distance_s(self.os_process.address, peer.os_process.address)
+            self._loop.call_later(delay_s, peer._lose, error, context=peer.os_process.context)
         else:
             peer.is_half_open = True
 
     def break_off(self, error: Exception) -> None:
         """Reset this end; data in transit is lost."""
-        self._sent.clear()
+        self._drop_sent()
         if not self.is_dead:
             self._loop.call_soon(self._lose, error, context=self.os_process.context)
 
@@ -306,7 +334,7 @@ class Transport(_FlowControlMixin):
         self._is_lost = self._is_closing = True
         self._buffer.clear()
         if error is not None:
-            self._sent.clear()
+            self._drop_sent()
         if self._protocol is not None:
             self._loop.call_soon(self._protocol.connection_lost, error, context=self.os_process.context)
         if self.peer._is_lost or self.peer.is_dead:
