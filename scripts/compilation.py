@@ -55,6 +55,7 @@ MODULES: Final = (
     "broker.batch_checks",
     "broker.clock",
     "broker.disks.kernel_syncs",
+    "broker.fetches.catch_up",
     "broker.fetches.fetch_sessions",
     "broker.fetches.fetch_set",
     "broker.fetches.fetch_values",

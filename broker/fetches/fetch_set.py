@@ -8,11 +8,13 @@ from uuid import UUID
 
 from broker.access.identity import Identity
 from broker.async_purgatory import AsyncPurgatory
+from broker.fetches.catch_up import CatchUp  # noqa: TC001 - the compiler needs it
 from broker.fetches.fetch_values import Follower, ReadPosition
 from broker.fetches.rack_reader import RackReader  # noqa: TC001 - the compiler needs it
 from broker.fetches.refills import Refills
 from broker.replication.fetched import Load
 from broker.replication.replica import Fetched, Replica
+from broker.steps import PARTITION_BYTES_MAX
 
 TopicKey = UUID | str
 """Names a topic in a fetch: by its id, or by its name in older versions of the protocol.
@@ -80,6 +82,33 @@ class FetchedPartition:
         """Whether the client is a follower that lacks this high watermark, and whose consumers wait for it."""
         known = self.position.high_watermark
         return known is not None and high_watermark > max(known, self.sent_high_watermark)
+
+    def read_for_follower(
+        self, replica: Replica, max_bytes: int, *, at_least_one: bool, is_read_again: bool
+    ) -> Fetched:
+        """Count a follower's fetch and return its next records, within the budget if no write waits for it."""
+        follower, position = self._fetch_set.follower, self.position
+        assert follower is not None
+        catch_up = None if replica.waits_for(follower.broker_id) else self._fetch_set.catch_up
+        paced_bytes = read_bytes = min(max_bytes, PARTITION_BYTES_MAX)
+        if catch_up is not None:
+            paced_bytes = catch_up.allow(self, bytes_in=replica.bytes_in, max_bytes=read_bytes)
+        found = replica.fetch_as_follower(
+            broker_id=follower.broker_id,
+            broker_epoch=follower.broker_epoch,
+            current_leader_epoch=position.current_leader_epoch,
+            fetch_offset=position.fetch_offset,
+            last_fetched_epoch=position.last_fetched_epoch,
+            max_bytes=paced_bytes,
+            log_start_offset=position.log_start_offset,
+            at_least_one=at_least_one or paced_bytes == read_bytes < max_bytes,
+            takes_records=position.max_bytes > 0,
+            is_read_again=is_read_again,
+        )
+        if catch_up is not None:
+            has_more = found.slice.next_offset < found.log_end_offset and found.loading is None
+            catch_up.on_read(self, len(found.slice.data), is_limited=has_more and paced_bytes < read_bytes)
+        return found
 
     def count_if_at_rest(self, follower: Follower) -> bool:
         """If the follower has all records and offsets of this partition, count its fetch without reading the log.
@@ -156,6 +185,8 @@ class FetchSet:
         self.moved: dict[FetchedPartition, None] = {}
         """Partitions of which a follower has all records, and lacks only the latest high watermark or log start."""
         self.refills = Refills()
+        self.catch_up: CatchUp | None = None
+        """Set for a follower's session. Without a session, no round could be measured."""
         self.read_all_at_s = 0.0
         self.waiting: FetchWait | None = None
         self._topics: dict[TopicKey, dict[int, FetchedPartition]] = {}

@@ -18,6 +18,7 @@ wait can outlive the ACLs that allowed it. Invariants:
 - If a partition has more records than its answer can hold, the fetch does not wait for `min_bytes`.
 - If any partition has records, the answer has at least one batch, whatever `max_bytes` says, so that clients make
   progress.
+- A follower's replicas that are catching up share a budget, so that they hardly delay its other replicas (`CatchUp`).
 - A partition is skipped only if nothing has happened to it since its last read. All partitions are checked at least
   every `read_all_s`, because some changes cause no event, as when retention moves the log start.
 - A fetch is read in steps, and other requests run between them. A step ends after `READ_AT_ONCE` partitions or
@@ -38,6 +39,7 @@ from uuid import UUID
 
 from broker.access.read_rights import ReadRights
 from broker.errors import IsolatedLeaderError
+from broker.fetches.catch_up import CatchUp
 from broker.fetches.fetch_set import FetchedPartition, FetchSet, FetchWait
 from broker.fetches.fetch_values import AnswerMemory, FetchBounds, FetchResult
 from broker.fetches.rack_reader import REDIRECT_PAUSE_S
@@ -106,17 +108,20 @@ class PartitionFetches:
         now_s = self._loop.time()
         if now_s - fetched.read_all_at_s >= self._read_all_s:
             fetched.begin_full_read(now_s)
+        if is_follower_session := fetched.is_follower_session:
+            fetched.catch_up = fetched.catch_up or CatchUp()
+            fetched.catch_up.on_fetch(now_s)
         reading = _Reading(self, fetched, bounds)
         reading.read()
         refills_s = 0.0
-        if fetched.is_follower_session and bounds.min_bytes == 1 and 0 < bounds.max_wait_ms < IDLE_WAIT_MS:
+        if is_follower_session and bounds.min_bytes == 1 and 0 < bounds.max_wait_ms < IDLE_WAIT_MS:
             refills_s = reading.wait_for_refills_s(self.full_windows, now_s)
         if not (reading.rest or reading.doubts or refills_s) and (
             reading.is_enough or not len(fetched) or (bounds.max_wait_ms <= 0 and not reading.awaits_disk)
         ):
             return respond(reading.conclude(now_s))
         wait_s = bounds.max_wait_ms / 1000
-        is_idle = bounds.max_wait_ms >= IDLE_WAIT_MS and bounds.min_bytes == 1 and fetched.is_follower_session
+        is_idle = bounds.max_wait_ms >= IDLE_WAIT_MS and bounds.min_bytes == 1 and is_follower_session
         if is_idle:
             # Only a new request shows that the follower is alive, so the wait must end when the full read is due.
             wait_s = min(wait_s, max(fetched.read_all_at_s + self._read_all_s - now_s, IDLE_WAIT_S_MIN))
@@ -197,17 +202,8 @@ class PartitionFetches:
                 if is_empty and replica.refuses_reader_at(offset, committed_only=fetched.committed_only):
                     return FetchResult(None, replica.isolated_error())
             else:
-                found = replica.fetch_as_follower(
-                    broker_id=follower.broker_id,
-                    broker_epoch=follower.broker_epoch,
-                    current_leader_epoch=current_leader_epoch,
-                    fetch_offset=offset,
-                    last_fetched_epoch=last_fetched_epoch,
-                    max_bytes=read_bytes,
-                    log_start_offset=position.log_start_offset,
-                    at_least_one=takes_first,
-                    takes_records=partition_max_bytes > 0,
-                    is_read_again=is_read_again,
+                found = partition.read_for_follower(
+                    replica, allowed_bytes, at_least_one=at_least_one, is_read_again=is_read_again
                 )
         except RefusedError as refused:
             refused.with_traceback(None)  # its frames take ten times the memory
@@ -310,9 +306,11 @@ class _Reading:
         return self.fetched.refills.on_fetch(self.answers.values(), self._size_bytes, full_windows, now_s)
 
     def conclude(self, now_s: float) -> Answers:
-        """Return the results to send. For a follower, also note them for the next decision about refills."""
+        """Return the results to send. For a follower, also note them for the decisions about its next answer."""
         if self.fetched.follower is not None:
             self.fetched.refills.on_answer(self.answers.values(), self._size_bytes, now_s)
+            if self.fetched.catch_up is not None:
+                self.fetched.catch_up.on_answer(self._size_bytes, now_s)
         return self.answers
 
     @property
@@ -405,7 +403,8 @@ class _Reading:
             partition.wake_after(found.loading)
         elif has_more and not size_bytes:
             # A read whose first batch does not fit returns nothing, but has read as much as it was allowed to.
-            return min(left, partition.position.max_bytes)
+            allowed_bytes = min(left, partition.position.max_bytes)
+            return allowed_bytes if fetched.catch_up is None else fetched.catch_up.bound(partition, allowed_bytes)
         return size_bytes
 
     def _add_moved(self) -> None:

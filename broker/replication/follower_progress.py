@@ -27,6 +27,7 @@ class FollowerProgress:
         "log_start_offset",
         "previous_fetch_ms",
         "previous_leader_end_offset",
+        "round_ms",
         "takes_records",
     )
 
@@ -44,6 +45,8 @@ class FollowerProgress:
         """When the leader last asked that the follower join the in-sync replicas, or None if it has not asked."""
         self.previous_fetch_ms: float | None = None
         self.previous_leader_end_offset = UNKNOWN
+        self.round_ms = 0.0
+        """The latest time between two fetches that had neither a long poll nor an absence of the follower in it."""
         self.left_ms: float | None = None
         """The time at which the follower stopped fetching this partition, or None while it fetches."""
         self.is_disconnected = False
@@ -81,6 +84,9 @@ class FollowerProgress:
             self.last_caught_up_ms = now_ms
         elif self.previous_fetch_ms is not None and fetch_offset >= self.previous_leader_end_offset:
             self.last_caught_up_ms = self.previous_fetch_ms
+        had_records = self.log_end_offset < self.previous_leader_end_offset  # so the previous fetch has not waited
+        if had_records and self.previous_fetch_ms is not None and self.left_ms is None:
+            self.round_ms = now_ms - self.previous_fetch_ms
         self.broker_epoch = broker_epoch
         self.fetches_count += 1
         # A follower whose answers vanish reconnects and asks for the same records again, which is no return.

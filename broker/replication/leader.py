@@ -31,6 +31,8 @@ from wire.identifiers import NO_EPOCH, NO_OFFSET
 
 JOINER_AWAITED_MS: Final = 500
 """For how long after its last fetch the high watermark waits for a follower that is about to be in sync."""
+JOINER_AWAITED_MS_MAX: Final = 2_000
+"""A slower follower gets the time of two of its rounds, up to this limit. Writers wait so long if it dies then."""
 
 FOLLOWER_AWAY_MS: Final = 1_000
 """After a follower has stopped fetching for this long, the leader suspects that the follower has another leader.
@@ -317,6 +319,18 @@ class PartitionLeader:
             for one in self._followers.values()
         )
 
+    def followers_behind(self, end_offset: int) -> dict[int, int]:
+        """Return the log end of each follower that is not known to have reached `end_offset`, by its id."""
+        behind = {}
+        for follower in self._followers.values():
+            if end_offset > 0 and follower.log_end_offset < end_offset:
+                behind[follower.broker_id] = follower.log_end_offset
+        return behind
+
+    def is_joining(self, broker_id: int) -> bool:
+        """Whether the high watermark waits for this follower, so that it can join the in-sync replicas."""
+        return broker_id in self._waited_for
+
     # ---- progress of the replicas
 
     def on_synced(self, end_offset: int, *, now_ms: float) -> bool:
@@ -412,11 +426,10 @@ class PartitionLeader:
 
         Under load the high watermark moves with every fetch, so the follower could otherwise never reach it and join.
         """
-        is_close = follower.is_caught_up(
-            leader_end_offset=leader_end_offset, now_ms=now_ms, lag_time_max_ms=JOINER_AWAITED_MS
-        )
+        wait_ms = min(max(JOINER_AWAITED_MS, int(2 * follower.round_ms)), JOINER_AWAITED_MS_MAX)
+        is_close = follower.is_caught_up(leader_end_offset=leader_end_offset, now_ms=now_ms, lag_time_max_ms=wait_ms)
         if is_close and self._is_welcome(follower):
-            self._waited_for[follower.broker_id] = now_ms + JOINER_AWAITED_MS
+            self._waited_for[follower.broker_id] = now_ms + wait_ms
         else:
             self._waited_for.pop(follower.broker_id, None)
 

@@ -269,6 +269,15 @@ class ReplicaRole:
         """Return the progress of each follower as this leader sees it, or nothing if this broker does not lead."""
         return () if self._leader is None else self._leader.follower_states()
 
+    def followers_behind(self) -> dict[int, int] | None:
+        """Return the log end of each follower that lacks records, by its id, or None if this broker does not lead."""
+        return None if self._leader is None else self._leader.followers_behind(self.log.log_end_offset)
+
+    def waits_for(self, broker_id: int) -> bool:
+        """Whether this leader's writes wait for that follower, because it is in sync or about to join."""
+        leader = self._leader
+        return leader is not None and (broker_id in leader.maximal_in_sync_replicas or leader.is_joining(broker_id))
+
     def readable_followers(self, offset: int) -> list[int]:
         """Return the followers to which this leader may send a consumer at `offset` (KIP-392).
 

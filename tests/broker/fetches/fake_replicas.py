@@ -60,6 +60,9 @@ class FakeReplica:
     def is_up_to_end(self, broker_id, leader_epoch, fetch_offset):
         return self.is_leader and self.is_in_sync and self.acknowledged[-1:] == [fetch_offset] == [self.log_end_offset]
 
+    def waits_for(self, broker_id):
+        return True
+
     def offsets_only(self, offset):
         return Fetched(LogSlice(b"", offset, offset), self.high_watermark, 0, self.log_end_offset)
 

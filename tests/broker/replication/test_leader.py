@@ -95,6 +95,22 @@ def test_writers_do_not_wait_long_for_a_follower_that_died_before_it_joined() ->
     assert 12 == two.high_watermark
 
 
+@pytest.mark.parametrize(("round_ms", "wait_ms"), [(100, 500), (700, 1_400), (1_500, 2_000)])
+def test_the_wait_for_a_joiner_is_two_of_its_rounds_within_limits(round_ms: int, wait_ms: int) -> None:
+    two = leader(1, 2, in_sync=(1,), durable_end_offset=20)
+    fetch(two, 2, 5, end=10, now_ms=0)
+    fetch(two, 2, 10, end=20, now_ms=round_ms)
+    assert not two.on_synced(21, now_ms=round_ms + wait_ms - 1)
+    assert two.on_synced(22, now_ms=round_ms + wait_ms)
+
+
+def test_a_long_poll_does_not_lengthen_the_wait_for_a_joiner() -> None:
+    two = leader(1, 2, in_sync=(1,), durable_end_offset=10)
+    fetch(two, 2, 10, end=10, now_ms=0)
+    fetch(two, 2, 10, end=10, now_ms=5_000)
+    assert two.on_synced(11, now_ms=5_000 + JOINER_AWAITED_MS)
+
+
 @pytest.mark.long
 @pytest.mark.ci
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 50)), max_size=40))
