@@ -32,6 +32,7 @@ from metadata.requests import BARRIER
 from wire.errors import ErrorCode, RefusedError
 
 REPLICAS_WAIT_S: Final = 0.25
+"""When the barrier begins. The replicas' answers still count until it ends, because far replicas need longer."""
 BARRIER_WAIT_S: Final = 1.0
 
 
@@ -77,34 +78,34 @@ class LeaderConfirmations:
     async def _work(self) -> None:
         while self._waiting:
             waiting, self._waiting = self._waiting, []
-            confirmed = await self._ask_replicas(list(dict.fromkeys(leadership for leadership, _ in waiting)))
-            for leadership, confirmation in waiting:
-                if leadership in confirmed and not confirmation.done():
-                    confirmation.set_result(True)
+            asking = self._node.tasks.start(self._ask_replicas(waiting), "questions about leader epochs")
+            await asyncio.wait((asking,), timeout=REPLICAS_WAIT_S)
             if any(not confirmation.done() for _, confirmation in waiting):
                 is_current = await self._pass_barrier()
                 for leadership, confirmation in waiting:
                     if not confirmation.done():
                         confirmation.set_result(is_current and self._epoch_of(leadership.key) == leadership.epoch)
+            asking.cancel()  # a timeout of its calls would end other calls too
         self._is_working = False
 
-    async def _ask_replicas(self, leaderships: list[Leadership]) -> set[Leadership]:
-        """Return the leaderships whose possible successors all answer that they know no later epoch."""
-        missing_counts = {leadership: len(leadership.successors) for leadership in leaderships}
+    async def _ask_replicas(self, waiting: list[tuple[Leadership, asyncio.Future[bool]]]) -> None:
+        """Confirm each leadership as soon as all its possible successors have said that they know no later epoch."""
+        missing_counts = {leadership: len(leadership.successors) for leadership, _ in waiting}
 
         async def ask(broker_id: int) -> None:
-            if not (asked := [leadership for leadership in leaderships if broker_id in leadership.successors]):
+            if not (asked := [leadership for leadership in missing_counts if broker_id in leadership.successors]):
                 return
             with suppress(RefusedError, OutcomeUnknownError, TimeoutError):
-                async with asyncio.timeout(REPLICAS_WAIT_S):  # a timeout of the call would end other calls too
-                    epochs = await self._calls.call(broker_id, ListLeaderEpochs([wanted.key for wanted in asked]))
+                epochs = await self._calls.call(broker_id, ListLeaderEpochs([wanted.key for wanted in asked]))
                 for leadership, epoch in zip(asked, epochs, strict=True):
                     missing_counts[leadership] -= epoch <= leadership.epoch
+            for leadership, confirmation in waiting:
+                if not missing_counts[leadership] and not confirmation.done():
+                    confirmation.set_result(True)
 
         # A fenced broker is probably down, so its partitions go on to the barrier without a wait for it.
         brokers = self._node.image.brokers.values()
         await asyncio.gather(*(ask(broker.broker_id) for broker in brokers if not broker.fenced))
-        return {leadership for leadership, count in missing_counts.items() if not count}
 
     async def _pass_barrier(self) -> bool:
         """Pass a barrier through the quorum, and return whether this broker has applied it in time.

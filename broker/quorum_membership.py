@@ -17,7 +17,7 @@ from kraft.quorum_config import LEADER_FALLBACK_S, PeerTls, QuorumConfig
 from metadata.delta import Delta
 from metadata.image import Image
 
-SUCCESSOR_S: Final = 0.3
+SUCCESSOR_S: Final = 0.6
 """How long a stopping leader of the quorum waits for its successor's election, which may need its vote."""
 POLL_S: Final = 0.005
 

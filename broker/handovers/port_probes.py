@@ -34,7 +34,7 @@ from runtime.background.timer import Timer
 
 TICK_S: Final = 0.1
 TICKS_MAX: Final = 20
-"""A probe fails if its login, or its large answer, takes this many ticks of `TICK_S`.
+"""A probe fails if connecting, logging in or a large answer takes this many ticks of `TICK_S`.
 
 The time is counted in ticks, so that it stretches while this node's own loop is overloaded or stands still.
 """
@@ -163,6 +163,7 @@ class PortProbes:
                 connection = await open_connection(
                     endpoint, client_id=f"broker-{node.broker_id}-probe", leader_id=owner_id, tls=node.replication_tls
                 )
+            async with _timeout_in_ticks():
                 await connection.log_in(node.broker_id, node.image.access.secret)
             has_logged_in = True
             if node.image.cluster_metadata_version >= METADATA_V7:
