@@ -123,6 +123,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self.record_checks = RecordChecks()
         self.kept_fetch_set = KeptFetchSet(context.node.purgatory, context.kept_partitions)
         self.last_long_poll: FetchSet | None = None
+        self.skips_long_poll = False
         self.rack_reader: RackReader | None = None
         self.throttle = Throttle(context.node.quota_usage, on_change=self._on_throttle_change)
         self._context = context
@@ -326,6 +327,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if self._pending and frame.header.api_key in NAMING_LEADERS:
             self._end_long_poll()
             return False
+        if self._has_follower and self._pending and frame.header.api_key == ApiKey.API_VERSIONS:
+            # The follower has further partitions to fetch (`LeaderConnection.end_poll`).
+            self.skips_long_poll = not self._end_long_poll()
         return (
             len(self._pending) < settings.pipelined_requests_max
             and self._pending_bytes < settings.pipelined_bytes_max
@@ -335,14 +339,16 @@ class KafkaConnection(asyncio.BufferedProtocol):
             and not (self._client_pause.is_on and self._joins_pause())
         )
 
-    def _end_long_poll(self) -> None:
-        """Make a waiting fetch answer soon, because a request for leaders or coordinators can't overtake it.
+    def _end_long_poll(self) -> bool:
+        """Make a waiting fetch answer soon, because no request can overtake it. Return False if no fetch waits.
 
         librdkafka repeats a failed commit after 0.1 s. If it has not learned the coordinator by then, the commit fails
         again and it asks once more. Behind the long polls of a quiet partition, that would go on for many seconds.
         """
-        if self.last_long_poll is not None and (waiting := self.last_long_poll.waiting) is not None:
-            waiting.end_soon()
+        if self.last_long_poll is None or (waiting := self.last_long_poll.waiting) is None:
+            return False
+        waiting.end_soon()
+        return True
 
     @property
     def is_client(self) -> bool:

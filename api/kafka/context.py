@@ -217,7 +217,9 @@ class Caller(Protocol):
     rack_reader: RackReader | None
     """Decides where the consumer of this connection reads. It is None until a fetch names a rack."""
     last_long_poll: FetchSet | None
-    """The partitions of the latest consumer fetch that had to wait on this connection. That wait may have ended."""
+    """The partitions of the latest fetch that had to wait on this connection. That wait may have ended."""
+    skips_long_poll: bool
+    """Whether a follower has asked to end a wait that has not begun yet, because a large fetch begins in steps."""
 
     @property
     def listener(self) -> ListenerContext: ...

@@ -40,5 +40,7 @@ class FetchSettings:
 
     That needs metadata version 5, because older leaders do not end such a long wait when they should.
     """
+    may_end_polls: Callable[[], bool] = lambda: False
+    """Returns whether all leaders understand `LeaderConnection.end_poll`, as they do from metadata version 10 on."""
     buffers: ReceiveBuffers = field(default_factory=lambda: ReceiveBuffers(RECEIVE_BYTES_KEPT_MAX))
     """Reusable buffers for answers. Reuse is safe, since an answer's records are on disk before the next fetch."""

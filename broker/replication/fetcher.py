@@ -75,7 +75,7 @@ PRODUCERS_POLL_S: Final = 0.05
 SHORT_POLL_MS: Final = 10
 """How long a fetch may wait at the leader if further partitions are likely to join the next fetch.
 
-A longer poll would have to be ended by a new connection, which delays all partitions by a login and a full fetch.
+A longer poll would have to be ended, which costs a request or, before metadata version 10, a new connection.
 """
 STALE_POLL_S: Final = 0.05
 """A fetch that has been in flight for longer is taken for a long poll that has found no new records."""
@@ -608,13 +608,16 @@ class LeaderFetcher:
     # ---- waiting
 
     def _end_long_poll(self) -> None:
-        """Close the connection if a partition must be fetched while a long poll is in flight.
+        """End the long poll in flight if a partition must be fetched, whose writers would otherwise wait for it.
 
-        Otherwise the partition's writers would wait until the poll ends. A request that is younger than `STALE_POLL_S`
-        may be answered soon, so it is left alone and checked again later.
+        If the leader can't be asked to answer, the connection is closed, which delays all partitions by four round
+        trips. So a request that is younger than `STALE_POLL_S` is then left alone, and checked again later.
         """
         connection = self._connection
         if connection is None or not self._is_poll_long or not self._partitions.due or self._poll_check.is_set:
+            return
+        if self._settings.may_end_polls() and connection.end_poll():
+            self._is_poll_long = False
             return
         young_s = STALE_POLL_S - connection.waiting_s
         if young_s > 0:

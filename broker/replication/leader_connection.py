@@ -19,6 +19,7 @@ from runtime.sockets.dead_peers import watch_for_dead_peer
 from runtime.sockets.host_names import connect
 from wire.connection import ClientConnection, ReceiveBuffers
 from wire.messages import API, ApiKey
+from wire.messages.api_versions import ApiVersionsRequest
 from wire.messages.sasl_authenticate import SaslAuthenticateRequest
 from wire.messages.sasl_handshake import SaslHandshakeRequest
 
@@ -84,6 +85,18 @@ class LeaderConnection(asyncio.BufferedProtocol):
             self._in_flight = None
             if not answer.done() or answer.cancelled():
                 self.close()
+
+    def end_poll(self) -> bool:
+        """Ask the leader to answer the fetch in flight at once. Return False if this connection can't ask that.
+
+        The sign is an ApiVersions request behind the fetch, and its answer is ignored. A follower that has not logged
+        in may send nothing but fetches.
+        """
+        if self._transport is None or self._transport.is_closing() or self._login_due_s is not None:
+            return False
+        _, buffers = self._wire.send(ApiKey.API_VERSIONS, 0, ApiVersionsRequest())
+        self._transport.write(b"".join(buffers))
+        return True
 
     def _set_timer(self) -> None:
         self._timer.set_at(self._sent_s + self._timeout_s, self._on_timer, self._sent_s)

@@ -226,6 +226,8 @@ class _Fetch:
             min_bytes=min(request.min_bytes, max_bytes),
             max_wait_ms=0 if context.is_draining else min(request.max_wait_ms, context.settings.fetch_wait_ms_max),
         )
+        if self._caller.skips_long_poll:
+            self._caller.skips_long_poll, bounds.max_wait_ms = False, 0
         answer: Message | asyncio.Future[Message]
         if len(self.fetched) > AT_ONCE:
             read: Answers | asyncio.Future[Answers] = context.fetches.fetch(self.fetched, bounds, _as_read)
@@ -235,8 +237,7 @@ class _Fetch:
         else:
             answer = context.fetches.fetch(self.fetched, bounds, self.answer)
         if not isinstance(answer, Message):
-            if self.fetched.follower is None:
-                self._caller.last_long_poll = self.fetched
+            self._caller.last_long_poll = self.fetched
             if self._session is None and not self._is_kept:
                 answer.add_done_callback(self._on_done)  # also if it is cancelled
         return answer
