@@ -103,7 +103,7 @@ class JobFinder:
         if not spans:
             self.is_behind = core.order is not None and (budget.spans <= 0 or self.log.read_count >= reads_max)
             return None
-        self.has_changed = True
+        self.has_changed |= not budget.renews_first
         budget.spans -= len(spans)
         return Acquired(lock, spans, [batch.part(taken, is_plain=budget.is_plain) for batch, taken in parts.items()])
 

@@ -235,7 +235,7 @@ class ShareLeader:
                         break
                     await asyncio.sleep(0)  # scattered retries are locked in steps, so that others are served
                     budget.after_pause()
-            if taken:
+            if taken and not call.renews_first:
                 # All queues of a group share one writer, so this waits for the changes of them all.
                 await taken[0][0].writer.wait_until_saved()
         except asyncio.CancelledError:
@@ -244,7 +244,7 @@ class ShareLeader:
             raise
         jobs = []
         for queue, one, sequence in taken:
-            if queue.is_open and queue.is_saved(sequence):
+            if queue.is_open and (call.renews_first or queue.is_saved(sequence)):
                 queue.deliver(one)
                 lock, spans = one.lock, list[tuple[int, int, int]](one.spans)
                 queue.http_workers.note(call.worker, queue.used_ms, (lock.epoch, lock.number))

@@ -169,6 +169,8 @@ class SharePartition:
         self.order: KeyOrder | None = None
         """The lines of the keys, if the group has `share.order=key`."""
         self.deliveries = Deliveries(totals or DeliveryTotals(), now_ms)
+        self.unconfirmed_locks: set[Lock] = set()
+        """The locks whose promised first renewal is not stored yet. The driver removes them when it is."""
         self._stored = stored
         self._runs: list[Run] = []
         self._firsts: list[int] = []
@@ -487,6 +489,8 @@ class SharePartition:
         else:
             for run in runs:
                 assert run.lock is not None
+                if run.lock.renews_first and not run.is_stored:
+                    self.unconfirmed_locks.add(run.lock)
                 # A renewal. From now on an HTTP worker's lock is stored, so that it survives a change of leader.
                 run.is_stored = run.lock.member_id is None
                 self._changed[run.first] = run
@@ -534,8 +538,12 @@ class SharePartition:
         for run in ended:
             if run.lock is None:
                 self._set(run, AVAILABLE, NEVER_MS)
-            elif run.lock.renews_first and not run.is_stored and run.past.lost_count < LOST_DELIVERIES_MAX:
-                # The job has not run. Most likely the answer with the record was lost on its way to the worker.
+            elif (
+                run.lock.renews_first
+                and (not run.is_stored or run.lock in self.unconfirmed_locks)
+                and run.past.lost_count < LOST_DELIVERIES_MAX
+            ):
+                # The job has not run: the answer with the record was lost, or its renewal could not be stored.
                 run.past = run.past._replace(lost_count=run.past.lost_count + 1)
                 self._give_back([run])
             else:

@@ -6,9 +6,10 @@ gets a sequence number, and a request is answered when the coordinator has store
 
 Invariants:
 - Q1, Q3: a worker gets records, or the success of a verdict, only after the state with that change is stored. So a
-  leader that has been replaced, or whose group was reset, gives out nothing.
+  leader that has been replaced, or whose group was reset, gives out nothing. A worker with `renews_first` gets its
+  records at once, because it starts no job until the write of its renewal has proved the same.
 - Q8: no record is locked while the group is paused, or without a permit if the group has a rate limit.
-- Q9: the write that locks a job also has the end of the previous job with its key, so no failover reverses the two.
+- Q9: the write that lets a job start also has the end of the previous job with its key, so no failover reverses them.
 """
 
 import asyncio
@@ -40,6 +41,7 @@ from broker.shares.partition import (
     BLOCKED,
     DELAYED,
     NEVER_MS,
+    Lock,
     SharePartition,
 )
 from broker.shares.permits import OFFER_S, Permits, Waiter
@@ -107,6 +109,7 @@ class Queue:
         self._context = context
         self._clock = context.node.clock
         self._saved_sequence = 0
+        self._locks_in_write: set[Lock] = set()
         self._next_write = NextWrite(ShareState(), self.used_ms, 0)
         self._failure: str | None = "its state is being read"
         """Why the queue can't read or store its state at the coordinator now, or None if the last call succeeded."""
@@ -299,7 +302,7 @@ class Queue:
             log_epoch=self.leader_epoch,
             has_version_8=self._context.has_version_8,
         )
-        self.sequence = state.sequence
+        self.sequence, self._locks_in_write = state.sequence, set(self.core.unconfirmed_locks)
         if self.core.dropped_count > self._noted_dropped_count:
             self.dropped_at_ms, self._noted_dropped_count = self._clock.wall_ms(), self.core.dropped_count
         if wall_ms is not None and state.dropped_at_ms != self.dropped_at_ms:
@@ -309,6 +312,7 @@ class Queue:
     def on_saved(self, sequence: int) -> None:
         self._saved_sequence = sequence
         self._next_write.on_saved(sequence)
+        self.core.unconfirmed_locks -= self._locks_in_write
         if self._failure is not None:
             self._failure = None
             self._on_progress()
@@ -367,7 +371,8 @@ class Queue:
     def acquire(self, member_id: str | None, lock_ms: int, budget: Budget) -> Acquired | None:
         """Lock the next available records within the budget, or return None if there are none.
 
-        The caller must then wait until `sequence` is stored, and call `deliver` or `give_back`.
+        The caller must then wait until `sequence` is stored, and call `deliver` or `give_back`. With `renews_first`,
+        the lock causes no write and needs no wait. A write in the background would only delay that of the renewal.
         """
         if not self.has_work():
             return None
@@ -376,6 +381,7 @@ class Queue:
         acquired = self._finder.acquire(member_id, lock_ms, budget, self._clock.wall_ms())
         if acquired is not None:
             self.served_order = next(_served_counter)
+            self._wake_soon()
             if is_limited:
                 self.permits.use(sum(span.end - span.first for span in acquired.spans))
         if self._log.loading is not None:

@@ -25,7 +25,7 @@ WAIT_S: Final = 10.0
 """
 MISSING_WAIT_S: Final = 0.5
 URGENT_WAIT_S: Final = 0.25
-"""How long a request waits for the leaders to say whether they have urgent jobs, and for a permit for such a job."""
+"""How long a request waits for a permit for an urgent job."""
 
 Failure = RefusedError | OutcomeUnknownError
 Leaders = Mapping[int, list[SharedPartition]]

@@ -112,6 +112,7 @@ class Walk:
         failed = self.core.settle_by_lock(
             (first, end), lock[:2], verdict, self.now_ms, delay_ms, is_ordinary_failure=is_ordinary
         )
+        self.core.unconfirmed_locks.clear()  # in this model every write succeeds at once
         expected = []
         for offset in range(first, end):
             job = self.jobs.get(offset)

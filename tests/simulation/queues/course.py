@@ -15,7 +15,7 @@ from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.course import HEALED_WITHIN_S
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.queues.ledger import DELAY_MS, DELIVERIES_MAX, Ledger
-from tests.simulation.queues.workers import GROUP, LOCK_MS, HttpWorker, Member
+from tests.simulation.queues.workers import GROUP, LOCK_MS, HttpWorker, Member, RenewingWorker
 from tests.simulation.transactions.course import MixedFaultsCourse
 from tests.simulation.transactions.faults import TransactionNemesis
 from tests.simulation.transactions.topics import data_partitions, key_of, leader_of
@@ -31,7 +31,7 @@ SETTINGS: Final = {
     keys.SHARE_LOCKS_MAX: 30,
     keys.DEAD_LETTER_TOPIC: DEAD_LETTERS,
 }
-WORKERS: Final = (Member, HttpWorker) * 3
+WORKERS: Final = (Member, HttpWorker, RenewingWorker) * 2
 
 
 class QueueNemesis(TransactionNemesis):

@@ -9,7 +9,7 @@ from broker.calls.messages import BrokerCall
 from broker.errors import OutcomeUnknownError
 from broker.groups.host import OFFSETS_TOPIC
 from broker.groups.share.state import SharedPartition, Verdict
-from broker.shares.calls import AcquireJobs, AwaitJobs, SettleJobs, Settlement
+from broker.shares.calls import AcquiredJobs, AcquireJobs, AwaitJobs, SettleJobs, Settlement
 from broker.transactions.transaction import TransactionPartition
 from tests.simulation.clients import Client
 from tests.simulation.cluster import SimulatedCluster
@@ -162,6 +162,7 @@ class HttpWorker(Worker):
     """Makes the calls of the HTTP routes, through any node."""
 
     _lock_id = (0, 0)
+    renews_first = False
 
     async def _call(self, call: BrokerCall[Any]) -> Any:
         cluster = self.cluster
@@ -189,12 +190,27 @@ class HttpWorker(Worker):
             return []
         asked_s = self.cluster.loop.time()
         acquired = await self._call(
-            AcquireJobs(GROUP, partitions, {}, count, 1 << 20, None, has_records=False, is_busy=False)
+            AcquireJobs(
+                GROUP,
+                partitions,
+                {},
+                count,
+                1 << 20,
+                None,
+                has_records=False,
+                is_busy=False,
+                renews_first=self.renews_first,
+            )
         )
         if acquired is None or not acquired.jobs:
             return []
         self._lock_id = acquired.jobs[0].lock_id
+        if not await self._may_start(acquired.jobs[0]):
+            return []
         return self._received(source, acquired.jobs[0].spans, acquired.jobs[0].batches, asked_s)
+
+    async def _may_start(self, jobs: AcquiredJobs) -> bool:
+        return True
 
     async def _settle(self, held: list[Delivery], verdict: Verdict) -> list[Delivery] | None:
         """Receipts outlive a leader, so it asks the next one too."""
@@ -207,3 +223,15 @@ class HttpWorker(Worker):
             self._leader_id = self.leader_of(partition.partition, topic.name)
         failed = range(len(held)) if failures is None else [one.settlement for one in failures]
         return [one for index, one in enumerate(held) if index not in failed]
+
+
+class RenewingWorker(HttpWorker):
+    """Sends `renews_first`, as Kraft's own worker does. Its jobs count as delivered once it has renewed their locks."""
+
+    renews_first = True
+
+    async def _may_start(self, jobs: AcquiredJobs) -> bool:
+        renewals = [Settlement(jobs.partition, jobs.lock_id, Verdict.RENEW, first, end) for first, end, _ in jobs.spans]
+        is_renewed = await self._call(SettleJobs(GROUP, renewals, None)) == []
+        self._ledger.counts["first renewals" if is_renewed else "failed first renewals"] += 1
+        return is_renewed
