@@ -18,6 +18,7 @@ from broker.handovers.port_probes import PortProbes
 from broker.handovers.unfit_handover import UnfitHandover
 from broker.health.cluster_health import Health, PartitionSurvey, health_of
 from broker.health.conditions import Condition, Finding
+from broker.health.node_load import NodeLoad
 from broker.health.peer_links import LastingLinks, PeerLinks
 from broker.health.pending_checks import Check, pending_reasons
 from broker.health.readiness import has_committed_directory
@@ -42,11 +43,15 @@ from metadata.image import (
     METADATA_V5,
     METADATA_V6,
     METADATA_V7,
+    METADATA_V10,
 )
 from metadata.keeping import keeping_settings
 
 FINDINGS_OF_A_KIND_MAX: Final = 5
 """How many findings of one condition a report has at most, because every heartbeat of every broker repeats them."""
+ELECTION_MS_MIN: Final = 5_000
+ELECTION_TIMEOUTS: Final = 10
+"""An election is overdue after this many election timeouts, but not before `ELECTION_MS_MIN`."""
 
 
 class Reporter:
@@ -62,7 +67,7 @@ class Reporter:
         remote: RemoteStorage,
         port_probes: PortProbes,
         unfit: UnfitHandover,
-        is_overloaded: Callable[[], bool],
+        load: NodeLoad,
         refusal: Callable[[], str | None],
     ) -> None:
         """`refusal` returns why the controller does not register this broker, or None."""
@@ -78,13 +83,14 @@ class Reporter:
         self._remote = remote
         self._port_probes = port_probes
         self._unfit = unfit
-        self._is_overloaded = is_overloaded
+        self._load = load
         self._refusal = refusal
         self._sources: list[Callable[[], Iterable[Finding]]] = []
         self._survey: PartitionSurvey | None = None
         self._troubles = NO_TROUBLES
         self._has_summary = False
         self._links = PeerLinks()
+        self._leaderless_since_ms: float | None = self._clock.monotonic_ms()
         self._relieved_ms: float | None = None
 
     def add_source(self, findings: Callable[[], Iterable[Finding]]) -> None:
@@ -98,11 +104,13 @@ class Reporter:
         reports_disks = self._node.image.cluster_metadata_version >= METADATA_V4
         compares_disks = self._node.image.cluster_metadata_version >= METADATA_V5
         reports_webhooks = self._node.image.cluster_metadata_version >= METADATA_V6
+        reports_core = self._node.image.cluster_metadata_version >= METADATA_V10
+        self._observe_election()
         return BrokerReport(
             linked=linked[:NAMED_MAX],
             unreached=unreached[:NAMED_MAX],
             # A full core makes requests wait for memory too. A handover would only move that load elsewhere (L9).
-            requests_wait_ms=0 if self._is_overloaded() else max(0, int(self.requests_wait_ms())),
+            requests_wait_ms=0 if self._load.is_overloaded() else max(0, int(self.requests_wait_ms())),
             relieved_ms_ago=None if relieved_ms is None else max(0, int(self._clock.monotonic_ms() - relieved_ms)),
             hanging_transactions=self._coordinators.hanging_watch.summary,
             queues=self._coordinators.shares.troubles or UNSET,
@@ -120,6 +128,7 @@ class Reporter:
             is_resting=self._unfit.is_resting() or UNSET,
             pending_checks=self._reported_checks() or UNSET,
             findings=self._reported_findings() or UNSET,
+            is_busy=(reports_core and self._load.is_core_full()) or UNSET,
         )
 
     def _findings(self) -> list[Finding]:
@@ -174,7 +183,7 @@ class Reporter:
     def is_any_node_overloaded(self) -> bool:
         """Return whether this node is overloaded, or another one according to the controller's last summary."""
         reported = (one.condition for one in self._troubles.findings or ())
-        return self._is_overloaded() or any(key.startswith(Condition.NODE_OVERLOADED.key) for key in reported)
+        return self._load.is_overloaded() or any(key.startswith(Condition.NODE_OVERLOADED.key) for key in reported)
 
     def survey(self) -> PartitionSurvey:
         """Return the survey of the present image's partitions. It may have steps left."""
@@ -202,6 +211,7 @@ class Reporter:
             node_id=self._broker_id,
             voters=status.voter_ids,
             has_committed_directory=has_committed_directory(status),
+            is_election_overdue=self._observe_election(),
             refused_links=status.refused_links,
             generation=status.generation,
             unreached=self._peers().unreached,
@@ -235,6 +245,16 @@ class Reporter:
         if not reasons:
             return None
         return Unserved(broker_id=self._broker_id, reason=reasons[0][:MAX_MESSAGE_CHARACTERS], count=len(reasons))
+
+    def _observe_election(self) -> bool:
+        """Note whether the quorum has a leader, and return whether it has had none for longer than elections take."""
+        if self._quorum.leader_id is not None:
+            self._leaderless_since_ms = None
+            return False
+        now_ms, timeout_ms = self._clock.monotonic_ms(), self._node.config.quorum_election_timeout_ms
+        if self._leaderless_since_ms is None:
+            self._leaderless_since_ms = now_ms
+        return now_ms - self._leaderless_since_ms >= max(ELECTION_MS_MIN, ELECTION_TIMEOUTS * timeout_ms)
 
     def _peers(self) -> LastingLinks:
         """Every heartbeat calls this method, so that a change of a link is noticed early."""

@@ -274,6 +274,8 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     """The broker's checks that have not run yet (H4). Left out if there are none, and before metadata version 6."""
     findings: ReportedFindings | UnsetType = UNSET
     """Left out if there are none, and before metadata version 7."""
+    is_busy: bool | UnsetType = UNSET
+    """Whether the broker's core is full. Left out if not, and before metadata version 10."""
 
 
 NO_REPORT: Final = BrokerReport()
@@ -325,6 +327,8 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     reporting: Brokers | UnsetType = UNSET
     """The brokers whose reports are in this summary. Others may be full too. Left out while no disk is full."""
     findings: ReportedFindings | UnsetType = UNSET
+    busy: Brokers | UnsetType = UNSET
+    """The brokers whose core is full. Left out if there are none."""
 
 
 NO_TROUBLES: Final = ClusterTroubles()
@@ -404,6 +408,7 @@ def troubles_of(
         moved_groups=moved_groups[:MOVED_NAMED_MAX] or UNSET,
         refused_webhooks=webhooks[:NAMED_MAX] or UNSET,
         findings=tuple(one for by in sorted(reports) for one in reports[by].findings or ())[:NAMED_MAX] or UNSET,
+        busy=tuple(by for by in sorted(reports) if reports[by].is_busy)[:NAMED_MAX] or UNSET,
         without_disk=tuple(sorted(without_disk)[:NAMED_MAX]),
         set_aside=tuple(one for by in sorted(reports) for one in reports[by].set_aside)[:NAMED_MAX],
         stores=tuple(store for by in sorted(reports) if (store := reports[by].store))[:NAMED_MAX] or UNSET,

@@ -80,6 +80,11 @@ class Condition(Enum):
         "operate/network-failures.md#large-packets-are-dropped-mtu-mismatch",
     )
     NODE_FLAPS = ("warning", "A node is flapping: it keeps dropping out.", "operate/network-failures.md#a-node-flaps")
+    FOLLOWER_SLOW = (
+        "warning",
+        "Writes with `acks=all` wait for seconds for one follower.",
+        "operate/network-failures.md#writes-wait-for-a-slow-follower",
+    )
     CONNECTIONS_FULL = (
         "critical",
         "A node has reached `max.connections`, and refuses new clients.",

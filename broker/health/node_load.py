@@ -5,13 +5,15 @@ from collections import deque
 from typing import Final
 
 from broker.health.conditions import Finding
-from broker.health.overload import WINDOW_S, OverloadWatch
+from broker.health.overload import OverloadWatch
+from broker.health.spell import WINDOW_S
 from broker.metrics import Histogram
 from broker.node_context import NodeContext
 from runtime.background.node_loop import NodeLoop
 
 BUSY_WINDOWS: Final = 5
 """Over how many windows `busy_share` is an average."""
+FULL_SHARE: Final = 0.9
 
 
 class NodeLoad:
@@ -44,6 +46,10 @@ class NodeLoad:
         """Return the share of the last seconds in which the event loop was busy, from 0 to 1."""
         since_s, busy_s = self._readings[0]
         return min(1.0, (self.busy_s - busy_s) / max(self._now_s() - since_s, WINDOW_S))
+
+    def is_core_full(self) -> bool:
+        """Whether the loop hardly ever waits. Unlike with overload, the cause may be replication or another process."""
+        return self.busy_share() >= FULL_SHARE
 
     def is_overloaded(self) -> bool:
         return self._watch.is_overloaded(self._now_s())

@@ -4,16 +4,14 @@ Overload is a notice at first, because a bulk load fills any core. It becomes a 
 It is never reported as `requests_wait`, which would hand the leaderships over: the load would follow them (L9).
 """
 
-import math
 import re
 from collections import defaultdict
 from typing import Final
 
 from broker.health.conditions import Condition, Finding
+from broker.health.spell import Spell
 from runtime.background.work_queue import CORE, Flow, QueueUsage
 
-WINDOW_S: Final = 1.0
-"""How often `OverloadWatch.on_usage` must be called."""
 NOTICED_WAIT_S: Final = 0.1
 NOTICE_AFTER_S: Final = 3.0
 """The node is overloaded once work has waited for `NOTICED_WAIT_S`, or was refused, for this long on end."""
@@ -22,31 +20,14 @@ WARNING_AFTER_S: Final = 60.0
 """The notice becomes a warning once work has waited for `LONG_WAIT_S`, or was refused, for this long on end."""
 BUSY_SHARE_MIN: Final = 0.5
 """Refusals at a core that is less busy have another cause, such as searches that wait for remote storage."""
-GAP_S: Final = 2.5
-"""A shorter interruption does not end an overload, because refused clients return in waves."""
 _UNSAFE: Final = re.compile(r"[^\w .:/@+-]", re.ASCII)
 """What is left out of a client's own name. A terminal obeys control characters, and backticks mark advice (H3)."""
-
-
-class _Spell:
-    """The time in which something has been seen again and again, without a gap of `GAP_S`."""
-
-    def __init__(self) -> None:
-        self._first_s = self._last_s = -math.inf
-
-    def on_seen(self, now_s: float) -> None:
-        if now_s - self._last_s > GAP_S + WINDOW_S:
-            self._first_s = now_s - WINDOW_S
-        self._last_s = now_s
-
-    def has_lasted(self, duration_s: float, now_s: float) -> bool:
-        return now_s - self._last_s <= GAP_S and self._last_s - self._first_s >= duration_s
 
 
 class OverloadWatch:
     def __init__(self, node_id: int) -> None:
         self._node_id = node_id
-        self._waiting, self._suffering = _Spell(), _Spell()
+        self._waiting, self._suffering = Spell(), Spell()
         self._busiest, self._awaited = "", CORE
 
     def on_usage(self, usage: QueueUsage, now_s: float, *, busy_share: float = 1.0) -> None:

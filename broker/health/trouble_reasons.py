@@ -47,6 +47,8 @@ class NodeView:
     """The peers to which this node has had no connection for a while."""
     has_committed_directory: bool = True
     has_controller_session: bool = True
+    is_election_overdue: bool = False
+    """Whether the quorum has had no leader for longer than an ordinary election takes."""
     troubles: ClusterTroubles = NO_TROUBLES
     """The controller's last summary of all brokers' reports. It is out of date if the node has no session."""
     full_disks: Collection[FullDisk] = ()
@@ -435,15 +437,15 @@ def quorum_reasons(leader_id: int | None, view: NodeView) -> Iterator[Finding]:
     elif unreached and not view.has_controller_session:
         yield from (_blocked_link_reason(*sorted((view.node_id, voter))) for voter in unreached)
     else:
-        # Voters that have started with empty disks are connected, but can't vote.
         yield Finding(
             Condition.NO_CONTROLLER,
             "the metadata quorum has no leader yet: its voters elect one; start the other voters if any is down",
         )
-        yield Finding(
-            Condition.MAJORITY_MISSING,
-            f"only if a majority of the voters is permanently lost, or has lost its disks: {RECOVERY_ADVICE}",
-        )
+        if view.is_election_overdue:  # voters that have started with empty disks are connected, but can't vote
+            yield Finding(
+                Condition.MAJORITY_MISSING,
+                f"only if a majority of the voters is permanently lost, or has lost its disks: {RECOVERY_ADVICE}",
+            )
 
 
 def _blocked_link_reason(one: int, other: int) -> Finding:

@@ -483,6 +483,12 @@ def new_partitions_wait_for_young_polls() -> Iterator[None]:
         yield
 
 
+@mutant("a follower asks a leader to end its poll, and the leader does not understand that", "L1")
+def the_end_of_a_poll_is_ignored() -> Iterator[None]:
+    with patch("api.kafka.connection.KafkaConnection._end_long_poll", lambda _: True):
+        yield
+
+
 @mutant("reads start a few records too late", "S12")
 def readers_miss_records() -> Iterator[None]:
     fetch_now = Replica.fetch_now

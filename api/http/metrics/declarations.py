@@ -103,10 +103,12 @@ BY_SUBJECT: Final = {
             Kind.COUNTER,
             "How often replicas of partitions led here came back in sync.",
         ),
+        Metric("kraft_replica_dropouts_total", Kind.COUNTER, "Replicas that fell out of sync, except by reassignment."),
         Metric(
-            "kraft_replica_dropouts_total",
-            Kind.COUNTER,
-            "Replicas that fell out of sync, except by reassignment.",
+            "kraft_follower_lag_seconds",
+            Kind.GAUGE,
+            "How long the follower has lacked a record of a partition led here, sampled each second.",
+            ["follower", "in_sync"],
         ),
     ],
     "Topics and partitions": [

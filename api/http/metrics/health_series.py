@@ -1,4 +1,4 @@
-"""The cluster's health as a metric, with one series for each condition.
+"""The cluster's health as metrics: one series for each condition, and the lag of each follower.
 
 Every node reports its own view, because a node that is isolated or has a damaged log knows what the others do not.
 """
@@ -27,4 +27,13 @@ async def health_families(node: Node, pace: Pace) -> list[Family]:
     for condition in Condition:
         if condition not in FOUND_BY_COMMAND:
             family.add(int(condition in present), labels_of(condition=condition.label, severity=condition.severity))
-    return [family]
+    return [family, _lag_family(node)]
+
+
+def _lag_family(node: Node) -> Family:
+    family = Family("kraft_follower_lag_seconds")
+    for broker_id in sorted(node.image.brokers.keys() - {node.broker_id}):
+        for is_in_sync in (True, False):
+            lag_s = node.follower_lag.lags_s.get((broker_id, is_in_sync), 0.0)
+            family.add(round(lag_s, 1), labels_of(follower=str(broker_id), in_sync=str(is_in_sync).lower()))
+    return family

@@ -66,7 +66,7 @@ groups:
         expr: |
           job:kraft_condition:max{
             severity!="notice",
-            condition!~"node_down|node_hangs|not_known_yet|no_leader|too_few_in_sync|under_replicated|transaction_hangs|disk_slow"
+            condition!~"node_down|node_hangs|not_known_yet|no_leader|too_few_in_sync|under_replicated|transaction_hangs|disk_slow|follower_slow"
           } > 0
         for: 2m
         keep_firing_for: 3m
@@ -173,6 +173,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last checkpoint in remote storage is {{ $value | humanizeDuration }} old: a lost cluster would lose that much"
+      - alert: KraftFollowerSlow
+        expr: max_over_time(kraft_follower_lag_seconds{in_sync="true"}[1m]) > 1.5
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes on {{ $labels.instance }} wait {{ $value | humanizeDuration }} for node {{ $labels.follower }}: `kraft status` says why"
       - alert: KraftDiskSlow
         expr: |
           max_over_time((rate(kraft_log_sync_seconds_sum[5m]) / rate(kraft_log_sync_seconds_count[5m]) > 0.25)[10m:1m])

@@ -30,6 +30,7 @@ from broker.configuration.part_settings import QuotaSettings
 from broker.controller.producer_ids import ProducerIds
 from broker.errors import ExpectedOffsetError
 from broker.health.cluster_health import PartitionSurvey, health_of
+from broker.health.follower_lag import FollowerLag
 from broker.health.node_load import NodeLoad
 from broker.health.trouble_reasons import NodeView
 from broker.metrics import BrokerCounts, TopicCounts
@@ -279,6 +280,7 @@ class FakeNode:
         self.tasks = Tasks(self.fail)
         self.loop = loop
         self.load = NodeLoad(self)
+        self.follower_lag = FollowerLag(self)
         self.leader_changes = Alarm()
         self.unserved = UnservedClients()
         self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(self, ReceiveBuffers(0), self._link))

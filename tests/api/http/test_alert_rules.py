@@ -22,7 +22,7 @@ CONTROLLER = "kafka_controller_kafkacontroller_activecontrollercount"
 UNDER_REPLICATED = "kafka_server_replicamanager_underreplicatedpartitions"
 FAILED_JOBS = "kraft_share_group_failed_jobs_total"
 QUEUE = {"sharegroup": "q", "topic": "t"}
-WITH_OWN_ALERT = {"no_leader", "too_few_in_sync", "under_replicated", "transaction_hangs", "disk_slow"}
+WITH_OWN_ALERT = {"no_leader", "too_few_in_sync", "under_replicated", "transaction_hangs", "disk_slow", "follower_slow"}
 
 
 class Story:
@@ -133,6 +133,8 @@ def near_every_limit():
     story.add("kraft_store_checkpoint_age_seconds", 7000).add("kraft_store_checkpoint_interval_seconds", 3600)
     story.add("kraft_log_directory_free_bytes", 11).add("kraft_log_directory_size_bytes", 100)
     story.add("kraft_replica_dropouts_total", lambda minute: 5000 * (minute > 5))
+    story.add("kraft_follower_lag_seconds", lambda minute: 3 if minute == 5 else 1, follower=3, in_sync="true")
+    story.add("kraft_follower_lag_seconds", 600, follower=3, in_sync="false")
     story.add("kraft_log_sync_seconds_count", lambda minute: minute)
     story.add("kraft_log_sync_seconds_sum", lambda minute: 0.1 * minute + 5 * (minute > 2))
     return story.condition("link_cut", lambda minute: minute in (3, 3.5, 9), is_named=False)
@@ -162,6 +164,7 @@ def lasting(alert, name, value=1, *, minutes=2, **labels):
 
 
 STORIES = {
+    "a slow follower": lasting("FollowerSlow", "kraft_follower_lag_seconds", 2, minutes=4, follower=3, in_sync="true"),
     "a rolling restart": rolling_restart(keeps_targets=True),
     "a rolling restart of pods": rolling_restart(keeps_targets=False),
     "nothing passes its limit": near_every_limit(),

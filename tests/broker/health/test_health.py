@@ -176,7 +176,8 @@ def test_a_cluster_that_has_grown_or_was_recovered_names_what_is_still_on_one_no
 
 
 def test_voters_that_reach_each_other_are_expected_to_elect_a_leader():
-    waiting, last_resort = health(cluster(), leader_id=None).reasons
+    waiting, last_resort = health(cluster(), leader_id=None, view=view(is_election_overdue=True)).reasons
+    assert [waiting] == health(cluster(), leader_id=None).reasons
     assert waiting.startswith("the metadata quorum has no leader yet: its voters elect one")
     assert last_resort.startswith("only if")
     assert "has lost its disks: `kraft quorum recover --dry-run`" in last_resort
