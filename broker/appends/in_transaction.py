@@ -55,19 +55,26 @@ def check_writable(host: AppendHost, partitions: Collection[TransactionPartition
 
 
 async def append_all(
-    host: AppendHost, name: str, producer: Producer, batches: Mapping[TransactionPartition, bytearray], retries: Retries
+    host: AppendHost,
+    name: str,
+    producer: Producer,
+    batches: Mapping[TransactionPartition, bytearray],
+    retries: Retries,
+    *,
+    adds: bool = False,
 ) -> list[Placement]:
     """Append the batches in the open transaction of the transactional id `name`.
 
     Return where each partition's records were placed, in the order of `batches`. A retry sends only the batches that
-    have no placement yet.
+    have no placement yet. With `adds`, the partitions need not be in the transaction yet.
     """
     placed: dict[TransactionPartition, Placement] = {}
     handover_deadline_ms = host.clock.monotonic_ms() + HANDOVER_WAIT_S * 1000
 
     async def append_at(leader_id: int, share: list[TransactionPartition]) -> None:
         stamped = [(one, in_transaction(batches[one], producer)) for one in share]
-        outcomes = await host.calls.call(leader_id, AppendInTransaction(name, producer, host.clock.wall_ms(), stamped))
+        call = AppendInTransaction(name, producer, host.clock.wall_ms(), stamped, adds)
+        outcomes = await host.calls.call(leader_id, call)
         placed.update({one: at for one, at in zip(share, outcomes, strict=True) if isinstance(at, Placement)})
         for one, outcome in zip(share, outcomes, strict=True):
             if isinstance(outcome, AppendFailure):

@@ -48,7 +48,7 @@ class AppendFailure(Struct, frozen=True):
     message: str
 
 
-class AppendInTransaction(BrokerCall[list[Placement | AppendFailure]], frozen=True):
+class AppendInTransaction(BrokerCall[list[Placement | AppendFailure]], frozen=True, omit_defaults=True):
     """Asks a leader to append a transaction's batches. The answer comes when the in-sync replicas have them.
 
     The answer has a placement or a failure for each partition. A repeated call writes nothing twice (S13).
@@ -58,6 +58,8 @@ class AppendInTransaction(BrokerCall[list[Placement | AppendFailure]], frozen=Tr
     producer: Producer
     sent_ms: int
     batches: list[tuple[TransactionPartition, bytes]]
+    adds: bool = False
+    """Whether the leader has its partitions added to the transaction, not only verified. From metadata version 10."""
 
 
 class AwaitStable(BrokerCall[bool], frozen=True):
@@ -76,7 +78,7 @@ async def append_in_transaction(
     deadline_s = asyncio.get_running_loop().time() + REPLICAS_WAIT_MS / 1000
     held.change(size_bytes := sum(map(len, batches.values())))
     try:
-        verified = await host.participant.verify(asked.transactional_id, asked.producer, batches, adds=False)
+        verified = await host.participant.verify(asked.transactional_id, asked.producer, batches, adds=asked.adds)
         return await gather(
             _append(host, asked, replica, bytearray(data), verified, deadline_s=deadline_s)
             for replica, data in batches.items()

@@ -96,7 +96,7 @@ async def post_atomic_batch(request: web.Request, context: Context, query: Atomi
         except (ApiError, RefusedError, OutcomeUnknownError, TimeoutError) as failure:
             raise _as_api_error(failure, batch, write.outcome, retries.reason) from None
     successes = await in_thread_if(has_long_keys(batch.entries), partial(successes_of, context, batch, receipt))
-    is_readable = await _wait_until_readable(context.node, successes, retries, deadline_s)
+    is_readable = write.is_readable or await _wait_until_readable(context.node, successes, retries, deadline_s)
     # `run` sets WRITTEN only if this request has committed. Otherwise it has found the receipt of an earlier request.
     is_repeat = write.outcome is not Outcome.WRITTEN
     return AtomicBatchResponse(successes=successes, duplicate=is_repeat, is_readable=is_readable)

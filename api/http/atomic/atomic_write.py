@@ -2,6 +2,8 @@
 
 An attempt that times out or is aborted is followed by another attempt, until the request's deadline. Invariants:
 - T1: The commit is requested only when the in-sync replicas have all records and offsets.
+- T3: A leader appends only when the coordinator has stored its partition, whoever has asked for that. Every end of a
+  transaction raises the epoch, so a late request can't add a partition to the next transaction.
 - S15: `outcome` is `not_written` until the commit is requested. It returns to `not_written` only if the coordinator
   says that it has aborted the transaction.
 - T4: An attempt of a writer first fences the writer's earlier attempts, and then checks the stored receipt for a
@@ -9,8 +11,9 @@ An attempt that times out or is aborted is followed by another attempt, until th
 """
 
 import asyncio
-from contextlib import suppress
-from typing import Final
+from collections.abc import Coroutine, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -24,14 +27,17 @@ from api.http.protocol.errors import RETRIABLE, ApiError, Outcome
 from api.http.routing.context import Context
 from api.http.routing.overload import take_slot
 from api.http.routing.paths import check_partition
-from broker.appends.in_transaction import append_all, check_writable, wait_until_writable
+from broker.appends.in_transaction import append_all, check_writable, wait_until_stable, wait_until_writable
 from broker.appends.retries import Retries
-from broker.appends.transaction_calls import TRANSACTION_TIMEOUT_MS
+from broker.appends.transaction_calls import TRANSACTION_TIMEOUT_MS, Placement
 from broker.producer import Producer
 from broker.transactions.calls import AddPartitions, EndTransaction
+from metadata.image import METADATA_V10
 from metadata.versions import check_transactions
 from runtime.background.slots import Claim
 from wire.errors import ErrorCode, RefusedError
+
+T = TypeVar("T")
 
 OVERLOADED_TIMEOUT_MS: Final = 5 * TRANSACTION_TIMEOUT_MS
 """The default timeout of an attempt while a node is overloaded.
@@ -59,6 +65,8 @@ class AtomicWrite:
         self, context: Context, ids: TransactionalIds, batch: AtomicBatch, principal: str, retries: Retries
     ) -> None:
         self.outcome = Outcome.NOT_WRITTEN
+        self.is_readable = False
+        """Whether the leaders have said already that readers of committed records can see the batch."""
         self._context = context
         self._node = context.node
         self._ids = ids
@@ -143,7 +151,7 @@ class AtomicWrite:
                 raise
             self._retries.reason = refused.message
             return None
-        return receipt if await self._commit(own, producer, receipt) else None
+        return receipt if await self._commit(own, producer, plan, receipt) else None
 
     async def _initialize(self, own: TransactionalId, timeout_ms: int) -> Receipt | None:
         """Make sure that the transactional id has a producer id and epoch for a new transaction.
@@ -168,12 +176,20 @@ class AtomicWrite:
         # The offsets go first, so that if they are refused, the topics get neither records nor an abort marker.
         if (offsets := self._batch.offsets) is not None:
             await send_offsets(self._node, CommitConsumed(own.name, producer, self._principal, offsets), self._retries)
-        if plan.batches:
-            await own.ask(AddPartitions(own.name, producer, tuple(plan.batches)), self._retries)
-        placements = await append_all(self._node, own.name, producer, plan.batches, self._retries)
+        placements = await self._append(own, producer, plan) if plan.batches else []
         return Receipt(self._identity, plan.time_ms, plan.partitionings, placements)
 
-    async def _commit(self, own: TransactionalId, producer: Producer, receipt: Receipt) -> bool:
+    async def _append(self, own: TransactionalId, producer: Producer, plan: Plan) -> list[Placement]:
+        """Add the partitions to the transaction, and append their records."""
+        add = AddPartitions(own.name, producer, tuple(plan.batches))
+        if self._node.image.cluster_metadata_version < METADATA_V10:
+            await own.ask(add, self._retries)
+            return await append_all(self._node, own.name, producer, plan.batches, self._retries)
+        # The leaders add their partitions too, and report any refusal. This call only lets one write have them all.
+        with _running(own.ask(add, self._retries)):
+            return await append_all(self._node, own.name, producer, plan.batches, self._retries, adds=True)
+
+    async def _commit(self, own: TransactionalId, producer: Producer, plan: Plan, receipt: Receipt) -> bool:
         """Commit the transaction and wait for its markers. Return False if the coordinator has aborted it instead."""
         stored = None if self._identity is None else msgspec.msgpack.encode(receipt)
         call = EndTransaction(
@@ -189,9 +205,41 @@ class AtomicWrite:
             self.outcome, self._retries.reason = Outcome.NOT_WRITTEN, "the coordinator has aborted the transaction"
             return False
         self.outcome = Outcome.WRITTEN
-        await own.look_up(self._retries)
+        await self._wait_for_markers(own, plan, receipt)
         own.producer, own.is_busy = following, False
         return True
+
+    async def _wait_for_markers(self, own: TransactionalId, plan: Plan, receipt: Receipt) -> None:
+        """Wait until the leaders show all records, or until the coordinator reports that all markers are committed.
+
+        The leaders are faster, unless an older transaction hides the records. A stable offset above the records proves
+        that their marker is committed (T1), and the coordinator holds the id's next transaction until it knows that.
+        """
+        offsets = {one: at.base_offset for one, at in zip(plan.batches, receipt.placements, strict=True)}
+        with (
+            _running(own.look_up(self._retries)) as ending,
+            _running(wait_until_stable(self._node, offsets, self._retries)) as showing,
+        ):
+            await asyncio.wait((ending, showing), return_when=asyncio.FIRST_COMPLETED)
+            self.is_readable = showing.done() and showing.exception() is None and showing.result()
+            if not (self.is_readable and self._has_only_records):
+                await ending
+
+    @property
+    def _has_only_records(self) -> bool:
+        """Whether the leaders of the records see all markers. Offsets get a marker in another partition (T5)."""
+        return self._batch.offsets is None
+
+
+@contextmanager
+def _running(work: Coroutine[Any, Any, T]) -> Iterator[asyncio.Task[T]]:
+    """Run `work` beside the block, and cancel it at the block's end. Only the block may care for its outcome."""
+    task = asyncio.ensure_future(work)
+    try:
+        yield task
+    finally:
+        if not task.cancel() and not task.cancelled():
+            task.exception()  # or asyncio would log it
 
 
 def _overtaken_error() -> ApiError:

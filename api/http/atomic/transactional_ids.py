@@ -2,8 +2,8 @@
 
 A batch with a `writer` uses an id that is made from the writer's name. Other batches borrow an id from the node's pool.
 
-Invariants: an id of the pool serves one transaction at a time, and returns to the pool only when that transaction is
-complete. If a request ends in any way with its transaction open, the transaction is aborted. After a restart, the node
+Invariants: an id of the pool serves one transaction at a time, and returns to the pool only when its markers are
+committed. If a request ends in any way with its transaction open, the transaction is aborted. After a restart, the node
 also aborts the open transactions of its pool (T3).
 """
 

@@ -340,7 +340,7 @@ async def test_a_transaction_that_its_coordinator_aborts_is_followed_by_another(
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_the_outcome_at_the_deadline_is_what_the_node_knows(api, out, after):
+async def test_the_outcome_at_the_deadline_is_what_the_node_knows(api, out, after, monkeypatch):
     async def expire(_):
         raise TimeoutError
 
@@ -348,6 +348,7 @@ async def test_the_outcome_at_the_deadline_is_what_the_node_knows(api, out, afte
 
     async def expire_in_next_step(_):
         after("AwaitEnd", expire)
+        monkeypatch.setattr("api.http.atomic.atomic_write.wait_until_stable", lambda *_: asyncio.Event().wait())
 
     after("EndTransaction", expire_in_next_step)
     assert (503, 50003, "written") == refusal(await api.atomic(*both(out), writer=out, sequence=2))
