@@ -22,6 +22,8 @@ BACKLOG_S_MIN: Final = 0.15
 """The backlog may always take this much of a round."""
 ADDED_S_MAX: Final = 0.45
 """The backlog may take three times the shortest round, so that a long link is seldom idle, but at most this more."""
+PROBE_ROUNDS: Final = 32
+"""After so many limited rounds, the smallest budget shows again what any round costs, as for the follower's fsync."""
 
 
 class CatchUp:
@@ -34,6 +36,7 @@ class CatchUp:
         "_bytes_in",
         "_earlier_bytes_in",
         "_is_limited",
+        "_limited_count",
         "_shortest_round_s",
         "_size_bytes",
         "_taken",
@@ -50,6 +53,7 @@ class CatchUp:
         """The sum of `_taken`."""
         self._is_limited = False
         """Whether this answer would have more records with a larger budget."""
+        self._limited_count = 0
         self._bytes_in: dict[object, int] = {}
         self._earlier_bytes_in: dict[object, int] = {}
         """How many bytes each partition had received in all when it was read for the previous answer."""
@@ -85,8 +89,9 @@ class CatchUp:
         if self._answered_s is None:
             return
         round_s = now_s - self._answered_s
-        # A small round replaces a shorter one, because the link, the disk or the core may have become slower.
-        if round_s < self._shortest_round_s or self._size_bytes <= BUDGET_BYTES_MIN:
+        # A small round replaces a shorter one, because the link, the disk or the core may have become slower. An empty
+        # round does not count, because it has no fsync.
+        if self._size_bytes and (round_s < self._shortest_round_s or self._size_bytes <= BUDGET_BYTES_MIN):
             self._shortest_round_s = round_s
         if self._taken or self._earlier_bytes_in:
             self._resize(round_s)
@@ -99,8 +104,11 @@ class CatchUp:
         if self._budget_bytes == BUDGET_BYTES_MIN:  # no smaller answer could shorten the rounds
             self._shortest_round_s = max(self._shortest_round_s, backlog_s)
         wanted_s = max(BACKLOG_S_MIN, min(3 * self._shortest_round_s, self._shortest_round_s + ADDED_S_MAX))
-        if backlog_s > wanted_s:
+        self._limited_count = self._limited_count + 1 if self._is_limited else 0
+        if self._limited_count == PROBE_ROUNDS:
+            self._budget_bytes, self._limited_count = BUDGET_BYTES_MIN, 0
+        elif backlog_s > wanted_s:
             used_bytes = min(self._budget_bytes, self._backlog_bytes)
             self._budget_bytes = max(int(used_bytes * wanted_s / backlog_s), BUDGET_BYTES_MIN)
-        elif self._is_limited:
+        elif self._is_limited and self._size_bytes:
             self._budget_bytes = int(self._budget_bytes * wanted_s / max(backlog_s, wanted_s / 2))

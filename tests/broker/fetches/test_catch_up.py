@@ -27,9 +27,10 @@ def test_fast_link_gets_full_answers_at_any_distance(fixed_s):
     assert PARTITIONS * PARTITION_BYTES == copy(CatchUp(), fixed_s=fixed_s, bytes_per_s=125e6)[1]
 
 
-def test_budget_recovers_when_the_follower_becomes_slow_for_every_answer():
+@pytest.mark.parametrize("fixed_s", [0.1, 0.14, 0.16, 0.4])
+def test_budget_recovers_when_the_follower_becomes_slow_for_every_answer(fixed_s):
     copy(catch_up := CatchUp(), fixed_s=0.001, bytes_per_s=125e6)
-    assert PARTITIONS * PARTITION_BYTES == copy(catch_up, fixed_s=0.4, bytes_per_s=125e6)[1]
+    assert PARTITIONS * PARTITION_BYTES == copy(catch_up, fixed_s=fixed_s, bytes_per_s=125e6, rounds=50)[1]
 
 
 def test_link_that_becomes_thin_costs_one_long_round():
