@@ -24,8 +24,9 @@ REPORTED_AFTER_S: Final = 5.0
 """How long a follower must stay slow. A dead or unreachable follower leaves the in-sync replicas sooner."""
 LINK_BLAMED_AFTER_S: Final = 15.0
 """By this time the follower would have reported a slow disk (`broker/disks/sync_times.py`)."""
+SAMPLED_AT_ONCE: Final = 100
 ENDS_MAX: Final = 64
-"""When a partition has more noted log ends, every second one is dropped."""
+"""When a partition has more noted log ends, one is dropped. A lag of minutes is then up to a fifth too low."""
 
 
 class FollowerLag:
@@ -57,14 +58,16 @@ class FollowerLag:
     async def _sample(self) -> None:
         earlier, self._ends = self._ends, {}
         lags_s, pace = dict[tuple[int, bool], float](), Pace()
-        for replica in self._node.replicas():
+        for number, replica in enumerate(self._node.replicas()):
+            if not number % SAMPLED_AT_ONCE:
+                await pace.pause_if_due()
             if not (behind := replica.followers_behind()):
                 continue
             now_s = self._node.loop.time()
             key = replica, replica.leader_epoch
             ends = self._ends[key] = earlier.get(key, [])
             if len(ends) == ENDS_MAX:
-                del ends[1::2]
+                _drop_closest(ends, now_s)
             if not ends or ends[-1][0] < replica.log.log_end_offset:
                 ends.append((replica.log.log_end_offset, now_s))
             del ends[: bisect_right(ends, (min(behind.values()), inf))]
@@ -72,7 +75,6 @@ class FollowerLag:
                 _, noted_s = ends[bisect_right(ends, (end_offset, inf))]
                 follower = broker_id, replica.waits_for(broker_id)
                 lags_s[follower] = max(lags_s.get(follower, 0.0), now_s - noted_s)
-            await pace.pause_if_due()
         self.lags_s = lags_s
 
     def findings(self) -> list[Finding]:
@@ -95,14 +97,21 @@ class FollowerLag:
         for busy_id in (broker_id, node.broker_id):
             if busy_id in (troubles.busy or ()):
                 return f", and the core of node {busy_id} is full: give that node more CPU time, or fewer partitions"
+        # A lag that is older than the spell is of a replica that gets nothing at all, which no slow link explains.
+        lasted_s = max(LINK_BLAMED_AFTER_S, self._slow_lags_s[broker_id])
         is_known_well = (
             node.image.cluster_metadata_version >= METADATA_V10
             and broker_id not in (*troubles.hanging, *(troubles.unreported or ()))
-            and self._spells[broker_id].has_lasted(LINK_BLAMED_AFTER_S, node.loop.time())
+            and self._spells[broker_id].has_lasted(lasted_s, node.loop.time())
         )
         if not is_known_well:
-            return ": check its disk, its CPU and its network"
+            return ": check its log, its disk, its CPU and its network"
         return (
-            ", whose disk and CPU are healthy, so the link between them is too slow for the load: add bandwidth, "
-            "write less, or move replicas to nearer nodes"
+            ", which reports no slow disk or full core, so probably the link between them is too slow: add bandwidth "
+            "or write less, and on a long link add partitions or raise replica.fetch.max.bytes"
         )
+
+
+def _drop_closest(ends: list[tuple[int, float]], now_s: float) -> None:
+    """Drop the log end whose neighbours are closest to each other for its age, so that all ages keep some."""
+    del ends[min(range(1, len(ends) - 1), key=lambda at: (ends[at + 1][1] - ends[at - 1][1]) / (now_s - ends[at][1]))]

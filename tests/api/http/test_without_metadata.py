@@ -10,6 +10,7 @@ from api.http.routes import routes
 from api.http.routing.without_metadata import ALWAYS_SERVED
 from api.http.settings import HttpSettings
 from tests.clusters import RealCluster
+from tests.waiting import until
 
 CLUSTER = "/v3/clusters/-"
 
@@ -28,6 +29,7 @@ async def test_a_node_without_metadata_serves_only_what_an_operator_needs(tmp_pa
                 assert 503 == answer.status, route.path
                 assert "Retry-After" in answer.headers, route.path
                 assert "node 1 has no metadata yet" in await answer.text()
+        await until(lambda: "kraft quorum recover" in member.node.health().reasons[-1])  # not during a usual election
         health = await (await cluster.client.get(cluster.url(f"{CLUSTER}/health"))).json()
         assert "`kraft quorum recover --dry-run`" in health["reasons"][-1]
 

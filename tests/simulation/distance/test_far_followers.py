@@ -2,11 +2,13 @@
 
 import asyncio
 from statistics import median
+from unittest.mock import Mock
 
 import pytest
 
 from api.http.metrics.health_series import health_families
 from broker.health.conditions import Condition
+from broker.replication.fetcher import LeaderFetcher
 from broker.replication.replica import ACKS_LEADER
 from broker.steps import Pace
 from tests.simulation.distance.far_nodes import FAR, LEADER, NEAR, PROMISED_S, story
@@ -106,7 +108,8 @@ def slow_followers(far):
         ("link", "the link between them is too slow"),
         ("core", "the core of node 3 is full"),
         ("disk", "whose disk is slow"),
-        ("core in version 9", "check its disk, its CPU and its network"),
+        ("core in version 9", "check its log"),
+        ("stuck partition", "check its log"),
     ],
 )
 @story
@@ -115,6 +118,8 @@ async def test_health_names_the_follower_that_writes_wait_for_and_the_cause(far,
     await far.write("pair")
     if cause == "disk":
         far.cluster.machines[FAR].sync_s = (2.5, 2.5)
+    elif cause == "stuck partition":
+        monkeypatch.setattr(LeaderFetcher, "_append", Mock(side_effect=OSError("no descriptors")))
     else:
         far.thin_link(0.03, 20_000)
     if cause.startswith("core"):
@@ -135,6 +140,7 @@ async def test_health_names_the_follower_that_writes_wait_for_and_the_cause(far,
     lags_s = await lag_metric(far)
     assert lags_s['follower="3",in_sync="true"'] >= 2
     assert 0 == lags_s['follower="2",in_sync="true"']
+    monkeypatch.undo()
     far.cluster.heal()
     await far.cluster.until(lambda: not slow_followers(far), "the condition gone", 20)
 
