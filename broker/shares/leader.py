@@ -65,6 +65,7 @@ from broker.shares.tracebacks import Tracebacks
 from broker.steps import Pace, collect, runs
 from metadata.broker_reports import QUEUES_NAMED_MAX, QueueTrouble
 from metadata.delta import Delta
+from metadata.group_configs import TIME_MS_MIN
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:
@@ -273,6 +274,7 @@ class ShareLeader:
         await _wait_until_open([queue for queue in queues.values() if isinstance(queue, Queue)])
         ended: list[list[tuple[int, int]] | None] = []
         sequences, pace = dict[Queue, int](), Pace()
+        began_ms = self._context.node.clock.monotonic_ms()
         for partition, lock_id, verdict, first, end in call.settlements:
             if pace.is_due:
                 await pace.pause_if_due()
@@ -292,11 +294,15 @@ class ShareLeader:
                 ended.append(None)
         if sequences:
             await next(iter(sequences)).writer.wait_until_saved()
+        may_have_expired = self._context.node.clock.monotonic_ms() - began_ms >= TIME_MS_MIN
         failures = []
         for index, (one, spans) in enumerate(zip(call.settlements, ended, strict=True)):
             queue = queues[one.partition]
             if spans is not None and isinstance(queue, Queue) and queue.is_saved(sequences[queue]):
-                failures += [Unsettled(index, *span, ErrorCode.INVALID_RECORD_STATE, LOCK_ENDED) for span in spans]
+                # A lock can expire while its renewal waits for the coordinator. The job must not start then (Q7).
+                is_lost = may_have_expired and one.verdict == Verdict.RENEW and not _is_locked(queue, one)
+                failed = [(one.first, one.end)] if is_lost else spans
+                failures += [Unsettled(index, *span, ErrorCode.INVALID_RECORD_STATE, LOCK_ENDED) for span in failed]
             else:
                 error = queue.unavailable_error() if isinstance(queue, Queue) else queue
                 failures.append(Unsettled(index, one.first, one.end, error.code, error.message))
@@ -446,6 +452,12 @@ class ShareLeader:
         for group in self._groups.values():
             for queue in group.queues.values():
                 queue.close_as_follower()
+
+
+def _is_locked(queue: Queue, settlement: Settlement) -> bool:
+    """Whether any record of the settlement still has its lock."""
+    locks = queue.core.http_locks(settlement.first, settlement.end)
+    return any(lock_id == settlement.lock_id and offsets for lock_id, offsets in locks)
 
 
 def _note_worker(queue: Queue, call: SettleJobs, settlement: Settlement, tracebacks: Tracebacks, now_ms: float) -> None:
