@@ -1,6 +1,7 @@
 """Appends a transaction's batches by calling all their leaders concurrently, and their successors after a failure."""
 
 import asyncio
+import itertools
 from collections.abc import Collection, Coroutine, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
@@ -61,19 +62,23 @@ async def append_all(
     batches: Mapping[TransactionPartition, bytearray],
     retries: Retries,
     *,
-    adds: bool = False,
+    adding: asyncio.Future[Any] | None = None,
 ) -> list[Placement]:
     """Append the batches in the open transaction of the transactional id `name`.
 
     Return where each partition's records were placed, in the order of `batches`. A retry sends only the batches that
-    have no placement yet. With `adds`, the partitions need not be in the transaction yet.
+    have no placement yet.
+
+    `adding` is the caller's request to add the partitions, if that is still under way. The leaders then add them too. A
+    retry waits for that request, so that the records are not sent again and again while the coordinator is away.
     """
     placed: dict[TransactionPartition, Placement] = {}
+    attempts = itertools.count()
     handover_deadline_ms = host.clock.monotonic_ms() + HANDOVER_WAIT_S * 1000
 
     async def append_at(leader_id: int, share: list[TransactionPartition]) -> None:
         stamped = [(one, in_transaction(batches[one], producer)) for one in share]
-        call = AppendInTransaction(name, producer, host.clock.wall_ms(), stamped, adds)
+        call = AppendInTransaction(name, producer, host.clock.wall_ms(), stamped, adds=adding is not None)
         outcomes = await host.calls.call(leader_id, call)
         placed.update({one: at for one, at in zip(share, outcomes, strict=True) if isinstance(at, Placement)})
         for one, outcome in zip(share, outcomes, strict=True):
@@ -87,6 +92,8 @@ async def append_all(
                 raise RefusedError(code, outcome.message)
 
     async def append_rest() -> None:
+        if next(attempts) and adding is not None:
+            await adding
         shares = _by_leader(host, [one for one in batches if one not in placed])
         await _gather(append_at(leader_id, share) for leader_id, share in shares.items())
 

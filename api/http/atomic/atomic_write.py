@@ -99,7 +99,7 @@ class AtomicWrite:
             await self._retries.pause()
 
     def _default_timeout_ms(self) -> int:
-        is_busy = self._node.work_queue.is_in_use or self._node.reporter.is_any_node_overloaded()
+        is_busy = self._node.work_queue.is_backlogged or self._node.reporter.is_any_node_overloaded()
         return OVERLOADED_TIMEOUT_MS if is_busy else TRANSACTION_TIMEOUT_MS
 
     async def _wait_until_writable(self, claim: Claim, plan: Plan) -> None:
@@ -186,8 +186,8 @@ class AtomicWrite:
             await own.ask(add, self._retries)
             return await append_all(self._node, own.name, producer, plan.batches, self._retries)
         # The leaders add their partitions too, and report any refusal. This call only lets one write have them all.
-        with _running(own.ask(add, self._retries)):
-            return await append_all(self._node, own.name, producer, plan.batches, self._retries, adds=True)
+        with _running(own.ask(add, self._retries)) as adding:
+            return await append_all(self._node, own.name, producer, plan.batches, self._retries, adding=adding)
 
     async def _commit(self, own: TransactionalId, producer: Producer, plan: Plan, receipt: Receipt) -> bool:
         """Commit the transaction and wait for its markers. Return False if the coordinator has aborted it instead."""

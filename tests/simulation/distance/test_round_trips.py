@@ -170,3 +170,27 @@ async def test_t5_atomic_batch_with_offsets_responds_only_after_their_marker(far
     log = far.node(far.node().groups.coordinator_of("g").broker_id).groups.shard("g").replica.log
     with pytest.raises(AssertionError) if has_bug else contextlib.nullcontext():
         assert log.log_end_offset == log.last_stable_offset
+
+
+@story
+async def test_q7_renewal_fails_if_its_lock_expires_while_it_is_stored(far):
+    (job,) = await acquire(far, renews_first=True, lock_ms=100)
+    far.separate(PROMISED_S)
+    renewed = await post(far, "share-groups/q/records:acknowledge", renew=[job["receipt"]])
+    assert [40909] == [failure["error_code"] for failure in renewed["failures"]]
+
+
+@story
+async def test_atomic_batch_does_not_keep_sending_its_records_while_the_coordinator_is_away(far, monkeypatch):
+    await commit(far)
+    sent, call, back_s = [], BrokerCalls.call, far.now_s() + 2
+
+    async def refuse(calls, broker_id, asked, **options):
+        sent.append(type(asked))
+        if isinstance(asked, AddPartitions) and far.now_s() < back_s:
+            raise RefusedError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "loading")
+        return await call(calls, broker_id, asked, **options)
+
+    monkeypatch.setattr(BrokerCalls, "call", refuse)
+    await commit(far)
+    assert 2 == sent.count(AppendInTransaction)
