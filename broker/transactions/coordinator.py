@@ -226,7 +226,8 @@ class TransactionCoordinator:
         lifetime_ms = self._settings.id_expiration_ms
         for name, known in self.transactions.items():
             if known.state is State.ONGOING:
-                self._set(Timer.TIMEOUT, name, known.timeout_ms, now)
+                is_retired = known.producer.epoch > transitions.LAST_EPOCH  # no producer can end it any more
+                self._set(Timer.TIMEOUT, name, 0 if is_retired else known.timeout_ms, now)
             elif known.state in ENDING:
                 self.decided.append(known)
             else:

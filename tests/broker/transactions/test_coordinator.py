@@ -162,6 +162,13 @@ def test_t1_markers_keep_their_epoch_after_a_log_loss_and_complete_retires_the_i
     assert b"receipt" == started.receipt
 
 
+def test_t3_a_transaction_that_was_ongoing_at_a_log_loss_is_aborted_at_once(ongoing):
+    ongoing.fail_over(is_after_loss=True)
+    ongoing.wait(1)
+    ongoing.replicate()
+    assert [State.PREPARE_ABORT] == [one.state for one in ongoing.core.decided]
+
+
 def test_t4_a_log_loss_retires_only_one_producer_id(ongoing):
     ongoing.ask(end(FIRST))
     ongoing.fail_over(is_after_loss=True)
