@@ -66,7 +66,8 @@ def test_listings_and_changes_of_the_limits_evict_no_scrape(scrapes_count, route
     for name in ["getMetrics"] * scrapes_count + routes * PROBES_MAX:
         with contextlib.suppress(ApiError):
             OverflowSlot(count, count.add("10.0.0.1", partial(evicted.append, name))).check(name, is_signed=False)
-    assert ("getMetrics" in evicted, bool(evicted)) == (False, scrapes_count < PROBES_MAX)
+    assert "getMetrics" not in evicted
+    assert (scrapes_count < PROBES_MAX) == bool(evicted)
 
 
 def test_health_names_the_limit_and_the_addresses_until_a_while_after_the_last_refusal():

@@ -75,7 +75,8 @@ def test_the_lists_that_a_rule_names_exist():
             if isinstance(path, str):
                 assert tuple(path.split(".")) in asked, (key, path)
             else:
-                assert (tuple(path[0]) in asked, tuple(path[1]) in answered) == (True, True), (key, path)
+                assert tuple(path[0]) in asked, (key, path)
+                assert tuple(path[1]) in answered, (key, path)
 
 
 def test_each_api_that_only_gives_a_list_is_known():

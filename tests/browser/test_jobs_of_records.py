@@ -89,7 +89,8 @@ async def test_a_user_who_may_not_read_the_topic_gets_no_key(tab, node):
     await expect(keys(tab)).to_have_text(["hidden"] * 3)
     await expect(keys(tab).first.get_by_title("User:watcher needs READ")).to_be_visible()
     bodies = "".join([await (await request.response()).text() for request in [*requests] if "/v3/" in request.url])
-    assert ('"running"' in bodies, "secret" in bodies) == (True, False)
+    assert '"running"' in bodies
+    assert "secret" not in bodies
 
 
 async def test_only_the_queues_in_view_cost_requests(tab, node):

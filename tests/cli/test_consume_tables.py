@@ -53,7 +53,8 @@ def test_fields_become_columns_and_later_fields_stay_in_the_value():
         f't,0,1,5,,"{{""base64"": ""/w==""}}",{headers},,,,',
         f't,0,2,5,,"{{""base64"": ""YQA=""}}",{headers},,,,',
     ] == printed.decode().splitlines()
-    assert ("2 cells" in said[0], "fields of 1 record" in said[1]) == (True, True)
+    assert "2 cells" in said[0]
+    assert "fields of 1 record" in said[1]
 
 
 def test_an_export_that_ends_has_the_columns_of_all_its_records(kraft, cluster):

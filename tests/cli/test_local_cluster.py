@@ -168,12 +168,14 @@ def test_added_nodes_have_the_settings_of_the_others_and_do_not_vote(kraft, away
 def test_a_node_that_can_not_be_added_leaves_no_trace(kraft, away):
     up(kraft, "-n", "2")
     ended = kraft("up", "--add", "1", "--set", "broker.rack=dies@3")
-    assert (1, "node 3 did not start: the disk is full" in ended.err) == (ended.code, True)
+    assert ended.code == 1
+    assert "node 3 did not start: the disk is full" in ended.err
     assert not (away / "kraft-data" / "node-3").exists()
     assert 2 == len(read_cluster(away / "kraft-data").nodes)
     (away / "kraft-data" / "node-3" / "data").mkdir(parents=True)
     ended = kraft("up", "--add", "1")
-    assert (4, "has data" in ended.err) == (ended.code, True)
+    assert ended.code == 4
+    assert "has data" in ended.err
 
 
 @pytest.mark.long

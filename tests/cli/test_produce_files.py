@@ -98,7 +98,8 @@ def test_stray_quotes_never_join_rows_in_silence(read, separator):
     rows = [("1", '"Heroes', "1977"), ("2", "Low", "1977"), ("3", 'Blue Monday 12"', "1983"), ("4", '"Low"', "1990")]
     content = "".join(separator.join(row) + "\n" for row in [("id", "title", "year"), *rows])
     lines, said = read("csv", content)
-    assert ("line 2: a quote joins the lines up to 4" in said, "--no-quotes" in said) == (True, True), said
+    assert "line 2: a quote joins the lines up to 4" in said, said
+    assert "--no-quotes" in said, said
     assert (0 if separator in "\t|" else 2) == len(lines)
     lines, said = read("csv", content, quotes=False)
     assert (rows, "") == ([tuple(row.values()) for row in values(lines)], said)
@@ -157,7 +158,8 @@ def test_the_rows_of_a_joined_file_follow_its_own_order_of_columns(read):
 def test_another_header_never_becomes_a_record_in_silence(read, second, is_refused):
     content = f"id,name,price\n1,tea,5\n{second}\n"
     lines, said = read("csv", content)
-    assert (said.startswith("line 3 "), "--header-at 3" in said) == (True, True), said
+    assert said.startswith("line 3 "), said
+    assert "--header-at 3" in said, said
     assert (1 if is_refused else 3) == len(lines)
     lines, said = read("csv", content, header_lines={3})
     header, *rows = (line.split(",") for line in second.removeprefix("\ufeff").splitlines())

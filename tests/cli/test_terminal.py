@@ -169,7 +169,8 @@ def test_tables_fit_the_terminal_and_are_whole_without_one(terminal, kraft, clus
     ):
         code, screen = terminal(*arguments)
         lines = re.sub(r"\x1b\[\d+m", "", screen).splitlines()
-        assert (code in (0, 5), []) == (True, [line for line in lines if len(line) > 80]), arguments
+        assert code in (0, 5), arguments
+        assert [line for line in lines if len(line) > 80] == [], arguments
     lines = terminal("partition", "list", columns=70)[1].splitlines()
     assert lines[1].endswith("below min ISR"), "it goes on below itself"
     assert "(1 of 2)" == lines[2].strip(), "it goes on below itself"

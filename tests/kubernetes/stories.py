@@ -91,7 +91,8 @@ def follow_the_notice_about_set_aside_records(release: Release) -> None:
     release.wait(notice, "the notice shows")
     commands = re.findall(r"`kubectl exec POD -- (.*?)`", notice())
     listed, deleted = (release.kubelet.running("kraft-4").execute(*shlex.split(one)) for one in commands)
-    assert ("set-aside" in listed.stdout, 0) == (True, deleted.returncode), (listed, deleted)
+    assert "set-aside" in listed.stdout, (listed, deleted)
+    assert deleted.returncode == 0, (listed, deleted)
     release.wait(lambda: not notice(), "the notice ends")
 
 

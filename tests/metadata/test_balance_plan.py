@@ -52,7 +52,8 @@ def test_a_plan_keeps_the_factor_the_spread_and_the_free_space_and_predicts_its_
     for move in plan.moves:
         assert len(move.before) == len(set(move.replicas)) == len(move.replicas)
         before, after = spread_of(move.before, locations), spread_of(move.replicas, locations)
-        assert (after.racks >= before.racks, after.machines >= before.machines) == (True, True)
+        assert after.racks >= before.racks
+        assert after.machines >= before.machines
         for broker in move.copied:
             copied[brokers[broker].disk] += partitions[move.partition].size_bytes
             assert copied[brokers[broker].disk] <= brokers[broker].space_bytes

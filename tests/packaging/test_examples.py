@@ -146,7 +146,8 @@ def test_the_service_passes_its_tests_and_its_worker_runs(application):
     output = application.run(
         "kraft", "work", "signups", "-g", "mailers", "--drain", "--call", "signup_service:send_welcome"
     )
-    assert ("Welcome, alice@example.com!" in output, "'bob' is no address" in output) == (True, True)
+    assert "Welcome, alice@example.com!" in output
+    assert "'bob' is no address" in output
 
 
 def test_a_function_finds_the_applications_packages_and_none_of_krafts(application):
@@ -163,7 +164,8 @@ def test_a_function_finds_the_applications_packages_and_none_of_krafts(applicati
 
 def test_a_model_is_a_schema(application):
     refusal, record = application.run("python", "orders_with_schema.py").splitlines()
-    assert ("quantity" in refusal, "read: customer='alice' quantity=2" in record) == (True, True)
+    assert "quantity" in refusal
+    assert "read: customer='alice' quantity=2" in record
 
 
 def test_a_true_webhook_is_stored_once_and_a_forged_one_never(application):

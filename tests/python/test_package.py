@@ -61,7 +61,8 @@ def test_the_package_can_be_read_without_aiohttp():
         "print(pydoc.render_doc('kraft_log')); asyncio.run(AsyncClient('127.0.0.1:1').send('t', 'v'))"
     )
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
-    assert ("AsyncConsumer" in ended.stdout, "pip install aiohttp" in ended.stderr) == (True, True)
+    assert "AsyncConsumer" in ended.stdout
+    assert "pip install aiohttp" in ended.stderr
 
 
 def error(status, **fields):

@@ -275,7 +275,9 @@ def test_a_reason_has_no_part_of_the_workers_password_or_tokens(show):
     ):
         for secret, position in itertools.product(secrets, (0, 485)):
             reason = stored_reason(f"{'.' * position}{show(secret)}", settings.secrets())
-            assert ("***" in reason, "ses" in reason, "dTpz" in reason) == (True, False, False), reason
+            assert "***" in reason, reason
+            assert "ses" not in reason, reason
+            assert "dTpz" not in reason, reason
 
 
 async def test_a_cancelled_worker_gives_its_jobs_back_at_once(kraft_cluster, topic):
@@ -366,7 +368,8 @@ def test_a_traceback_is_sent_only_for_a_dead_letter_that_takes_it(connect, proxy
         bad, broken = (letter["traceback"] for letter in kraft.api.list_share_group_dead_letters(topic)["letters"])
         assert bad.endswith("Reject: no address\n")
         assert broken.endswith("KeyError: 'to'\n")
-        assert ("in send_mail" in broken, "private broken" in broken) == (True, False)
+        assert "in send_mail" in broken
+        assert "private broken" not in broken
 
 
 def test_a_traceback_is_masked_before_it_is_shortened_to_its_end():

@@ -19,7 +19,8 @@ async def test_a_schedule_is_created_listed_described_and_cancelled(site, kraft)
     await kraft(site, "schedule", "create", "t", "ping", "--id", "p", "--every", "10m")
     assert "p\nc\n" == (await kraft(site, "schedule", "list", "t", "-q")).out
     first = await kraft(site, "schedule", "list", "t", "--limit", "1")
-    assert ("every 10m" in first.out, "Showing the first 1" in first.err) == (True, True)
+    assert "every 10m" in first.out
+    assert "Showing the first 1" in first.err
     assert ["t", "2", "0"] == (await kraft(site, "schedule", "list")).out.splitlines()[1].split()[:3]
     described = (await kraft(site, "schedule", "describe", "t", "c")).out
     assert described.endswith("Key:       k\nHeaders:   a=b\nValue:     remind\n")
@@ -51,7 +52,8 @@ async def test_produce_schedules_its_records_and_names_the_line_that_is_refused(
     for name, content in (("a", "1"), ("b", "2"), ("c", "3"), ("d", "x" * 1_000)):
         (tmp_path / name).write_text(content)
     failed = await kraft(site, "produce", "t", "-fa", "-fb", "-fc", "-fd", "--delay", "1h", "-H", "h=v", code=1)
-    assert ("file 4: the record is above" in failed.err, "3 records acknowledged" in failed.err) == (True, True)
+    assert "file 4: the record is above" in failed.err
+    assert "3 records acknowledged" in failed.err
     assert (await kraft(site, "produce", "t", "now", "--at", "2000-01-01T00:00Z")).out.startswith("Scheduled 1 record")
     assert ["now"] == await site.delivered(left=3)
     site.move_time(HOUR_S + 1)

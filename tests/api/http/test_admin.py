@@ -152,7 +152,8 @@ async def test_a_wrong_change_is_named_and_nothing_changes(api, data, word):
 async def test_an_unknown_config_is_not_found(api):
     await api.topic()
     answer = await api("GET", f"{TOPICS}/t/configs/retention.mss")
-    assert (404, "retention.ms" in answer.body["message"]) == (answer.status, True)
+    assert answer.status == 404
+    assert "retention.ms" in answer.body["message"]
 
 
 async def test_partitions_and_replicas_say_who_leads_and_how_far(api, cluster):

@@ -139,7 +139,8 @@ async def test_long_polls_sleep_through_aborted_and_open_transactions(api, topic
     assert counts.fetches - fetches < 20 * len(waiting)
     await undecided.end(commits=True)
     for answer in await asyncio.gather(*waiting):
-        assert ("wanted" in str(answer.body), "aborted" in str(answer.body)) == (True, False)
+        assert "wanted" in str(answer.body)
+        assert "aborted" not in str(answer.body)
 
 
 @pytest.mark.sampled(1)

@@ -67,4 +67,5 @@ def test_markup_stays_text_and_a_link_that_leaves_the_manual_is_plain(markdown, 
 
 def test_a_table_has_no_inline_styles():
     table = article("| a |\n|--:|\n| 1 |")
-    assert ("<td>1</td>" in table, "style" in table) == (True, False)
+    assert "<td>1</td>" in table
+    assert "style" not in table

@@ -58,7 +58,8 @@ async def write_elsewhere(api, user="alice", **options):
 async def test_a_request_has_the_clients_rights_at_the_other_node_too(closed, sent):
     assert 200 == (await write_elsewhere(closed)).status
     assert 200 == (await closed.fetch("t", closed.cluster.led_by("t", 2), headers=login("bob"))).status
-    assert [",User%3Aalice,127.0.0.1," in sent[0][3][IDENTITY], ",User%3Abob," in sent[1][3][IDENTITY]] == [True, True]
+    assert ",User%3Aalice,127.0.0.1," in sent[0][3][IDENTITY]
+    assert ",User%3Abob," in sent[1][3][IDENTITY]
     closed.cluster.ask(AlterAclsRequest(added=(deny("alice", Operation.WRITE, ResourceType.TOPIC, "t"),)))
     assert 403 == (await write_elsewhere(closed)).status
 

@@ -217,7 +217,8 @@ def test_a_new_match_of_a_pattern_is_divided_at_once_among_those_who_may_see_it(
     a.matches, b.matches = Matches(".", frozenset("tu"), 2), Matches(".", frozenset("t"), 2)
     assert "t0 t1 u0" == a.step()
     settled = settle(a, b)
-    assert ("u0 u1" in settled[0], "u" in settled[1]) == (True, False)
+    assert "u0 u1" in settled[0]
+    assert "u" not in settled[1]
     epoch = a.epoch
     assert (settled, epoch) == (settle(a, b), a.epoch), "members with other rights do not correct each other forever"
     group = fail_over(group, *members)

@@ -41,7 +41,8 @@ async def test_a_lost_cluster_comes_back_from_its_store_without_copying(tmp_path
         )
         assert [] == site.topic_names
         ended = await kraft(site, "restore", store_url, "--take-over", "-y")
-        assert ("owns" in ended.out, "restored empty: plain" in ended.err) == (True, True)
+        assert "owns" in ended.out
+        assert "restored empty: plain" in ended.err
         assert before == (await site.read(), await site.read("table"), await site.offsets())
         topic = site.node.image.topic("t")
         assert (image.topic_ids["t"], 0) == (topic.topic_id, site.replica().log.size_bytes)

@@ -186,7 +186,8 @@ async def test_a_take_over_can_use_the_previous_checkpoint(tmp_path, folder, kra
     files = files_in(folder)
     async with tiered_site(tmp_path / "new", folder) as site:
         asked = await kraft(site, "restore", folder, "--take-over", "--checkpoint", newest - 1, code=1)
-        assert ("only later checkpoints have is deleted" in asked.err, files) == (True, files_in(folder))
+        assert "only later checkpoints have is deleted" in asked.err
+        assert files_in(folder) == files
         await kraft(site, "restore", folder, "--take-over", "--checkpoint", newest - 1, "-y")
         assert before == await contents(site, NAMES[:2])
         await stay_well(site, kraft, folder)

@@ -54,7 +54,8 @@ async def test_malformed_records_are_refused_and_a_batch_that_is_too_large_is_na
     await post(source, 0, far_compressed(0, 60 * KIB) + far_compressed(1, 70 * KIB) + at(2, b"last"))
     ended = await kraft(source, "consume", "t", "--from-beginning", code=1)
     assert "offsets 1 to 1 are in a batch that is too large" in ended.err
-    assert ("damage" in ended.err, ended.out.endswith("last\n")) == (False, True)
+    assert "damage" not in ended.err
+    assert ended.out.endswith("last\n")
     wanted = {"topics": ["t"], "max_records": 9, "timeout": 30_000}
     jobs = await source.http("POST", "/share-groups/g/records:acquire", json=wanted)
     assert [0, 2] == [job["offset"] for job in jobs["records"]]

@@ -92,7 +92,8 @@ def test_a_python_without_files_in_memory_gives_the_job_its_value(monkeypatch):
 def test_a_command_names_its_delay_on_any_line_which_is_not_its_reason(text, delay_ms, warning, caplog):
     script = f"echo KRAFT_DELAY_S=7 >&2; echo busy >&2; printf KRAFT_DELAY_S={text} >&2; exit 1"
     assert JobOutcome("release", "exit code 1: busy", delay_ms, is_ordinary_failure=True) == run_job(script)
-    assert (warning in caplog.text, bool(warning)) == (True, "KRAFT_DELAY_S" in caplog.text)
+    assert warning in caplog.text
+    assert ("KRAFT_DELAY_S" in caplog.text) == bool(warning)
 
 
 @pytest.mark.long

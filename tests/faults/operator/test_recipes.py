@@ -294,7 +294,8 @@ def test_metadata_of_a_cluster_with_logins_is_recovered_by_its_administrator_onl
     shell(down, *(copy.replace("node-1", f"node-{n}") for n in range(1, nodes + 1)), up)
     shell.await_status("kraft quorum recover")
     refused = attempt("alice", recovery[-1])
-    assert ("alter" in refused.lower(), "exit code" in refused) == (True, True), refused
+    assert "alter" in refused.lower(), refused
+    assert "exit code" in refused, refused
     shell(*recovery)
     shell.expect("monday", "tuesday")
     assert "tuesday-30" in attempt("alice", "kraft consume orders --from-beginning")
