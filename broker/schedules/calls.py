@@ -103,6 +103,10 @@ class ListSchedules(BrokerCall[list[Pending]], frozen=True):
     count_max: int
 
 
+class ListTaskSchedules(ListSchedules, frozen=True):
+    """Asks only for the schedules whose ids begin with `task:` (metadata version 10)."""
+
+
 class TopicSchedules(Struct, frozen=True, array_like=True):
     """The summary of a topic's schedules."""
 
@@ -164,6 +168,7 @@ COORDINATOR_CALLS: Final = (
     TransferSchedules,
     GetSchedule,
     ListSchedules,
+    ListTaskSchedules,
     CountSchedules,
     ExportSchedules,
     ExportStretch,

@@ -11,7 +11,7 @@ from uuid import UUID
 
 from broker.coordination.deadlines import Deadlines
 from broker.coordination.effects import Call, Effects, LogRecord, Now, Write
-from broker.schedules.records import ENTRY, NAME_AT, RECEIPTS, due_time_in, last_run_in
+from broker.schedules.records import ENTRY, NAME_AT, RECEIPTS, due_time_in, is_task_schedule, last_run_in
 from broker.schedules.stretches import OffsetCensus
 from broker.schedules.timetable import Entry, Timetable
 from wire.errors import ErrorCode
@@ -35,6 +35,8 @@ class ScheduleCore:
         """For each topic, its repeating schedules in the order of their last runs."""
         self.latest_run_ms = 0
         """No last run is later than this time."""
+        self.task_schedules: dict[UUID, Timetable] = {}
+        """For each topic, its periodic tasks. Each worker lists them at its start, however many jobs are delayed."""
 
     def expire(self, now: Now) -> None:
         """Do nothing, because `Deliveries` watches `wake_times` by the majority's clock."""
@@ -68,6 +70,10 @@ class ScheduleCore:
             self.latest_run_ms = max(self.latest_run_ms, run_ms)
         elif (runs := self.last_runs.get(topic_id)) is not None and runs.remove(digest) and not runs:
             del self.last_runs[topic_id]
+        if entry is not None and value is not None and is_task_schedule(value):
+            self.task_schedules.setdefault(topic_id, Timetable()).put(entry)
+        elif (tasks := self.task_schedules.get(topic_id)) is not None and tasks.remove(digest) and not tasks:
+            del self.task_schedules[topic_id]
 
     def runs_after(self, time_ms: int) -> Iterator[tuple[UUID, Iterator[Entry]]]:
         """Yield topics, each with its schedules whose last run is after `time_ms`, which may be none."""

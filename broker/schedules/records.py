@@ -120,6 +120,14 @@ def last_run_in(value: bytes) -> int | None:
     return None
 
 
+def is_task_schedule(value: bytes) -> bool:
+    """Return whether a schedule's id begins with `task:`, as the id of a periodic task does."""
+    if b"task:" in value:  # most schedules need not be decoded
+        with suppress(DecodeError):  # the delivery reports a damaged record
+            return content_in(value, Schedule).schedule_id.startswith("task:")
+    return False
+
+
 def content_in(value: bytes, kind: type[T]) -> T:
     """Return the content of a record's value. Raises DecodeError."""
     try:

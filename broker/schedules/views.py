@@ -24,6 +24,7 @@ from broker.schedules.calls import (
     GetSchedule,
     ListSchedules,
     ListStretches,
+    ListTaskSchedules,
     Pending,
     Stretches,
     TopicSchedules,
@@ -57,11 +58,12 @@ async def get(shard: ScheduleShard, call: GetSchedule) -> Pending | None:
 async def list_page(shard: ScheduleShard, call: ListSchedules) -> list[Pending]:
     await shard.confirm()
     page, position, reader, pace = list[Pending](), call.after, RecordReader(shard.replica), Pace()
-    while len(page) < call.count_max and (timetable := shard.core.timetables.get(call.topic_id)) is not None:
+    listed = shard.core.task_schedules if isinstance(call, ListTaskSchedules) else shard.core.timetables
+    while len(page) < call.count_max and (timetable := listed.get(call.topic_id)) is not None:
         # The next entry is looked up after each pause, because the timetable may have changed.
         if (entry := next(timetable.entries_after(position), None)) is None:
             break
-        pending, position = _pending(shard, timetable, entry, reader), entry.position
+        pending, position = _pending(shard, shard.core.timetable(call.topic_id), entry, reader), entry.position
         page.append(replace(pending, schedule=replace(pending.schedule, key=None, value=None, headers=())))
         await pace.pause_if_due()
     return page

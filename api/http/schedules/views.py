@@ -83,6 +83,8 @@ class ScheduleQuery(Query):
     """The most schedules on a page."""
     after: str = ""
     """Where the page begins, from the link `metadata.next` of the previous page."""
+    only_tasks: bool = False
+    """Only the periodic tasks, whose ids begin with `task:`. It needs metadata version 10."""
 
 
 class TopicScheduleCounts(Answer):
@@ -144,7 +146,7 @@ async def list_schedules(request: web.Request, topic: Topic, query: ScheduleQuer
         after = bytes.fromhex(query.after)
     except ValueError:
         raise bad_request("after is not a position in a list of schedules: follow the link `metadata.next`") from None
-    found = await client_of(request).list_page(topic, after, query.limit + 1)
+    found = await client_of(request).list_page(topic, after, query.limit + 1, only_tasks=query.only_tasks)
     links, path, page = Links(request), f"/topics/{topic.name}/schedules", found[: query.limit]
     following = next_path(path, request, page[-1].position.hex()) if len(found) > query.limit else None
     data = (ScheduleData(**_fields_of(links, topic, pending)) for pending in page)
