@@ -938,8 +938,8 @@ class QueueDeclaration(TypedDict):
 class DeclaredQueue(TypedDict):
     kept_configs: dict[str, str]
     """The group's own values that differ from `configs`, and were not replaced."""
-    kept_defaults: list[str]
-    """The names in `configs` that were not set, because someone has deleted the value that was declared before."""
+    kept_defaults: NotRequired[list[str]]
+    """The names in `configs` that were not set because someone has deleted their declared value, if there are any."""
 
 
 class AclDataList(TypedDict):

@@ -175,8 +175,17 @@ class Queue:
         periodic = {name: task._timing for name, task in self._tasks.items() if task._timing is not None}
         return structs.replace(self._wanted, periodic=periodic)
 
+    def _handler(self) -> Callable[[Job], object]:
+        """Return the handler for `kraft work`. If all tasks are async, so is the handler, which saves a thread."""
+
+        async def run_async(job: Job) -> object:
+            return await self._run(job)
+
+        are_async = all(inspect.iscoroutinefunction(task._function) for task in self._tasks.values())
+        return run_async if are_async else self._run
+
     def _run(self, job: Job) -> Any:
-        """Call the task that the job names. This is the handler of the queue's workers."""
+        """Call the task that the job names. Return its result, or a coroutine with the rest of an async task."""
         return call_task(job, resolve_call(job, _Call, self._resolve))
 
     def _resolve(self, call: _Call) -> Callable[[], object]:
@@ -205,7 +214,7 @@ class Task(Generic[P, R]):
         self._parameters = Parameters(name, function)
         self._timing = timing
         self._options = _Options()
-        if timing and any(one.default is one.empty for one in self._parameters.signature.parameters.values()):
+        if timing and self._parameters.required_names:
             raise TypeError(f"the periodic task {name} gets no arguments, so each of its parameters needs a default")
 
     def __repr__(self) -> str:
@@ -370,4 +379,4 @@ def _is_reloaded(former: Callable[..., object], present: Callable[..., object]) 
     old, new = inspect.unwrap(former), inspect.unwrap(present)
     if not inspect.isfunction(old) or not inspect.isfunction(new) or "<" in new.__qualname__:
         return False  # each call of a factory defines another function with the same name
-    return (old.__module__, old.__qualname__) == (new.__module__, new.__qualname__)
+    return old is not new and (old.__module__, old.__qualname__) == (new.__module__, new.__qualname__)

@@ -3,10 +3,12 @@
 from collections.abc import Sequence
 from typing import Final
 
+from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 from kraft_log.api_types import AlteredConfig, GroupOffsetCommit, ShareGroupRestore
 from kraft_log.core.calls import Call, segment
 from kraft_log.core.session import CALLS
+from metadata.group_configs import SHARE_DECLARED
 
 OFFSETS_AT_ONCE: Final = 1_000
 NAMES_BYTES_MAX: Final = 250_000
@@ -40,6 +42,13 @@ def configs_call(group_id: str, changes: Sequence[AlteredConfig]) -> Call[object
     if fits_into_path(group_id):
         return CALLS.update_group_config_batch(group_id, {"data": changes})
     return CALLS.update_named_group_configs({"group_id": group_id, "data": changes})
+
+
+def without_declaration(changes: Sequence[AlteredConfig], failure: Failure) -> list[AlteredConfig]:
+    """Return the changes for a cluster that is too old to remember a declaration. Raise any other `failure` again."""
+    if SHARE_DECLARED not in failure.message:
+        raise failure
+    return [change for change in changes if change["name"] != SHARE_DECLARED]
 
 
 def fits_into_path(group_id: str) -> bool:

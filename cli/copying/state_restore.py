@@ -25,6 +25,7 @@ from cli.copying.group_requests import (
     group_text,
     offsets_at_once,
     queue_restore_call,
+    without_declaration,
 )
 from cli.copying.left_groups import partition_ends
 from cli.copying.topic_restore import STORE_SETTINGS
@@ -169,8 +170,12 @@ async def restore_settings(
     existing, group_settings = group_settings_of(present), group_settings_of(checkpoint)
 
     def configure(own: HttpClient, group_id: str) -> None:
+        changes = _changes(group_settings[group_id])
         with _noting_refusal(problems, f"the settings of group {group_text(group_id)}"):
-            own.ask(configs_call(group_id, _changes(group_settings[group_id])))
+            try:
+                own.ask(configs_call(group_id, changes))
+            except RequestFailure as failure:
+                own.ask(configs_call(group_id, without_declaration(changes, failure)))
 
     await in_threads(client, [group_id for group_id in group_settings if group_id not in existing], configure)
     if unknown := sorted(checkpoint.sections.keys() - KNOWN_SECTIONS):

@@ -397,7 +397,7 @@ def _handler_of(found: Any, *, runs_tasks: bool) -> tuple[Callable[[Job], object
                 return Unusable("it must be a kraft_log.tasks.Queue. For a function that takes a job, use --call.")
             if not found._tasks:  # noqa: SLF001 - these parts of a queue exist for this program
                 return Unusable("the queue has no tasks: its module must import the modules that define them")
-            return found._run, found._declaration()  # noqa: SLF001 - as above
+            return found._handler(), found._declaration()  # noqa: SLF001 - as above
         if tasks is not None and isinstance(found, tasks.Queue | tasks.Task):
             return Unusable("to run tasks, name their queue: kraft work --tasks MODULE:QUEUE")
         _check_takes_job(found)
@@ -414,6 +414,12 @@ def _check_takes_job(function: Any) -> None:
     except ValueError:  # a built-in function without a signature
         pass
     check_function(function)
+
+
+def _may_use_other_cluster(client: Any) -> bool:
+    """Return whether a queue's client names its cluster, while the command has only found one by default."""
+    is_chosen = any(map(os.environ.get, ("KRAFT_BOOTSTRAP_SERVER", "KRAFT_COMMAND_CONFIG")))
+    return client is not None and client._names_cluster and not is_chosen  # noqa: SLF001 - as above
 
 
 def _print_log(options: HostOptions, *, as_json: bool) -> None:
@@ -447,6 +453,12 @@ def main() -> None:
         os.register_at_fork(after_in_child=link.close)  # only this process may report the end of a job
         ready = Ready(options.prints_json or application_prints_json(), declaration)
         _print_log(options, as_json=ready.prints_json)
+        if options.runs_tasks and _may_use_other_cluster(client := found._given_client):  # noqa: SLF001 - as above
+            log.warning(
+                "the queue enqueues with %r, but this worker uses the default cluster: name the same cluster with -b "
+                "or KRAFT_BOOTSTRAP_SERVER",
+                client,
+            )
         # With a factory, the loop does not become the thread's current loop, which a blocking function might close.
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
             _Host(function, link, runner, options).serve(ready)

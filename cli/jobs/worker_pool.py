@@ -124,7 +124,8 @@ class WorkerPool:
 
         def send() -> None:
             with self.catching_failure():
-                declare_task_queue(self._access, wanted, self._is_declared)
+                declare_task_queue(self._access, wanted)
+                self._is_declared.set()
 
         with self._lock:
             if self._declaration is None:

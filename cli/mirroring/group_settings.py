@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from broker.steps import runs
-from cli.copying.group_requests import configs_call, fits_into_path, group_text
+from cli.copying.group_requests import configs_call, fits_into_path, group_text, without_declaration
 from cli.mirroring.followed_settings import FollowedSettings, followed_group_settings
 from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
@@ -108,7 +108,10 @@ class GroupSettingsFollower:
         if wanted.values != self._followed.get(group_id, {}):
             if changes := self._changes(group_id, wanted, await self._read_here(group_id)):
                 rows: list[AlteredConfig] = [{"name": key, "value": value} for key, value in changes.items()]
-                await self._target.change(configs_call(group_id, rows))
+                try:
+                    await self._target.change(configs_call(group_id, rows))
+                except Failure as failure:
+                    await self._target.change(configs_call(group_id, without_declaration(rows, failure)))
             self._followed[group_id] = wanted.values
 
     def _changes(self, group_id: str, wanted: FollowedSettings, values_here: dict[str, _ValueHere]) -> dict[str, str]:

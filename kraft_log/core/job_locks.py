@@ -268,7 +268,8 @@ class JobLocks:
             # The next job tries the verdict again, so that it takes effect as soon as the cluster is upgraded.
             for held in self.held_jobs():
                 if held.receipt in snoozed and held.verdict is not None:
-                    held.verdict = msgspec.structs.replace(held.verdict, name="release", is_ordinary_failure=True)
+                    delay_ms = None if held.verdict.awaits_deployment else held.verdict.delay_ms
+                    held.verdict = JobOutcome("release", held.verdict.reason, delay_ms, is_ordinary_failure=True)
                     log.warning(
                         "%s: this delivery counts (%s), because a retry without a delivery needs metadata version 10. "
                         "Upgrade all nodes to 0.8.0, and run kraft cluster upgrade.",

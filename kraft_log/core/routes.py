@@ -423,9 +423,7 @@ class Routes:
         `ALTER_CONFIGS` on the group only if it changes a setting. After a failure the settings may be changed
         already, and a retry is safe.
         """
-        return build(
-            f"PUT /v3/clusters/-/share-groups/{segment(group)}", body=body, shapes=("kept_configs kept_defaults",)
-        )
+        return build(f"PUT /v3/clusters/-/share-groups/{segment(group)}", body=body, shapes=("kept_configs",))
 
     @route
     def delete_acls(
@@ -1382,7 +1380,7 @@ class Routes:
 
     @route
     def list_schedules(
-        self, topic: str, *, limit: int | None = None, after: str | None = None
+        self, topic: str, *, limit: int | None = None, after: str | None = None, only_tasks: bool | None = None
     ) -> Call[api_types.ScheduleList]:
         """List a topic's pending schedules in pages, the next one first, without their records.
 
@@ -1390,7 +1388,7 @@ class Routes:
         """
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}/schedules",
-            {"limit": limit, "after": after},
+            {"limit": limit, "after": after, "only_tasks": only_tasks},
             shapes=("kind metadata data",),
         )
 

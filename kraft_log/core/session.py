@@ -233,8 +233,8 @@ class Session:
         warn = logging.getLogger("kraft_log").warning
         try:
             rows = (await self.ask(CALLS.list_topic_configs(topic), timeout_s=self.attempt_s))["data"]
-        except KraftError as error:
-            warn("topic %s exists, and keeps its settings, which may differ from configs: %s", topic, error)
+        except KraftError as error:  # most likely the user may not see them, which is no reason to warn at each start
+            logging.getLogger("kraft_log").info("topic %s exists, and its settings were not compared: %s", topic, error)
             return
         in_force = {row["name"]: row["value"] or "" for row in rows}
         for key, value in settings.items():

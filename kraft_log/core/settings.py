@@ -95,14 +95,14 @@ class BaseClient:
         )
         self._parts_by_owner: dict[Any, Any] = {}
         """The `Parts` of each process, or event loop, that has used the client. Each key ends with the `Settings`."""
-        self._follows_tests = servers is None and not config_file
+        self._names_cluster = servers is not None or bool(config_file)
         self._test_settings: dict[str, Settings] = {}
         self._has_warned_test = False
 
     def _present_settings(self) -> Settings:
         """Return the client's own settings, or those for the cluster to which the running test redirects it."""
         find, own = redirection.find_test_servers, self._settings
-        if find is None or not self._follows_tests or (servers := find()) is None:
+        if find is None or self._names_cluster or (servers := find()) is None:
             return own
         if redirection.names_cluster(addresses := ",".join(map(str, own.servers)), servers):
             return own

@@ -60,11 +60,13 @@ def test_only_a_declaration_creates_and_cancels_periodic_tasks(name, kraft_clien
 
     queue = Queue(name)
     queue.task(name="yearly", cron="@yearly", timezone=UTC)(lambda: None).enqueue()
-    kraft_client.schedule(name, "x", id="own", cron="@yearly", timezone="UTC")
+    kraft_client.schedule(name, "task:x", id="own", cron="@yearly", timezone="UTC")
     assert {"own"} == schedules()
     queue.declare()
     assert {"own", "task:yearly"} == schedules()
+    assert ["task:yearly"] == [one["id"] for one in kraft_client.api.list_schedules(name, only_tasks=True)["data"]]
     Queue(name).declare()
+    assert [] == kraft_client.api.list_schedules(name, only_tasks=True)["data"]
     assert {"own"} == schedules()
     assert "cancelled the periodic task yearly" in caplog.text
     queue.task(name="typo", cron="0 25 * * *", timezone=UTC)(lambda: None)

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Annotated, Final, Literal
 
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import CREATE_DEAD_LETTERS, NAME_DEAD_LETTERS, READ_IN_GROUP, on_group
 from api.http.access.rights import client_rights
@@ -51,8 +51,8 @@ class QueueDeclaration(Struct, forbid_unknown_fields=True, omit_defaults=True):
 class DeclaredQueue(Answer):
     kept_configs: dict[str, str]
     """The group's own values that differ from `configs`, and were not replaced."""
-    kept_defaults: list[str]
-    """The names in `configs` that were not set, because someone has deleted the value that was declared before."""
+    kept_defaults: list[str] | UnsetType = UNSET
+    """The names in `configs` that were not set because someone has deleted their declared value, if there are any."""
 
 
 @route(
@@ -122,5 +122,5 @@ async def _declare(
     own = context.node.image.group_configs.get(group_id, {})
     return DeclaredQueue(
         kept_configs={name: own[name] for name, value in wanted.items() if own.get(name, value) != value},
-        kept_defaults=[name for name in wanted if name not in own],
+        kept_defaults=[name for name in wanted if name not in own] or UNSET,
     )

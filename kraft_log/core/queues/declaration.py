@@ -92,7 +92,7 @@ async def declare(
             await session.create_topic(topic, partitions, None, {}, exist_ok=True)
     declared = await _send(session, group, {"topics": [*topics], "configs": configs, "overwrite": overwrite})
     kept = {name: f"{name}={value}" for name, value in declared["kept_configs"].items()}
-    kept |= {name: f"the default of {name}" for name in declared.get("kept_defaults", ())}  # 0.7.0 lacks the field
+    kept |= {name: f"the default of {name}" for name in declared.get("kept_defaults", ())}
     for name, setting in kept.items():
         command = shlex.join(["kraft", "group", "config", group, "-c", f"{name}={configs[name]}"])
         remedy = f"run: {command}" if overwrite else "use kraft group config or overwrite=True."

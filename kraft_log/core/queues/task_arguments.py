@@ -28,6 +28,7 @@ class Parameters:
         self._task_name = task_name
         self._function = function
         self.signature = signature_of(function)
+        self.required_names = {name for name, one in self.signature.parameters.items() if one.default is one.empty}
         for one in self.signature.parameters.values():
             if one.kind not in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY):
                 raise TypeError(
@@ -69,7 +70,9 @@ class Parameters:
     def from_json(self, args: Sequence[msgspec.Raw], kwargs: Mapping[str, msgspec.Raw]) -> dict[str, Any]:
         """Return the arguments for the function by name. Raises TypeError if they do not fit."""
         values, decoders = {}, self.decoders
-        for name, content in bind_arguments(self._task_name, self.signature, args, kwargs).items():
+        if args or not self.required_names <= kwargs.keys() <= decoders.keys():  # binding is slow, and seldom needed
+            kwargs = bind_arguments(self._task_name, self.signature, args, kwargs)
+        for name, content in kwargs.items():
             try:
                 values[name] = decoders[name](content)
             except _CONVERSION_ERRORS as error:
@@ -94,7 +97,14 @@ def _to_model(kind: type, value: object) -> object:
         return value
     if not hasattr(kind, "model_validate_json"):
         raise TypeError(f"JSON can't be converted to a {kind.__name__}: use another annotation, such as str")
-    return kind.model_validate_json(_encode(value))  # a strict model of Pydantic takes a date's text only from JSON
+    try:
+        return kind.model_validate_json(_encode(value))  # a strict model of Pydantic takes a date's text only from JSON
+    except ValueError as error:
+        if not hasattr(error, "errors"):
+            raise
+        # Pydantic's own text quotes the values, which would then be in the worker's log.
+        problems = (f"{'.'.join(map(str, (kind.__name__, *one['loc'])))}: {one['msg']}" for one in error.errors())
+        raise ValueError("; ".join(problems)) from None
 
 
 def _check_equal(given: Any, arrived: Any) -> None:
@@ -107,12 +117,15 @@ def _check_equal(given: Any, arrived: Any) -> None:
         is_equal = is_equal and given.isoformat() == arrived.isoformat()
     elif isinstance(given, Enum):  # a member may equal its plain value, which lacks the member's attributes
         is_equal = given is arrived
-    elif (parts := _parts_of(given)) is None:
+    elif isinstance(given, str | int | float) or (parts := _parts_of(given)) is None:
         is_equal = given == arrived
     elif is_equal := is_equal or (isinstance(given, dict) and isinstance(arrived, dict)):
         arrived_parts = _parts_of(arrived) or {}
         if is_equal := parts.keys() == arrived_parts.keys():
+            arrived_keys = {key: key for key in arrived_parts}
             for key, part in parts.items():
+                if isinstance(key, Enum):
+                    _check_equal(key, arrived_keys[key])
                 _check_equal(part, arrived_parts[key])
     if not is_equal:
         change = "changed" if kind is type(arrived) else f"as a {type(arrived).__name__}"
@@ -121,10 +134,10 @@ def _check_equal(given: Any, arrived: Any) -> None:
 
 def _parts_of(value: Any) -> Mapping[Any, Any] | None:
     """Return the items or the fields of a value, or None if it has none."""
-    if value is None or isinstance(value, str | int | float):
-        return None
     if isinstance(value, dict | list | tuple):
         return value if isinstance(value, dict) else dict(enumerate(value))
+    if isinstance(value, set | frozenset):
+        return dict.fromkeys(value)
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
     if isinstance(value, msgspec.Struct):

@@ -8,8 +8,8 @@ from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 
-from kraft_log.core.handlers import escaped, job_name, log
-from kraft_log.errors import Reject, Retry
+from kraft_log.core.handlers import DeploymentRetry, escaped, job_name, log
+from kraft_log.errors import Reject
 from kraft_log.records import Job
 
 DEPLOYMENT_S: Final = 15 * 60
@@ -50,7 +50,7 @@ def resolve_call(job: Job, kind: type[AnyRecord], resolve: Callable[[AnyRecord],
         if abs(time.time() - job.timestamp / 1000) > DEPLOYMENT_S:
             raise
         log.warning("%s waits for a newer worker: %s", job_name(job), escaped(str(error)[:SHOWN_LENGTH_MAX]))
-        raise Retry(str(error), delay_s=REDELIVERY_S, uses_delivery=False) from None
+        raise DeploymentRetry(str(error), delay_s=REDELIVERY_S, uses_delivery=False) from None
 
 
 def bind_arguments(

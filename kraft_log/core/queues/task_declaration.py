@@ -51,11 +51,18 @@ async def declare_tasks(session: Session, wanted: Declaration) -> None:
 
 
 async def cancel_removed_tasks(session: Session, wanted: Declaration) -> None:
-    """Cancel the schedules of the periodic tasks that the declaration lacks. This lists all delayed jobs too."""
-    reader = scheduler.ScheduleReader(session, wanted.name)
-    while (page := await reader.next_page()) is not None:
-        for schedule in page:
-            name = schedule.id.removeprefix(PERIODIC_PREFIX)
-            is_removed = schedule.cron and name != schedule.id and name not in wanted.periodic
-            if is_removed and await scheduler.cancel(session, wanted.name, schedule.id):
-                log.warning("queue %s has cancelled the periodic task %s, which this code lacks", wanted.name, name)
+    """Cancel the schedules of the periodic tasks that the declaration lacks."""
+    try:
+        listed = await session.ask(CALLS.list_schedules(wanted.name, only_tasks=True))
+        ids = [row["id"] for row in listed["data"] if row["cron"]]
+    except Refused as error:
+        if error.status != 400:
+            raise
+        # Before metadata version 10, the list has all delayed jobs too.
+        ids, reader = [], scheduler.ScheduleReader(session, wanted.name)
+        while (page := await reader.next_page()) is not None:
+            ids += [one.id for one in page if one.cron and one.id.startswith(PERIODIC_PREFIX)]
+    for schedule_id in ids:
+        name = schedule_id.removeprefix(PERIODIC_PREFIX)
+        if name not in wanted.periodic and await scheduler.cancel(session, wanted.name, schedule_id):
+            log.warning("queue %s has cancelled the periodic task %s, which this code lacks", wanted.name, name)

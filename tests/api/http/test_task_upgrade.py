@@ -36,3 +36,18 @@ async def test_snoozing_and_remembered_declarations_begin_with_the_upgrade(tmp_p
         await asyncio.to_thread(deploy, 4)
         assert "4" == node.image.group_configs["q"]["share.delivery.count.limit"]
         assert "kraft cluster upgrade" not in caplog.text
+
+
+async def test_an_older_cluster_retries_unknown_tasks_by_its_delays_and_cancels_removed_ones(tmp_path, monkeypatch):
+    def roll_back(client):
+        new, old = (Queue("q", retry_delays_s=[3600], client=client) for _ in range(2))
+        new.task(name="added", cron="@yearly", timezone="UTC")(lambda: None).enqueue()
+        new.declare()
+        old.drain()
+        assert client.api.list_share_group_jobs("q")["jobs"][0]["next_try_ms"] > 3_000_000
+        assert [] == list(client.schedules("q"))
+
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V9)
+    async with group_cluster(tmp_path, size=1) as api:
+        with Client(f"127.0.0.1:{api.cluster.nodes[0].http.port}") as client:
+            await asyncio.to_thread(roll_back, client)

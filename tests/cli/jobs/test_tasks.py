@@ -119,3 +119,20 @@ def test_sigterm_ends_a_worker_that_waits_to_declare(start, kraft_cluster, tmp_p
     worker.stdout.readline()
     worker.send_signal(signal.SIGTERM)
     assert 0 == worker.wait(30)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_a_queue_of_only_async_tasks_gives_each_task_its_own_job(start, kraft_client, kraft_topic):
+    source = """
+import asyncio
+queue, both = Queue(NAME), asyncio.Barrier(2)
+@queue.task
+async def meet(offset: int):
+    await both.wait()
+    print(offset, current_job().offset)
+"""
+    kraft_client.send_many(kraft_topic, [*({"task": "meet", "args": [offset]} for offset in (0, 1)), "no call"])
+    output, log = start("--tasks app:queue --drain -j 2", source).communicate(timeout=60)
+    assert ["0 0", "1 1"] == sorted(output.splitlines()), log
+    assert "rejected: the record is not a call" in log
