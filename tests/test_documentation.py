@@ -355,7 +355,7 @@ def test_the_page_has_the_limits_of_the_http_api():
         "entries in a `records:batch`": f"{settings.batch_entries_max:,}",
         "wait of a long poll": f"{POLL_TIMEOUT_MS_MAX // 1000} s",
         "time to send the headers of a request": f"{config.http_header_timeout_ms // 1000} s",
-        "time to send a body": f"{config.http_body_timeout_ms // 1000} s",
+        "time to send a body while the node is short of memory": f"{config.http_body_timeout_ms // 1000} s",
         "silence in a streamed body": f"{settings.stream_idle_s:.0f} s",
     }
     assert wanted == {row[0]: row[1] for row in rows(LIMITS, "HTTP") if row[0] in wanted}

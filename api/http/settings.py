@@ -25,7 +25,7 @@ class HttpSettings:
     Honest clients need only milliseconds, so a slower client is treated as a slow-loris attack.
     """
     body_deadline_s: float = default_of("http.body.timeout.ms") / 1000
-    """How long a client may take to send a whole body. 16 MiB in half a minute is a bad mobile connection."""
+    """How long a body may pause or lag behind its least rate. While memory is short, it limits the whole body."""
     stream_idle_s: float = 300.0
     """How long a chunked produce stream may send no byte before it is closed. Streams may pause between records."""
     response_deadline_s: float = 60.0

@@ -170,8 +170,9 @@ class NodeConfig:
     )
     http_body_timeout_ms: int = setting(
         "http.body.timeout.ms", Integer(100, 3_600_000), 30_000,
-        "Respond with 408 if the body of a request has not arrived within this time. Kafka requests have the same "
-        "limit, and get more time if they exceed 16 MiB.",
+        "Respond with 408 if the body of a request pauses for this long, or falls this far behind a rate of 1,000 "
+        "bytes a second. While over half of `queued.max.request.bytes` is in use, the whole body must arrive within "
+        "this time. Kafka requests need the same rate, and get more time if they exceed 16 MiB.",
     )
     connections_max_idle_ms: int | None = setting(
         "connections.max.idle.ms", Integer(100, MAX_INT64), None,

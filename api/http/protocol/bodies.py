@@ -2,7 +2,8 @@
 
 A body above the size limit is refused with 413. The size is checked in Content-Length, while reading and while
 inflating. The other refusals are 408 at the deadline, 400 for a broken gzip stream, 415 for an unsupported encoding,
-and 429 if the node holds too many bytes.
+and 429 if the node holds too many bytes. A body that keeps arriving postpones its deadline (P6), unless the node is
+short of memory for bodies.
 
 Invariant: memory grows with the bytes that were received and inflated, never with the length that a client announces.
 """
@@ -32,6 +33,8 @@ INFLATE_SLICE_BYTES: Final = 256 * 1024
 """The most output that one call of zlib may produce, so that a small body can't expand at once to a huge size."""
 DEFLATED_SLICE_BYTES: Final = 16 * 1024
 """How much compressed input zlib gets at a time. This is small because zlib copies its unused input at each call."""
+BYTES_PER_S_MIN: Final = 1_000
+"""The least rate of a body. This many bytes postpone its deadline by a second, up to a whole timeout from now."""
 SMALLER: Final = "send smaller requests, or raise http.body.max.bytes"
 
 
@@ -79,8 +82,8 @@ def _inflater(request: web.Request) -> Inflater | None:
     )
 
 
-def _timeout_error(deadline_s: float) -> ApiError:
-    message = f"the request body was not complete within {deadline_s:g} s: send it faster, or in smaller pieces"
+def _timeout_error(problem: str) -> ApiError:
+    message = f"{problem}: send it faster, or in smaller pieces"
     return ApiError(408, REQUEST_TIMEOUT, message, headers={"Connection": "close"})
 
 
@@ -103,11 +106,7 @@ async def read_body(
         body = request.content.read_nowait()
         held.reserve_body(len(body))
     else:
-        try:
-            async with asyncio.timeout(settings.body_deadline_s):
-                body = await _collect(request, limit_bytes, held)
-        except TimeoutError:
-            raise _timeout_error(settings.body_deadline_s) from None
+        body = await _collect(request, limit_bytes, held, settings.body_deadline_s)
     if len(body) > limit_bytes:
         raise too_large_error("the body", limit_bytes=limit_bytes, fix=SMALLER)
     if inflater is None:
@@ -130,14 +129,30 @@ async def _inflate(inflater: Inflater, body: bytes, limit_bytes: int, held: Requ
     return b"".join(pieces)
 
 
-async def _collect(request: web.Request, limit_bytes: int, held: RequestBytes) -> bytes:
+async def _collect(request: web.Request, limit_bytes: int, held: RequestBytes, timeout_s: float) -> bytes:
     # A list of pieces would hold the body twice while it is joined, whereas `BytesIO.getvalue` makes no copy.
     content, body = request.content, io.BytesIO()
-    while piece := await content.readany():
-        if body.tell() + len(piece) > limit_bytes:
-            raise too_large_error("the body", limit_bytes=limit_bytes, fix=SMALLER)
-        held.reserve_body(len(piece))
-        body.write(piece)
+    clock = asyncio.get_running_loop().time
+    began_s = clock()
+    earned_s = due_s = began_s + timeout_s
+    try:
+        async with asyncio.timeout_at(due_s) as deadline:
+            while piece := await content.readany():
+                if body.tell() + len(piece) > limit_bytes:
+                    raise too_large_error("the body", limit_bytes=limit_bytes, fix=SMALLER)
+                held.reserve_body(len(piece))
+                body.write(piece)
+                earned_s = min(earned_s + len(piece) / BYTES_PER_S_MIN, clock() + timeout_s)
+                wanted_s = began_s + timeout_s if held.is_memory_short else earned_s
+                if abs(wanted_s - due_s) > timeout_s / 100:  # a quick body needs no second timer
+                    due_s = wanted_s
+                    deadline.reschedule(due_s)
+    except TimeoutError:
+        rule = f"it needs {BYTES_PER_S_MIN:,} bytes a second, and no pause of {timeout_s:g} s"
+        if held.is_memory_short:
+            rule = f"the node is short of memory, and waits only {timeout_s:g} s"
+        arrived = f"{body.tell():,} bytes in {clock() - began_s:.1f} s"
+        raise _timeout_error(f"the request body was not complete after {arrived} ({rule})") from None
     return body.getvalue()
 
 
@@ -154,7 +169,7 @@ async def stream_body(request: web.Request, settings: HttpSettings) -> AsyncIter
             async with asyncio.timeout(settings.stream_idle_s):
                 piece = await content.readany()
         except TimeoutError:
-            raise _timeout_error(settings.stream_idle_s) from None
+            raise _timeout_error(f"the request body has paused for {settings.stream_idle_s:g} s") from None
         if not piece:
             break
         for inflated in (piece,) if inflater is None else inflater.inflate(piece):

@@ -86,6 +86,11 @@ class RequestBytes:
         self.body_bytes = 0
         self.answer_bytes = 0
 
+    @property
+    def is_memory_short(self) -> bool:
+        """Whether all requests of the node together hold more than half of its limit."""
+        return 2 * self._account.held_bytes > self._account.bytes_max
+
     def separate(self) -> RequestBytes:
         """Return a new, empty count for a task that may outlive the request. The task must release that count."""
         return RequestBytes(self._account)

@@ -18,6 +18,8 @@ from wire.connection import InvalidFrameError, ReceiveBuffers, RequestFrame, Ser
 
 DEADLINE_BYTES: Final = 16 * 1024 * 1024
 """A request of up to this size must arrive within the usual deadline. A larger one gets proportionally more time."""
+BYTES_PER_S_MIN: Final = 1_000
+"""A request that keeps this rate outlasts its deadline (P6), unless memory is short."""
 BUSY_READ_BYTES: Final = 16 * 1024
 """The size of a read on an overloaded node, because it takes long to split 256 KiB into small requests."""
 PRESSED_DEADLINE_S: Final = 5.0
@@ -170,7 +172,10 @@ class IncomingRequests:
             return False  # the connection is not read
         if self._account.requests.is_pressed and now_s - self._received_s > PRESSED_DEADLINE_S:
             return True
-        return now_s - self._begun_s > deadline_s * max(1.0, self._wire.frame_bytes / DEADLINE_BYTES)
+        limit_s = deadline_s * max(1.0, self._wire.frame_bytes / DEADLINE_BYTES)
+        if not self._account.requests.is_pressed and now_s - self._received_s <= deadline_s:
+            limit_s += self._begun_bytes / BYTES_PER_S_MIN
+        return now_s - self._begun_s > limit_s
 
     def close(self) -> None:
         """Release all memory of this connection. Nothing can be received afterwards."""

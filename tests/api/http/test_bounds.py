@@ -79,6 +79,37 @@ class TestDeadlines:
             assert await connection.is_closed()
 
 
+@pytest.mark.long
+@pytest.mark.ci
+class TestSlowBodies:
+    """A transfer that moves is not given up (P6)."""
+
+    @pytest.fixture
+    def settings(self):
+        return quick(body_deadline_s=1.0)
+
+    @pytest.mark.parametrize(
+        ("piece_bytes", "held_share", "status", "text"),
+        [(1_000, 0, 200, b"offset"), (1, 0, 408, b"1,000 bytes a second"), (1_000, 0.6, 408, b"short of memory")],
+    )
+    async def test_a_body_outlasts_the_deadline_at_the_least_rate_while_there_is_memory(
+        self, api, cluster, piece_bytes, held_share, status, text
+    ):
+        await api.topic()
+        in_flight, length = cluster.context(1).in_flight, f"Content-Length: {30 * piece_bytes}"
+        in_flight.change(held_bytes := int(held_share * in_flight.bytes_max))
+        async with RawConnection(cluster.listeners[0].port) as connection:
+            await connection.send_head("POST", RECORDS, length, "Content-Type: application/octet-stream")
+            response = asyncio.create_task(connection.ask(b""))
+            for _ in range(30):
+                if not (await asyncio.wait([response], timeout=0.05))[0]:
+                    connection.writer.write(bytes(piece_bytes))
+            found_status, body = await response
+        in_flight.change(-held_bytes)
+        assert status == found_status
+        assert text in body
+
+
 @pytest.fixture(scope="module")
 def bomb():
     return gzip.compress(b" " * 200_000_000, 6)

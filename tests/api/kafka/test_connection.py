@@ -109,6 +109,21 @@ class TestDeadlines:
         assert b"" == await reading
         assert 1.0 < time.monotonic() - began_s < 20
 
+    async def test_a_frame_that_keeps_the_least_rate_outlasts_the_deadline_while_there_is_memory(self, cluster, client):
+        """A transfer that moves is not given up (P6)."""
+        client.writer.write(struct.pack(">i", 900_000) + bytes(100_000))
+        await until(
+            lambda: any(one._incoming._begun_bytes >= 100_000 for one in cluster.nodes[0].listener._connections)
+        )
+        (at_node,) = cluster.nodes[0].listener._connections
+        incoming, requests = at_node._incoming, cluster.context.bytes_in_flight.requests
+        incoming._begun_s = (now_s := incoming._received_s) - 60
+        assert not incoming.is_overdue(now_s, 30)
+        assert incoming.is_overdue(now_s + 31, 30)
+        requests.change(2**40)
+        assert incoming.is_overdue(now_s, 30)
+        requests.change(-(2**40))
+
     @pytest.mark.long
     @pytest.mark.ci
     async def test_an_idle_connection_is_closed_and_one_that_waits_is_not(self, cluster, client):
