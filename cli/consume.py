@@ -6,11 +6,13 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
 from cli.client.completion import complete_groups, complete_topics
+from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient
 from cli.records.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
 from cli.records.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template
@@ -181,10 +183,10 @@ def consume(
         span = Span(span.start, END)
     partitions = _partitions(partitions_text) if partitions_text is not None else None
     client = HttpClient.of(invocation)
-    consumers = [
-        TopicConsumer(client, topic, span, partitions, waits=not ends, isolation=isolation, decoded=decoded)
-        for topic in dict.fromkeys(topics)
-    ]
+    begin = partial(
+        TopicConsumer, client, span=span, partitions=partitions, waits=not ends, isolation=isolation, decoded=decoded
+    )
+    consumers = list(ask_each(client, begin, dict.fromkeys(topics)))
     if all(consumer.is_outside for consumer in consumers):
         raise Failure(f"-o {span_text}: no record is in this range: {next(iter(consumers[0].outside.values()))}")
     _say_waiting(invocation, WAITING if is_default_start else None)

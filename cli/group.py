@@ -10,6 +10,7 @@ import click
 from cli.client.absolute_changes import reset_offsets
 from cli.client.cluster_partitions import OfPartition, name_of, without_links
 from cli.client.completion import complete_groups, complete_topics
+from cli.client.concurrent_requests import ask_each
 from cli.client.configs import change_or_show
 from cli.client.deletion import delete_each
 from cli.client.http_client import HttpClient
@@ -31,6 +32,7 @@ from kraft_log.api_types import (
     GroupPartition,
     HttpWorkerData,
     ResetOffsetData,
+    ShareGroupData,
     SharePartitionData,
 )
 
@@ -260,8 +262,10 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
 
 def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], *, members: bool, state: bool) -> None:
     wanted = names or [found["consumer_group_id"] for found in client.api.list_consumer_groups()["data"]]
-    groups = [without_links(client.api.get_consumer_group(name)) for name in wanted]
-    workers = [worker for found in groups if members and found["type"] == SHARE for worker in _workers(client, found)]
+    groups = [without_links(found) for found in ask_each(client, client.api.get_consumer_group, wanted)]
+    shared = [found["consumer_group_id"] for found in groups if found["type"] == SHARE and (members or not state)]
+    shares = dict(zip(shared, ask_each(client, client.api.get_share_group, shared), strict=True))
+    workers = [worker for name, queue in shares.items() if members for worker in _workers(name, queue)]
     served = {worker["consumer_group_id"] for worker in workers}
     for found in groups:
         has_members = found["members_count"] or found["consumer_group_id"] in served
@@ -274,15 +278,13 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
     offsets: list[ConsumerLagData] = []
     queues: list[_Queue] = []
     member_rows: list[_Member] = []
-    for found in groups:
-        name = found["consumer_group_id"]
-        lags = None if found["type"] == SHARE else [*map(without_links, client.api.list_consumer_lags(name)["data"])]
+    for name, lags, own_members in ask_each(client, lambda found: _read_group(client, found, members=members), groups):
         if members:
-            member_rows += _members(client, name, lags)
+            member_rows += own_members
         elif lags is not None:
             offsets += lags
         else:
-            queues += _describe_queue(invocation, client, name)
+            queues += _describe_queue(invocation, name, shares[name])
     if invocation.is_machine_readable:
         print_rows(invocation, (), [*member_rows, *workers, *offsets, *queues])
     else:
@@ -298,9 +300,17 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
         invocation.notice(f"Dead letters are waiting: {failure}")
 
 
-def _describe_queue(invocation: Invocation, client: HttpClient, name: str) -> list[_Queue]:
+def _read_group(
+    client: HttpClient, found: ConsumerGroupData, *, members: bool
+) -> tuple[str, list[ConsumerLagData] | None, list[_Member]]:
+    """Return the group's name, its lags unless it is a queue, and with `members` its members."""
+    name = found["consumer_group_id"]
+    lags = None if found["type"] == SHARE else [*map(without_links, client.api.list_consumer_lags(name)["data"])]
+    return name, lags, _members(client, name, lags) if members else []
+
+
+def _describe_queue(invocation: Invocation, name: str, queue: ShareGroupData) -> list[_Queue]:
     """Return a row for each partition of the queue, and print a notice if the queue is paused or has a rate limit."""
-    queue = client.api.get_share_group(name)
     if queue.get("is_paused"):
         invocation.notice(f"Queue '{printable(name)}' is paused.")
     if rate := queue["settings"].get("share.rate.limit"):
@@ -324,9 +334,8 @@ def _print_table(
         print_rows(invocation, [columns[0]._replace(spare=int(is_one_group)), *columns[1:]], rows)
 
 
-def _workers(client: HttpClient, queue: ConsumerGroupData) -> list[_Worker]:
-    name = queue["consumer_group_id"]
-    return [{"consumer_group_id": name, **one} for one in client.api.get_share_group(name).get("http_workers", [])]
+def _workers(name: str, queue: ShareGroupData) -> list[_Worker]:
+    return [{"consumer_group_id": name, **one} for one in queue.get("http_workers", [])]
 
 
 def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | None) -> list[_Member]:
@@ -503,9 +512,8 @@ def _parse_topics(client: HttpClient, texts: Sequence[str]) -> GroupOffsetReset:
         partitions += [{"topic_name": name, "partition_id": int(one)} for one in numbers.split(",")]
     if not partitions:
         return {"topics": topics} if topics else {}
-    for name in topics:
-        listed = client.api.list_partitions(name)["data"]
-        partitions += [{"topic_name": name, "partition_id": one["partition_id"]} for one in listed]
+    for name, listed in zip(topics, ask_each(client, client.api.list_partitions, topics), strict=True):
+        partitions += [{"topic_name": name, "partition_id": one["partition_id"]} for one in listed["data"]]
     return {"partitions": partitions}
 
 

@@ -16,7 +16,7 @@ import click
 from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.file_kinds import file_name_advice
-from cli.records.line_runs import Run
+from cli.records.line_runs import Run, RunScale
 from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.producer import Acks, ProduceOptions, Producer, Receipts
 from cli.records.resumption import ResumePoint, Resumption, numbers_text
@@ -45,8 +45,8 @@ INPUTS_OF_OPTIONS: Final = {
 }
 """The options that do not go with every `--input`, and the inputs that they go with."""
 ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
-GRACE_S: Final = 3.0
-"""How long a write may go on after a signal. The outcome of the batch that is under way after that is unknown."""
+GRACE_S: Final = 5.0
+"""How long a write may go on after a signal. The outcome of the batches that are under way after that is unknown."""
 
 
 class Interruptions:
@@ -97,6 +97,13 @@ def _parse_resume_point(_: click.Context, __: click.Parameter, text: str | None)
         return None if text is None else ResumePoint.parse(text)
     except ValueError as error:
         raise click.BadParameter(f"{error}.") from None
+
+
+def _parse_written(context: click.Context, parameter: click.Parameter, texts: Sequence[str]) -> list[ResumePoint]:
+    points = [_parse_resume_point(context, parameter, text) for text in texts]
+    if not all(point and point.later for point in points):
+        raise click.BadParameter("expected the whole text that the failed command has printed for a batch.")
+    return list(filter(None, points))
 
 
 @command()
@@ -181,6 +188,14 @@ def _parse_resume_point(_: click.Context, __: click.Parameter, text: str | None)
     "that the command has printed.",
 )
 @click.option(
+    "--also-written",
+    callback=_parse_written,
+    metavar="TEXT",
+    multiple=True,
+    help="Leave out a batch whose outcome was unknown, and that you have found in its partition. The failed command "
+    "has printed TEXT. May be repeated.",
+)
+@click.option(
     "--by-key",
     is_flag=True,
     help="With --input ndjson, choose each record's partition by its key, and ignore the partition that the line "
@@ -236,6 +251,7 @@ def produce(
     partition: int | None,
     by_key: bool,
     resume_at: ResumePoint | None,
+    also_written: list[ResumePoint],
     acks: Acks,
     compression: str,
     value_subject: str | None,
@@ -288,19 +304,22 @@ def produce(
     if value is None and value_subject and value_subject.startswith(("{", "[", '"')):
         value, value_subject = value_subject, ""
     began_s = time.monotonic()
-    source = None
+    for written in also_written:
+        resume_at = (resume_at or ResumePoint()).including(written)
+    # With a schema the runs stay small, because a node encodes each run in one request.
+    source, scale = None, options.run_scale if value_subject is None and key_subject is None else RunScale()
     if reading.input_format in FILE_INPUTS:
         _check_reads_stdin(topic, reading, files[0] if files else value)
     else:
         parser = _parser(reading)
         if value_subject is not None and value is None and not files and isinstance(parser, LineFormat):
             parser = parser._replace(skips_blank_lines=True)
-        source = _source(value, files, parser, delimiter=reading.delimiter, encoding=reading.encoding, topic=topic)
+        source = _source(value, files, parser, reading, topic=topic, scale=scale)
     client = HttpClient.of(invocation)
     with naming_write_right(client, topic):
         producer = _new_producer(client, options, resume_at or ResumePoint(), timing)
     encoders = _encoders(client, options, {"key": key_subject, "value": value_subject})
-    source = source or _file_source(reading, encoders)
+    source = source or _file_source(reading, encoders, scale)
     resumption = Resumption(resume_at or ResumePoint(), options.noun)
     source = source._replace(runs=resumption.unwritten(source.runs))
     for encoder in encoders.values():
@@ -369,14 +388,9 @@ class Source(NamedTuple):
 
 
 def _source(
-    value: str | None,
-    files: Sequence[str],
-    parser: Parser,
-    *,
-    delimiter: str | None,
-    encoding: str | None,
-    topic: str,
+    value: str | None, files: Sequence[str], parser: Parser, reading: InputOptions, *, topic: str, scale: RunScale
 ) -> Source:
+    delimiter, encoding = reading.delimiter, reading.encoding
     if sum((value is not None, bool(files), delimiter is not None)) > 1:
         raise click.UsageError("VALUE, -f and -D can't be combined: -D is for stdin, which is read without them.")
     if value is not None and encoding is not None:
@@ -394,11 +408,11 @@ def _source(
     if os.isatty(descriptor):
         notice(f"Each line becomes a record of {topic}; end with Ctrl-D.")
     ends = NEWLINE if delimiter is None else _unescape("-D", delimiter)
-    lines = runs(descriptor, parser, delimiter=ends, encoding=encoding, notice=notice)
+    lines = runs(descriptor, parser, delimiter=ends, encoding=encoding, notice=notice, scale=scale)
     return Source(lines, descriptor)
 
 
-def _file_source(reading: InputOptions, encoders: Mapping[str, "SchemaEncoder"]) -> Source:
+def _file_source(reading: InputOptions, encoders: Mapping[str, "SchemaEncoder"], scale: RunScale) -> Source:
     """Return the source that reads CSV rows or JSON elements from stdin."""
     from cli.records import csv_input, json_input, text_input  # noqa: PLC0415 - plain lines start sooner without them
 
@@ -408,7 +422,7 @@ def _file_source(reading: InputOptions, encoders: Mapping[str, "SchemaEncoder"])
     text = text_input.TextInput(descriptor, reading.encoding)
     if reading.input_format == "json":
         reader = json_input.JsonReader(text, key_field=reading.key_field, key_is_json="key" in encoders, notice=notice)
-        return Source(text_input.runs_of(reader.records(), text), descriptor)
+        return Source(text_input.runs_of(reader.records(), text, scale), descriptor)
     separator = None if reading.separator is None else os.fsdecode(_unescape("--separator", reading.separator))
     if separator is not None and (len(separator) > 1 or separator in ' "\r\n'):
         raise click.UsageError("--separator must be one character, such as ; or \\t, and no blank or quote.")
@@ -429,7 +443,7 @@ def _file_source(reading: InputOptions, encoders: Mapping[str, "SchemaEncoder"])
         value_types=types.get("value"),
         key_types=types.get("key"),
     )
-    return Source(text_input.runs_of(csv_input.CsvReader(text, options, notice).records(), text), descriptor)
+    return Source(text_input.runs_of(csv_input.CsvReader(text, options, notice).records(), text, scale), descriptor)
 
 
 def _encoders(
@@ -499,17 +513,23 @@ def _state_lines(producer: Producer, resumption: Resumption, noun: str) -> Itera
         yield f"{acknowledged}; resume at {noun} {point.first}, without the {later} ({option})"
     else:
         yield f"{acknowledged}; resume at {noun} {point.first} (--resume-at {point})"
-    if (doubt := producer.doubt) is not None and doubt.partition < 0:
+    for partition, lines in sorted(producer.doubts.items()):
+        named = numbers_text(lines.numbers, noun)
+        if partition < 0:
+            yield (
+                f"{named} may or may not have been scheduled, each by itself, and the next attempt schedules them "
+                "again. `kraft schedule list` shows how many schedules the topic has"
+            )
+            continue
+        if len(producer.doubts) == 1:
+            advice = (
+                f"continue with --resume-at {resumption.text_of(producer.resume_point(with_doubtful=True))} instead"
+            )
+        else:
+            advice = f"add --also-written {resumption.text_of(ResumePoint(point.first, frozenset(lines.numbers)))}"
         yield (
-            f"{numbers_text(doubt.lines.numbers, noun)} may or may not have been scheduled, each by itself, and the "
-            "next attempt schedules them again. `kraft schedule list` shows how many schedules the topic has"
-        )
-    elif doubt is not None:
-        named = numbers_text(doubt.lines.numbers, noun)
-        yield (
-            f"{named} may or may not have been written to partition {doubt.partition}, as one batch, which the next "
-            f"attempt sends again. If you find {noun} {doubt.lines.numbers[0]} in that partition, continue with "
-            f"--resume-at {resumption.text_of(producer.resume_point(with_doubtful=True))} instead"
+            f"{named} may or may not have been written to partition {partition}, as one batch, which the next "
+            f"attempt sends again. If you find {noun} {lines.numbers[0]} in that partition, {advice}"
         )
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Final, NamedTuple
 
 import click
@@ -10,6 +11,7 @@ from cli.client.absolute_changes import delete_topic
 from cli.client.cluster_partitions import internal_option, without_links
 from cli.client.cluster_partitions import list_topics as topics_of
 from cli.client.completion import complete_topics
+from cli.client.concurrent_requests import ask_each
 from cli.client.configs import change_or_show, split_setting
 from cli.client.deletion import delete_each
 from cli.client.http_client import HttpClient, RequestFailure
@@ -147,15 +149,17 @@ def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
 
 def _confirm_deletion(invocation: Invocation, client: HttpClient, names: Sequence[str], *, if_exists: bool) -> None:
     """Ask for a confirmation that names the number of records; raises Failure for a missing topic."""
-    found: dict[str, int] = {}
-    for name in dict.fromkeys(names):
+
+    def count_records(name: str) -> tuple[str, int] | None:
         try:
             partitions = client.api.list_partitions(name)["data"]
         except RequestFailure as failure:
             if failure.exit_code is not ExitCode.NOT_FOUND or not if_exists:
                 raise
-            continue
-        found[name] = sum((row["high_watermark"] or 0) - (row["log_start_offset"] or 0) for row in partitions)
+            return None
+        return name, sum((row["high_watermark"] or 0) - (row["log_start_offset"] or 0) for row in partitions)
+
+    found = dict(filter(None, ask_each(client, count_records, names)))
     if found:
         named = f"topic {next(iter(found))}" if len(found) == 1 else f"{len(found)} topics ({', '.join(found)})"
         invocation.confirm(f"Delete {named} with {count(sum(found.values()), 'record')}?")
@@ -197,11 +201,11 @@ def describe(*, names: tuple[str, ...], internal: bool) -> None:
     """
     invocation, client = _start()
     wanted = names or [str(found["topic_name"]) for found in topics_of(client, internal=internal)]
+    descriptions = ask_each(client, partial(_describe, client), wanted)
     if invocation.is_machine_readable:
-        print_rows(invocation, (), [_describe(client, name).document() for name in wanted])
+        print_rows(invocation, (), [found.document() for found in descriptions])
         return
-    for name in wanted:
-        found = _describe(client, name)
+    for name, found in zip(wanted, descriptions, strict=True):
         for line in _describe_lines(found, wide=invocation.format == "wide"):
             click.echo(line)
         for warning in found.warnings:

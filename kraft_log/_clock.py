@@ -1,4 +1,4 @@
-"""The clock of the client's deadlines, which goes on while an application's test has stopped the time."""
+"""The clocks of the client's deadlines, which go on while an application's test has stopped the time."""
 
 import sys
 import time
@@ -14,3 +14,10 @@ def monotonic() -> float:
     if read.__module__ == "freezegun.api":
         read = sys.modules["freezegun.api"].real_monotonic
     return read()
+
+
+def monotonic_with_sleep() -> float:
+    """Return the time of a clock that also runs while the machine sleeps, as `time.monotonic` does only on Windows."""
+    if sys.platform == "win32":
+        return monotonic()
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))  # the second is that of macOS

@@ -124,8 +124,9 @@ class Client(BaseClient):
             print(kraft.send_many("mails", mails))  # 1000
 
         Each item of `messages` is a `Message`, a record or a plain value, and is converted as in `send`. The client
-        holds about half a megabyte at a time, so `messages` may be a generator of any length. The call stops at the
-        first failure, and the error's `progress` then says which messages were written.
+        holds about half a megabyte at a time, or up to 16 MiB for a distant cluster, so `messages` may be a generator
+        of any length. The call stops at the first failure, and the error's `progress` then says which messages were
+        written.
         """
         return run(self._parts.producer.send_many(topic, messages, schema=schema))
 

@@ -147,3 +147,11 @@ def pytest_runtest_makereport(call: pytest.CallInfo[None]) -> None:
             entry.tb_next = entry.tb_next.tb_next
         else:
             entry = entry.tb_next
+
+
+@pytest.fixture(autouse=True, scope="session")
+def near_clusters():
+    """A busy machine must not make a cluster on loopback far by chance. A test for far clusters sets FAR_S to 0."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("kraft_log.core.requester.FAR_S", 1000)
+        yield

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypedDict, TypeVar
 
 import click
 
+from cli.client.concurrent_requests import ask_each
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count, nodes_text
 
@@ -120,8 +121,10 @@ def list_partitions(
 def partitions_of(client: HttpClient, selections: Sequence[Selection]) -> list[PartitionData]:
     """Return the state of the selected partitions. Raise Failure if one of them does not exist."""
     found: list[PartitionData] = []
-    for topic in dict.fromkeys(selection.topic for selection in selections):
-        rows = {row["partition_id"]: row for row in list_partitions(client, topic=topic)}
+    topics = dict.fromkeys(selection.topic for selection in selections)
+    listings = ask_each(client, lambda topic: list_partitions(client, topic=topic), topics)
+    for topic, listed in zip(topics, listings, strict=True):
+        rows = {row["partition_id"]: row for row in listed}
         choices = [selection.partitions for selection in selections if selection.topic == topic]
         numbers = sorted({number for choice in choices for number in (rows if choice is None else choice)})
         for number in numbers:

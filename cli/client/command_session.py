@@ -28,6 +28,10 @@ class CommandSession:
         self.attempt_s = attempt_s or min(WRITE_ATTEMPT_S, client.timeout_s / 2)
         self._client = client
 
+    @property
+    def is_far(self) -> bool:
+        return self._client.is_far
+
     async def size(self, topic: str) -> int:
         return self._client.api.get_topic(topic)["partitions_count"]
 

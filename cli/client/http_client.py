@@ -7,7 +7,9 @@ server that it is meant for.
 import http.client
 import os
 import ssl
+import sys
 from collections.abc import Sequence
+from functools import cached_property
 from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Unpack
@@ -28,6 +30,7 @@ from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer, Call, Options, T, TokenKeeper
 from kraft_log.core.cluster_check import ClusterCheck
 from kraft_log.core.foreign_answers import is_from_node
+from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.requester import Requester, read_answer
 from kraft_log.core.retries import NoAnswerError, NotANodeError
 from kraft_log.core.runtime import Attempt
@@ -38,6 +41,7 @@ if TYPE_CHECKING:
 
 DEFAULT_TIMEOUT_S: Final = 30.0
 PROBES_WAIT_S: Final = 2.0
+APPEND_BYTES_MIN: Final = 256 * 1024
 _NAME_MISMATCHES: Final = frozenset({62, 64})
 """OpenSSL's error codes for a certificate that does not name the host.
 
@@ -149,15 +153,18 @@ class HttpClient:
         self.timeout_s = timeout_s
         self.user_agent: str | None = None
         self.append_bytes_max: int | None = None
-        """The size to which a restore or a mirror keeps its appends, once a proxy has refused a larger one."""
+        """The size to which a restore or a mirror keeps its appends, once a larger one was too large or too slow."""
+        self.limits_whole_writes = True
+        """Whether the timeout also ends a write that is still moving. Otherwise it counts only silence."""
         self.api = Api(lambda call, options: self.ask(call, **options))
-        self._runtime = _Runtime(has_given_server=any(server.learned_by is None for server in servers))
-        self._requester = Requester(self._runtime, servers, _Credentials(), timeout_s, self.cluster)
+        self.runtime = _Runtime(has_given_server=any(server.learned_by is None for server in servers))
+        self._requester = Requester(self.runtime, servers, _Credentials(), timeout_s, self.cluster)
 
     @classmethod
     def of(cls, invocation: Invocation) -> "HttpClient":
         """Create the client of the running command, which is closed at the command's end."""
         client = cls(servers(invocation), timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S)
+        client.limits_whole_writes = invocation.timeout_s is not None
         click.get_current_context().call_on_close(client.close)
         return client
 
@@ -171,6 +178,7 @@ class HttpClient:
     def another(self) -> "HttpClient":
         """Create a client with the same servers for another thread; it is closed at the command's end."""
         client = HttpClient(self.servers, timeout_s=self.timeout_s, cluster=self.cluster)
+        client.append_size, client.limits_whole_writes = self.append_size, self.limits_whole_writes
         click.get_current_context().call_on_close(client.close)
         return client
 
@@ -187,6 +195,21 @@ class HttpClient:
     def server(self) -> Server:
         """The connected server, or the next one to try."""
         return self.servers[0]
+
+    @cached_property
+    def append_size(self) -> TransferSize:
+        """The size of appends that fits the link. It begins small if the cluster is far."""
+        return TransferSize(least=APPEND_BYTES_MIN, first=None if self.is_far else sys.maxsize, most=sys.maxsize)
+
+    @property
+    def has_connected(self) -> bool:
+        """Whether a request has succeeded."""
+        return self._requester.has_connected
+
+    @property
+    def is_far(self) -> bool:
+        """Whether a round trip to the cluster takes so long that bulk transfers should keep more on the way."""
+        return self._requester.is_far
 
     def empty_text(self, things: str, advice: str = "") -> str:
         """Return the message for an empty list of `things`, such as "topics".
@@ -226,6 +249,8 @@ class HttpClient:
         retried even then.
         """
         options.setdefault("_retry_after_429", True)
+        if not self.limits_whole_writes:
+            options["_limits_whole_call"] = False
         if isinstance(login := self.server.access.login, Login):
             # Read the password before the timeout starts, because it may be typed at a prompt.
             login.read_password()
@@ -246,7 +271,7 @@ class HttpClient:
 
     def close(self) -> None:
         """Close the connections."""
-        self._runtime.release()
+        self.runtime.release()
 
     def next_server(self) -> None:
         """Move the current server to the end of the list, so that the next request goes to another server."""

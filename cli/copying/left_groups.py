@@ -18,6 +18,7 @@ from archive.partition_files import PartitionFiles
 from archive.store import Store
 from broker.transactions.batch_stamps import without_producers
 from cli.client.cluster_partitions import list_topics
+from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.archived_records import committed_batches, read_manifest_of, read_pieces
 from cli.copying.checkpoint_texts import names_text
@@ -121,8 +122,10 @@ async def _has_records_of(client: HttpClient, store: Store, topic: TopicCopy, to
     Return None if the topic has none of the copy's offsets. That proves nothing, but no group can skip a record there.
     """
     overlapping = {}
-    for index, copy in enumerate(topic.partitions):
-        offsets = client.api.list_partition_offsets(topic.name, index)
+    listed = ask_each(
+        client, lambda at: client.api.list_partition_offsets(topic.name, at), range(len(topic.partitions))
+    )
+    for index, (copy, offsets) in enumerate(zip(topic.partitions, listed, strict=True)):
         if offsets["latest_offset"] < copy.end_offset:
             return False
         if offsets["earliest_offset"] < copy.end_offset:

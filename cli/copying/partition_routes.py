@@ -4,6 +4,7 @@
 """
 
 import asyncio
+import time
 from typing import TYPE_CHECKING, Final, Protocol
 
 from archive.objects import decode_object
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
     from kraft_log.api_types import CopyReceipt
 
 QUOTA_WAITS_MAX: Final = 100
+APPEND_S: Final = 5.0
+"""How long an append should take at most, so that a broken connection or Ctrl-C wastes little of a slow link."""
 
 
 class PartitionReader(Protocol):
@@ -98,8 +101,9 @@ class PartitionRoutes:
         return self._client.api.list_partition_offsets(*self._key)["latest_offset"]
 
     async def append(self, expected_offset: int, batches: bytearray) -> int:
-        """Append the batches, in several requests if a proxy refuses them as too large."""
-        if (bytes_max := self._client.append_bytes_max) is None or len(batches) <= bytes_max:
+        """Append the batches, in several requests if a proxy refuses them as too large or the link is slow."""
+        bytes_max = min(self._client.append_bytes_max or len(batches), self._client.append_size.bytes)
+        if len(batches) <= bytes_max:
             return await self._append_at_once(expected_offset, batches)
         for run in append_runs(iterate_batches(batches), bytes_max):
             part = bytearray().join(batch.buffer for batch in run)
@@ -108,17 +112,20 @@ class PartitionRoutes:
         return expected_offset
 
     async def _append_at_once(self, expected_offset: int, batches: bytearray) -> int:
+        began_s = time.monotonic()
         try:
             answer = await self._write(expected_offset, None, batches)
         except RequestFailure as failure:
-            if not is_too_large_for_proxy(failure):
+            is_divisible = (first := RecordBatch(batches, 0)).size_bytes < len(batches)
+            if not is_too_large_for_proxy(failure) and not (failure.status == 408 and is_divisible):
                 raise
-            if (first := RecordBatch(batches, 0)).size_bytes == len(batches):
+            if not is_divisible:
                 topic, partition = self._key
                 batch = f"the batch at offset {first.base_offset} of {topic}-{partition}"
                 raise Failure(f"{batch} can't be divided, and {failure.message}") from None
             self._client.append_bytes_max = len(batches) // 2
             return await self.append(expected_offset, batches)
+        self._client.append_size.note(len(batches), time.monotonic() - began_s, APPEND_S)
         self._follow_leader(answer)
         receipt: CopyReceipt = answer.document()
         return receipt["log_end_offset"]

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from archive.checkpoints import Checkpoint, is_adoptable
 from archive.store import Store
 from cli.client.cluster_partitions import list_topics
+from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying import state_restore
 from cli.copying.checkpoint_texts import NAMED_MAX, lines_text, names_text, note_empty_topics, time_text
@@ -273,14 +274,14 @@ def _check_compacted(client: HttpClient, checkpoint: Checkpoint, own: set[str]) 
 
     The topic's log will replace that copy, so the newer records in the store would be lost.
     """
-    older = [
-        topic.name
+    ends = {
+        (topic.name, at): copy.end_offset
         for topic in checkpoint.topics
-        if topic.has_records
-        and not is_adoptable(topic)
-        and topic.name in own
-        and any(end_of(client, topic.name, at) < copy.end_offset for at, copy in enumerate(topic.partitions))
-    ]
+        if topic.has_records and not is_adoptable(topic) and topic.name in own
+        for at, copy in enumerate(topic.partitions)
+    }
+    own_ends = zip(ends, ask_each(client, lambda key: end_of(client, *key), ends), strict=True)
+    older = dict.fromkeys(name for (name, at), end in own_ends if end < ends[name, at])
     if older:
         raise Failure(
             "remote storage has newer records of some compacted topics than this cluster, and nothing was changed. If "

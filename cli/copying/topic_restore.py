@@ -15,6 +15,7 @@ from archive.checkpoints import Checkpoint, TopicCopy, is_adoptable
 from archive.partition_files import PartitionFiles
 from archive.store import Store
 from cli.client.cluster_partitions import list_topics
+from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.archived_records import CurrentCopies, committed_batches, read_manifest_of, read_pieces
 from cli.copying.checkpoint_texts import lines_text, names_text, size_of, time_text
@@ -157,11 +158,8 @@ class TopicRestore:
         topics = self._topics
         if len(others) == len(topics) or others != topics[: len(others)] or any(one.topic_id is None for one in topics):
             return False
-        return all(
-            end_of(self._client, topic.name, index) >= copy.end_offset
-            for topic in topics
-            for index, copy in enumerate(topic.copy.partitions)
-        )
+        ends = {(one.name, at): copy.end_offset for one in topics for at, copy in enumerate(one.copy.partitions)}
+        return all(ask_each(self._client, lambda key: end_of(self._client, *key) >= ends[key], ends))
 
     def _validate(self, client: HttpClient, topic: _Topic) -> None:
         """Check that the cluster would create the topic. If not, try again without the tiered storage settings."""

@@ -18,7 +18,7 @@ from cli.terminal.rendering import size
 WORKERS: Final = 4
 """How many jobs run at the same time. Each job holds one object in memory, or a few pieces of an object."""
 ATTEMPT_S: Final = 15.0
-"""How long a node may take for a request before the next node is asked. A node itself waits 10 s for a leader."""
+"""How long a node may be silent before the next node is asked. A node itself waits 10 s for a leader."""
 
 Job = TypeVar("Job")
 

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final, Literal, cast
 
 import click
 
+from cli.client.concurrent_requests import ask_each
 from cli.client.configs import alter_configs, list_configs
 from cli.client.http_client import HttpClient
 from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of
@@ -152,8 +153,7 @@ def _describe_own(client: HttpClient, kind: Kind, only: str, *, with_defaults: b
         names = [topic["topic_name"] for topic in client.api.list_topics()["data"]]
     else:
         names = [group["consumer_group_id"] for group in client.api.list_consumer_groups()["data"]]
-    for name in sorted(names):
-        found = list_configs(client, kind, name)
+    for name, found in ask_each(client, lambda name: (name, list_configs(client, kind, name)), sorted(names)):
         click.echo(f"{'All' if with_defaults else 'Dynamic'} configs for {kind} {printable(name)} are:")
         for one in found:
             if with_defaults or not one["is_default"]:

@@ -45,7 +45,7 @@ ROUND_S: Final = 0.2
 The pause lets records gather, because each partition with new records costs a request and a sync in this cluster.
 """
 ANSWER_S: Final = 40.0
-"""The timeout of a fetch. It is long, because a source with tiered storage may answer slowly."""
+"""How long a fetch may be silent. It is long, because a source with tiered storage may answer slowly."""
 _CHOICE_S: Final = 2e-6
 """Roughly the time that `Fetcher._choose` takes for each partition."""
 IDS_SINCE: Final = 13

@@ -227,7 +227,7 @@ class MirrorRun:
         reached, deadline_s, topics_due_s = None, 0.0, 0.0
         while waiting := [feed for feed in self.feeds.values() if not self._has_ended(feed)]:
             now_s = self._now_s()
-            if reached != (now := self._reach()):
+            if reached != (now := self._reach()) or any(map(self._is_transferring, waiting)):
                 reached, deadline_s = now, now_s + self._choices.timeout_s
             if now_s > deadline_s:
                 self._give_up(waiting)
@@ -248,6 +248,12 @@ class MirrorRun:
         """Return a value that changes whenever a partition is confirmed by the source, fetched further or written."""
         mirrors = [feed.mirror for feed in self.feeds.values() if feed.mirror and feed.mirror.stable_offset is not None]
         return len(mirrors), sum(one.position + one.end_offset for one in mirrors)
+
+    def _is_transferring(self, feed: PartitionFeed) -> bool:
+        """Whether the feed's records are on their way, in a request that has its own limit for silence (P6)."""
+        if any(self.troubles.may_pass(feed.name, side=side) for side in (HERE, AT_SOURCE)):
+            return False
+        return not feed.is_idle or self.source.is_sending_records(feed.leader.broker_id)
 
     def _give_up(self, feeds: list[PartitionFeed]) -> None:
         silence = Failure(f"nothing has arrived for {self._choices.timeout_s:g} s", ExitCode.UNAVAILABLE)

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from broker.errors import ExpectedOffsetError
 from cli.client.cluster_partitions import list_partitions
+from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient
 from cli.copying.checkpoint_texts import lines_text, names_text
 from cli.copying.group_requests import group_text
@@ -48,7 +49,7 @@ async def find_topics(target: Target, names: Sequence[str]) -> dict[str, TopicDa
     """Return this cluster's description of each named topic. Raises Failure if a topic is missing or being restored."""
 
     def read(client: HttpClient) -> dict[str, TopicData]:
-        return {name: client.api.get_topic(name) for name in names}
+        return dict(zip(names, ask_each(client, client.api.get_topic, names), strict=True))
 
     rows = await target.call(read)
     for name, row in rows.items():

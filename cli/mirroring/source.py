@@ -83,6 +83,10 @@ class Source:
             self._connections[broker_id, for_fetches] = connection
         return connection
 
+    def is_sending_records(self, broker_id: int) -> bool:
+        """Whether the response to a fetch from this broker is arriving."""
+        return (connection := self._connections.get((broker_id, True))) is not None and connection.is_receiving
+
     async def ask_any(self, api_key: ApiKey, request: Any) -> Any:
         """Send a request to the broker that answered last. If that fails, try the other brokers in turn."""
         known = [*self._bootstrap, *map(self.connection, self.broker_ids)]

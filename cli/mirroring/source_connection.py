@@ -45,6 +45,19 @@ def code_text(code: int) -> str:
     return known.name if known == code else f"error {code}"
 
 
+class _DistantConnection(LeaderConnection):
+    """A connection whose timeouts count only silence (P6), because the source may be behind a slow link."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Leave out the kernel's check for a dead peer, whose three seconds a full link can exceed."""
+        assert isinstance(transport, asyncio.Transport)
+        self._transport = transport
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._sent_s = self._loop.time()
+        super().buffer_updated(nbytes)
+
+
 class SourceConnection:
     def __init__(
         self, address: Address, login: SourceLogin, buffers: ReceiveBuffers, *, broker_id: int | None = None
@@ -57,6 +70,11 @@ class SourceConnection:
         self._connection: LeaderConnection | None = None
         self._versions: dict[int, int] = {}
         self._request_lock = asyncio.Lock()
+
+    @property
+    def is_receiving(self) -> bool:
+        """Whether a part of a response has arrived, and the request waits for the rest."""
+        return self._connection is not None and self._connection.is_waiting and self._connection.answer_bytes > 0
 
     def version(self, api_key: ApiKey) -> int:
         """Return the version of an API that this connection uses, or -1 if the two sides have no version in common.
@@ -102,7 +120,7 @@ class SourceConnection:
 
         async with asyncio.timeout(CONNECT_S):
             _, self._connection = await asyncio.get_running_loop().create_connection(
-                lambda: LeaderConnection(CLIENT_ID, self._buffers),
+                lambda: _DistantConnection(CLIENT_ID, self._buffers),
                 host,
                 port,
                 ssl=tls,

@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode
 from kraft_log.api_types import ConsumerGroupData, QueueCounts
@@ -48,8 +49,7 @@ class GroupLags:
         """Return all groups, those that are furthest behind first."""
         listed = {one["consumer_group_id"]: one for one in client.api.list_consumer_groups()["data"]}
         self._summaries = {name: self._summaries.get(name, deque()) for name in listed}
-        for name in self._due(list(listed)):
-            self._ask(client, name)
+        list(ask_each(client, lambda name: self._ask(client, name), self._due(list(listed))))
         found = [_group_lag(facts, self._summaries[name]) for name, facts in listed.items()]
         return sorted(found, key=lambda group: (-1 if group.lag is None else group.lag, group.group_id), reverse=True)
 

@@ -17,14 +17,17 @@ import time
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Final, Literal
 
+from cli.client.concurrent_requests import ConcurrentRequests, ask_each
 from cli.client.http_client import HttpClient, NoAnswer, RequestFailure
 from cli.records.record_format import ConsumedRecords, parse_records
 from cli.records.skipped_records import SkippedRecords
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import START, Span
 from kraft_log.core.error_codes import DAMAGED
+from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.reader import MAY_BE_RECREATED, TOPIC_ID
 from kraft_log.core.session import CALLS
 
@@ -32,6 +35,7 @@ if TYPE_CHECKING:
     from cli.records.decoded_records import DecodedRecords
     from cli.terminal.offsets import Point
     from kraft_log.api_types import ConsumedPartition, ConsumeRequest, ConsumeResponse, Error, PartitionData
+    from kraft_log.core.calls import Answer
 
 POLL_RECORDS: Final = 20_000
 POLL_BYTES: Final = 2 << 20
@@ -40,6 +44,9 @@ BACKLOG_RECORDS_MIN: Final = 250
 BACKLOGS_RECORDS_MIN: Final = 10_000
 """Batches are fetched only once all backlogs add up to this many records, which repays the import of their parser."""
 BACKLOG_BYTES: Final = 1 << 20
+FAR_BACKLOG_BYTES: Final = 2 << 20
+"""The largest fetch from a far cluster. It is the most that a node returns of one partition."""
+FAR_FETCHES_MAX: Final = 16
 RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
 ATTEMPT_S: Final = 5.0
 """How long the client waits beyond a long poll's own timeout before it tries the next node."""
@@ -89,6 +96,8 @@ class TopicConsumer:
             None if isolation == READ_COMMITTED else "read_uncommitted"
         )
         self._decoded = decoded
+        self._fetches = ConcurrentRequests(client, first=1, most=FAR_FETCHES_MAX)
+        self._fetch_size = TransferSize(least=BACKLOG_BYTES // 4, first=BACKLOG_BYTES, most=FAR_BACKLOG_BYTES)
         self._begin(span)
         # A wrong address has failed by now. One that has worked is worth waiting for, because a proxy may restart (P1).
         self._api = client.api.using(patient=True)
@@ -157,9 +166,10 @@ class TopicConsumer:
         if self._partitions is None and self._span.until is None and time.monotonic() >= self._count_due_s:
             self._add_new_partitions()
         has_moved = set[int]()
-        for partition in self._with_backlog(max_records):
+        behind = self._with_backlog(max_records)
+        for partition, answer in zip(behind, self._fetches.map(self._fetch_batches, behind), strict=True):
             position = self.positions[partition]
-            yield from filter(None, self._fetch_batches(partition))
+            yield from filter(None, self._take_batches(partition, answer))
             if self.positions[partition] == position:
                 # The partition's leader may be gone. Leave the rest to the poll, which waits for all partitions of that
                 # leader at once instead of one after another.
@@ -192,28 +202,37 @@ class TopicConsumer:
         self._fetches_batches |= min(total, max_records or total) >= BACKLOGS_RECORDS_MIN
         return list(backlogs) if self._fetches_batches and self._decoded is None else []
 
-    def _fetch_batches(self, partition: int) -> Iterator[ConsumedRecords]:
-        """Fetch one partition's next records as record batches, and yield them. Leave refusals to the next poll."""
-        from cli.records.batch_reads import UnreadableBatchError, records_in  # noqa: PLC0415 - slow, and only for this
-
-        # Only a successful answer sets the end again. So after a failure the partition has no backlog, and is polled.
-        del self._readable_ends[partition]
+    def _fetch_batches(self, partition: int) -> Answer | None:
+        """Fetch one partition's next records as record batches, in any thread. Leave refusals to the next poll."""
         call = CALLS.fetch_records(
             self.topic,
             partition,
             offset=str(self.positions[partition]),
-            max_bytes=BACKLOG_BYTES,
+            max_bytes=self._fetch_size.bytes if self._client.is_far else BACKLOG_BYTES,
             isolation=self._isolation,
         )
         try:
             call = call._replace(accept=RECORD_BATCH)
-            answer = self._client.request(call, retry=False, patient=True, attempt_s=ATTEMPT_S)
-            self._check_topic_id(answer.headers.get(TOPIC_ID))
+            return self._client.request(call, retry=False, patient=True, attempt_s=ATTEMPT_S)
+        except (RequestFailure, NoAnswer):
+            return None
+
+    def _take_batches(self, partition: int, answer: Answer | None) -> Iterator[ConsumedRecords]:
+        """Yield the records that `_fetch_batches` has got, and move the partition's position."""
+        from cli.records.batch_reads import UnreadableBatchError, records_in  # noqa: PLC0415 - slow, and only for this
+
+        # Only a successful answer sets the end again. So after a failure the partition has no backlog, and is polled.
+        del self._readable_ends[partition]
+        if answer is None:
+            return
+        self._check_topic_id(answer.headers.get(TOPIC_ID))
+        self._fetch_size.note(len(answer.body), answer.download_s)
+        try:
             for records in records_in(answer.body, self.topic, partition):
                 yield self._take(records, records.offsets[-1] + 1)
                 if self.positions[partition] >= self._ends.get(partition, self.positions[partition] + 1):
                     return
-        except (RequestFailure, NoAnswer, UnreadableBatchError):
+        except UnreadableBatchError:
             return
         headers = answer.headers
         self.positions[partition] = max(self.positions[partition], int(headers["stream-next-offset"]))
@@ -255,7 +274,7 @@ class TopicConsumer:
         request: ConsumeRequest = {
             "offsets": [{"partition_id": partition, "offset": self.positions[partition]} for partition in partitions],
             "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
-            "fetch_max_bytes": POLL_BYTES,
+            "fetch_max_bytes": self._fetch_size.bytes if self._client.is_far else POLL_BYTES,
         }
         decoded, retry = self._decoded, wait_ms is not None
         call = CALLS.consume_records(
@@ -274,6 +293,7 @@ class TopicConsumer:
                 raise
             return []
         self._check_topic_id(answer.headers.get(TOPIC_ID))
+        self._fetch_size.note(len(answer.body), answer.download_s)
         pulled: list[ConsumedRecords] = []
         parse = parse_records if decoded is None else decoded.parse
         document: ConsumeResponse = answer.document() if decoded is None else decoded.document(answer.body)
@@ -301,6 +321,7 @@ class TopicConsumer:
 
     def _set_positions(self, listed: Mapping[int, PartitionData], notice: Notice | None = None) -> None:
         """Set the first position of each partition whose leader has reported its offsets."""
+        readable: dict[int, tuple[int, int]] = {}
         # A node that the command has just switched to may not list an added partition yet.
         for partition in sorted(self._without_position & listed.keys()):
             entry = listed[partition]
@@ -311,21 +332,35 @@ class TopicConsumer:
                 if notice is not None:  # at the first attempt the leader may just be busy
                     self._mark_unreadable(partition, _why_without_offsets(entry), notice)
                 continue
-            bounds = (int(earliest), int(latest))
-            start = self._offset(self._span.start if partition < self._first_count else START, entry, bounds)
+            readable[partition] = int(earliest), int(latest)
+        for (partition, bounds), (start, end) in zip(readable.items(), self._ranges(listed, readable), strict=True):
+            entry = listed[partition]
             self._readable_ends[partition] = bounds[1]
             self._floors[partition] = max(bounds[0], start)
             self.positions[partition] = min(self._floors[partition], bounds[1])
             if start > max(entry["log_end_offset"] or 0, bounds[1]):  # a new leader may still raise its high watermark
                 self.outside[partition] = f"{self.topic}-{partition} ends at {bounds[1]}, before offset {start}"
-            if self._span.until is not None:
-                end = self._offset(self._span.until, entry, bounds)
+            if end is not None:
                 self._ends[partition] = end if self._waits else min(end, bounds[1])
                 if end < start:
                     self.outside.setdefault(partition, f"{self.topic}-{partition}: from {start} to {end}")
             self._without_position.discard(partition)
             self.unreadable.pop(partition, None)
         self._drop_finished()
+
+    def _ranges(
+        self, listed: Mapping[int, PartitionData], bounds: Mapping[int, tuple[int, int]]
+    ) -> Iterator[tuple[int, int | None]]:
+        """Yield the offsets at which the span starts and ends in each partition of `bounds`."""
+        start, until = self._span.start, self._span.until
+
+        def find(partition: int) -> tuple[int, int | None]:
+            known = listed[partition], bounds[partition]
+            first = self._offset(start if partition < self._first_count else START, *known)
+            return first, None if until is None else self._offset(until, *known)
+
+        may_ask = any(point.kind == "timestamp" or point.value < 0 for point in (start, until or start))
+        return ask_each(self._client, find, bounds) if may_ask else map(find, bounds)
 
     def _mark_unreadable(self, partition: int, reason: str, notice: Notice) -> None:
         if not self.unreadable:
@@ -409,8 +444,9 @@ class TopicConsumer:
         from its end would print records twice. After an unclean election the offset never appears.
         """
         moved = False
-        for partition, offset in list(self.positions.items()):
-            bounds = self._api.list_partition_offsets(self.topic, partition, isolation=self._isolation)
+        positions = dict(self.positions)
+        ask = partial(self._api.list_partition_offsets, self.topic, isolation=self._isolation)
+        for (partition, offset), bounds in zip(positions.items(), ask_each(self._client, ask, positions), strict=True):
             allowed = max(bounds["earliest_offset"], min(offset, bounds["latest_offset"]))
             if allowed < offset and self._may_still_appear(partition):
                 self._mark_unreadable(partition, f"offset {offset} does not exist yet", notice)

@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from cli.client.http_client import HttpClient
 from cli.records.line_runs import Line, Run
-from cli.records.producer import Doubt, ProduceOptions, Producer
+from cli.records.producer import ProduceOptions, Producer
 from cli.records.resumption import ResumePoint
 from cli.records.scheduling import entry_of, with_body
 from cli.terminal.invocation import current
@@ -55,17 +55,18 @@ class LaterProducer(Producer):
     def _get_identities(self) -> None:
         """Take no producer id, because each request has its own `Idempotency-Key`."""
 
-    def _split_by_partition(self, run: Run) -> dict[int | None, Run]:
+    def _split_by_partition(self, run: Run) -> dict[int, Run]:
         return {NO_PARTITION: run}
 
-    def _send(self, partition: int, lines: Run) -> None:
-        for start in range(0, len(lines), SCHEDULES_MAX):
-            super()._send(partition, lines[start : start + SCHEDULES_MAX])
+    def _scale_runs(self, size_bytes: int, seconds: float) -> None:
+        """Keep the runs small, because their requests are sent one after another."""
 
-    async def _post(self, partition: int, lines: Run) -> None:
+    def _batches_of(self, lines: Run) -> list[Run]:
+        return [lines[start : start + SCHEDULES_MAX] for start in range(0, len(lines), SCHEDULES_MAX)]
+
+    async def _post(self, _partition: int, lines: Run, _following: Run | None) -> None:
         call = CALLS.create_schedules(self._options.topic, {"entries": []})
         call = with_body(call, {"entries": [*map(self._entry_of, lines)]})
-        self.doubt = Doubt(partition, lines)
         answer = await ask_once(self._session, call)
         check_receipts(answer["data"], len(lines))
         self.first_due = self.first_due or answer["data"][0]["due"]

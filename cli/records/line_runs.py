@@ -3,6 +3,7 @@
 The module is pure.
 """
 
+import math
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -12,6 +13,8 @@ from typing import Any, Final, NamedTuple
 
 RUN_BYTES: Final = 512 * 1024  # well below Kafka's default max.message.bytes of 1 MiB
 RUN_RECORDS: Final = 10_000
+RECORDS_FACTOR_MAX: Final = 5
+"""The text for `--resume-at` has a bit for each line of a run, and the operator must be able to copy it."""
 
 
 class Line(NamedTuple):
@@ -89,9 +92,23 @@ class Run:
 
 
 @dataclass(slots=True)
-class RunSplitter:
-    """Collects records and splits them into runs. A run ends with the record that reaches RUN_BYTES or RUN_RECORDS."""
+class RunScale:
+    """The size of the next run. The producer changes it between two runs if its cluster is far."""
 
+    factor: float = 1
+    due_s: float = math.inf
+    """The monotonic time at which an enlarged run ends even if it is not full, because its input has slowed down."""
+
+    def limits(self) -> tuple[int, int]:
+        """Return the bytes and the number of records at which the run is full."""
+        return int(RUN_BYTES * self.factor), int(RUN_RECORDS * min(self.factor, RECORDS_FACTOR_MAX))
+
+
+@dataclass(slots=True)
+class RunSplitter:
+    """Collects records and splits them into runs. A run ends with the record that reaches a limit of `scale`."""
+
+    scale: RunScale = field(default_factory=RunScale)
     _parts: list[Run] = field(default_factory=list)
     _records: int = 0
     _bytes: int = 0
@@ -106,16 +123,17 @@ class RunSplitter:
         The remaining records wait for the next `add` or `take`.
         """
         while added:
-            part = added[: RUN_RECORDS - self._records]
+            bytes_max, records_max = self.scale.limits()
+            part = added[: records_max - self._records]
             size_bytes = sum(part.sizes())
-            if self._bytes + size_bytes >= RUN_BYTES:
-                part = part[: bisect_left(list(accumulate(part.sizes())), RUN_BYTES - self._bytes) + 1]
+            if self._bytes + size_bytes >= bytes_max:
+                part = part[: bisect_left(list(accumulate(part.sizes())), bytes_max - self._bytes) + 1]
             self._parts.append(part)
             self._records += len(part)
             # This counts too much if `part` was shortened, but then the run ends below and the count is reset.
             self._bytes += size_bytes
             added = added[len(part) :]
-            if self._bytes >= RUN_BYTES or self._records >= RUN_RECORDS:
+            if self._bytes >= bytes_max or self._records >= records_max:
                 yield self.take()
 
     def take(self) -> Run:

@@ -7,13 +7,14 @@ delimiter after it. Messages number the records from 1.
 import os
 import select
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import repeat
 from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
 from cli.records.file_kinds import PRINTED_RECORD, binary_advice
-from cli.records.line_runs import RUN_RECORDS, Line, Run, RunSplitter
+from cli.records.line_runs import RUN_RECORDS, Line, Run, RunScale, RunSplitter
 from cli.records.text_encoding import Converter, advice
 from cli.terminal.failure import ExitCode, Failure
 
@@ -157,6 +158,7 @@ def runs(
     delimiter: bytes = NEWLINE,
     encoding: str | None = None,
     notice: Callable[[str], None] = lambda _: None,
+    scale: RunScale | None = None,
 ) -> Iterator[Run]:
     """Yield the records of the input in order, grouped into runs.
 
@@ -164,7 +166,7 @@ def runs(
     to need another option.
     """
     source = Input(descriptor, delimiter, encoding)
-    splitter, count = RunSplitter(), 0
+    splitter, count = RunSplitter(scale or RunScale()), 0
     while not source.is_over:
         texts = source.read()
         if texts and count == 0 and (hint := parser.advice(texts[0], delimiter, encoding)) is not None:
@@ -174,7 +176,8 @@ def runs(
                 yield from splitter.add(records)
         count += len(texts)
         fault = source.fault
-        if not splitter.is_empty and (fault is not None or not source.has_more):
+        is_overdue = time.monotonic() > splitter.scale.due_s
+        if not splitter.is_empty and (fault is not None or is_overdue or not source.has_more):
             yield splitter.take()
         if fault is not None:
             raise Failure(f"line {count + 1} {fault}")

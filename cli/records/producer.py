@@ -3,6 +3,9 @@
 It builds the batches itself, as a Kafka client does, so that it controls keys, partitions and compression. They are
 numbered, repeated and halved by `kraft_log/core/write_rules.py`. Only batches with acks=all have numbers.
 
+The partitions of a run are written side by side, and the next run begins when all have ended. So each key keeps its
+order, and each partition has at most one batch in doubt. For a far cluster, the size of the runs follows the link.
+
 Invariants:
 - A numbered batch that was sent never goes to another partition, because only its own partition can recognize a copy
   that a proxy has delivered (P2).
@@ -12,20 +15,26 @@ Invariants:
 from __future__ import annotations
 
 import contextlib
+import math
+import threading
 import time
 from bisect import bisect_left
 from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from cli.client.command_session import CommandSession, failure_of, run_or_fail
+from cli.client.concurrent_requests import AT_ONCE_MAX, ConcurrentRequests
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.records.line_runs import RUN_BYTES, RUN_RECORDS, Run, RunScale
 from cli.records.resumption import ResumePoint
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.foreign_answers import unconfirmed_write
+from kraft_log.core.links.sizes import RUN_TARGET_S, TransferSize, batch_slices
+from kraft_log.core.links.uploads_ahead import pays_to_upload_ahead
 from kraft_log.core.session import CALLS
-from kraft_log.core.write_rules import Identities, Sequencer, Stamp, is_about_records, send_in_halves
+from kraft_log.core.write_rules import Identities, Sequencer, Stamp, is_about_records, send_batches
 from kraft_log.errors import Refused, Unavailable
 from wire.compression import Compression
 from wire.partitioner import partition_for_key, partitions_for_keys
@@ -35,7 +44,7 @@ from wire.record_columns import encode_columns
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from cli.records.line_runs import Line, Run
+    from cli.records.line_runs import Line
     from kraft_log.api_types import PartitionData, RecordBatchResponse
     from kraft_log.core.calls import Answer, Call
 
@@ -49,6 +58,11 @@ LOOK_UP_SHARE: Final = 0.03
 """The share of its time that the command may spend on asking which partitions take records, within these two ages."""
 COUNT_AGE_S: Final = 1.0
 """After this time, the producer asks again how many partitions the topic has, before its next write."""
+FAR_RUN_BYTES_MIN: Final = 128 * 1024
+FAR_RUN_BYTES_MAX: Final = 16 << 20
+GATHERING_S: Final = 1.0
+"""How long an enlarged run waits for its input."""
+RECORD_OVERHEAD_BYTES: Final = 12
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +79,8 @@ class ProduceOptions:
     """Whether to choose partitions by key even if the input names a partition for a record."""
     noun: str = "line"
     """What messages call one record of the input, such as "line", "element" or "file"."""
+    run_scale: RunScale = field(default_factory=RunScale)
+    """The scale by which the input is divided into runs."""
 
 
 @dataclass(slots=True)
@@ -96,16 +112,6 @@ class Receipts:
         self.bytes += sum(lines.sizes())
 
 
-class Doubt(NamedTuple):
-    """A batch whose outcome is unknown. Either all of its records are in the partition, or none is.
-
-    For scheduled records `partition` is negative, and any of them may be stored.
-    """
-
-    partition: int
-    lines: Run
-
-
 class _RecordRefusal(Failure):
     """The cluster has refused the record with this line number, and would take others."""
 
@@ -121,8 +127,12 @@ class Producer:
         """`start` names the records that an earlier command has written, and which the caller leaves out."""
         self.receipts = Receipts()
         self.is_resumed = start != ResumePoint()
-        self.doubt: Doubt | None = None
-        """The batch that is under way, or that was under way when `write` failed and may have been written."""
+        self.doubts: dict[int, Run] = {}
+        """The batch of each partition that is under way, or that may have been written when `write` failed.
+
+        Either all of its records are in the partition, or none is. For scheduled records the partition is negative,
+        and any of them may be stored.
+        """
         self._finished = start
         """The point after the last run that was written completely."""
         self._unfinished: Run | None = None
@@ -139,6 +149,14 @@ class Producer:
         self._acknowledged: list[Run] = []  # the parts of the unfinished run
         self._identities = self._get_identities()
         self._sequencers: dict[int, Sequencer] = {}
+        self._concurrent = ConcurrentRequests(client)
+        self._run_size = TransferSize(least=FAR_RUN_BYTES_MIN, first=RUN_BYTES, most=FAR_RUN_BYTES_MAX)
+        self._uploads_ahead = False
+        self._refusals: list[_RecordRefusal] = []
+        self._failures: list[Failure] = []
+        self._mutex = threading.Lock()
+        self._is_abandoned = False
+        """Whether `write` has raised. Threads that still run then begin no batch, and change nothing in the report."""
 
     def _choose(self, listed: Sequence[PartitionData]) -> list[int]:
         """Return the partitions for records without a key: the partition of `-p`, or else all that take records."""
@@ -163,42 +181,56 @@ class Producer:
         """
         self._acknowledged.clear()
         self._unfinished = run
-        refusal: _RecordRefusal | None = None
-        for partition, all_lines in self._split_by_partition(run).items():
-            lines = all_lines if refusal is None else all_lines[: bisect_left(all_lines.numbers, refusal.number)]
-            try:
-                if lines and partition is None:
-                    self._write_unkeyed(lines)
-                elif lines and partition is not None:
-                    self._send(partition, lines)
-            except _RecordRefusal as earlier:
-                refusal = earlier
-        if refusal is not None:
-            raise refusal
+        earlier_bytes, began_s, parts = self.receipts.bytes, time.monotonic(), self._split_by_partition(run)
+        self._uploads_ahead = pays_to_upload_ahead(self._options.run_scale.factor, len(parts))
+        try:
+            list(self._concurrent.map(lambda part: self._send(*part), parts.items()))
+        except BaseException:
+            with self._mutex:
+                self._is_abandoned = True
+            raise
+        if self._failures or self._refusals:
+            raise self._failures[0] if self._failures else min(self._refusals, key=lambda refusal: refusal.number)
         self._finished = ResumePoint.from_line(run.numbers[-1] + 1, self._finished.later)
         self._unfinished = None
+        if self._client.is_far:
+            # A run that is full of tiny records counts like any other full run.
+            size_bytes = max(self.receipts.bytes - earlier_bytes, len(run) * RUN_BYTES // RUN_RECORDS)
+            self._scale_runs(size_bytes, time.monotonic() - began_s)
+
+    def _scale_runs(self, size_bytes: int, seconds: float) -> None:
+        """Adapt the next run to the size and the duration of the last one."""
+        self._run_size.note(size_bytes, seconds, min(RUN_TARGET_S, self._session.timeout_s / 8))
+        scale = self._options.run_scale
+        # With very many partitions, the round trips make a run slow, and a smaller run would take just as long.
+        scale.factor = max(self._run_size.bytes / RUN_BYTES, 1 if self._partitions_count > AT_ONCE_MAX else 0)
+        scale.due_s = time.monotonic() + GATHERING_S if scale.factor > 1 else math.inf
 
     def resume_point(self, *, with_doubtful: bool = False) -> ResumePoint:
-        """Return which records of the input are acknowledged. With `with_doubtful`, those in `doubt` count too."""
+        """Return which records of the input are acknowledged. With `with_doubtful`, those in `doubts` count too."""
         if self._unfinished is None:
             return self._finished
-        parts = [*self._acknowledged, *([self.doubt.lines] if with_doubtful and self.doubt else [])]
+        parts = [*self._acknowledged, *(self.doubts.values() if with_doubtful else ())]
         return self._finished.after(self._unfinished.numbers, (number for part in parts for number in part.numbers))
 
-    def _split_by_partition(self, run: Run) -> dict[int | None, Run]:
-        """Divide the run by partition. The key None has the records that may go to any partition in `_partitions`."""
-        partitions: Sequence[int | None]
+    def _split_by_partition(self, run: Run) -> dict[int, Run]:
+        """Divide the run by partition."""
         if self._options.partition is not None:
-            return {None: run}
-        if time.monotonic() >= self._count_due_s:
+            return {self._options.partition: run}
+        is_unkeyed = run.keys is None and run.others is None
+        # An old number misplaces no record without a key, so a far cluster is asked less often.
+        if time.monotonic() >= self._count_due_s + (LEADERS_AGE_S_MAX if is_unkeyed and self._client.is_far else 0):
             self._count_partitions()
+        partitions: Sequence[int]
         if run.others is not None:
-            partitions = list(map(self._partition_of, run.others))
+            named = list(map(self._partition_of, run.others))
+            in_turn = iter(self._partitions_in_turn(named.count(None), run) if None in named else ())
+            partitions = [next(in_turn) if partition is None else partition for partition in named]
         elif run.keys is not None:
             partitions = partitions_for_keys(run.keys, self._partitions_count)
-        else:
-            return {None: run}
-        indexes: defaultdict[int | None, list[int]] = defaultdict(list)
+        elif (partitions := self._partitions_in_turn(len(run), run))[0] == partitions[-1]:
+            return {partitions[0]: run}
+        indexes: defaultdict[int, list[int]] = defaultdict(list)
         for index, partition in enumerate(partitions):
             indexes[partition].append(index)
         return {partition: run.select(some) for partition, some in indexes.items()}
@@ -228,12 +260,17 @@ class Producer:
             ExitCode.NOT_FOUND,
         )
 
-    def _write_unkeyed(self, lines: Run) -> None:
-        """Write the records to the next partition in turn, and wait for it if it loses its leader meanwhile."""
-        if self._options.partition is None and self._partitions_count > 1 and time.monotonic() >= self._look_up_due_s:
+    def _partitions_in_turn(self, count: int, run: Run) -> list[int]:
+        """Return a partition for each of `count` records without a key. A larger run is spread over more partitions."""
+        if self._partitions_count > 1 and time.monotonic() >= self._look_up_due_s:
             self._look_up_leaders()
-        self._rotation = (self._rotation + 1) % len(self._partitions)
-        self._send(self._partitions[self._rotation], lines)
+        chosen: list[int] = []
+        is_enlarged = self._options.run_scale.factor > 1
+        wanted_count = max(1, sum(run.sizes()) // RUN_BYTES, len(run) // RUN_RECORDS) if is_enlarged else 1
+        for left_count in range(min(wanted_count, len(self._partitions), count), 0, -1):
+            self._rotation = (self._rotation + 1) % len(self._partitions)
+            chosen += [self._partitions[self._rotation]] * ((count - len(chosen)) // left_count)
+        return chosen
 
     def _look_up_leaders(self) -> None:
         """Find out again which partitions take records, because a batch can't change its partition once it is sent."""
@@ -244,38 +281,60 @@ class Producer:
         self._look_up_due_s = now_s + min(max((now_s - began_s) / LOOK_UP_SHARE, LEADERS_AGE_S_MIN), LEADERS_AGE_S_MAX)
 
     def _send(self, partition: int, lines: Run) -> None:
-        """Write the records to the partition, up to the first record that is refused. Raises Failure."""
-        run_or_fail(send_in_halves(lines, partial(self._send_batch, partition)))
-
-    async def _send_batch(self, partition: int, lines: Run) -> None:
-        """Write the records as one batch, and count them."""
+        """Write the records to the partition, up to the first record that is refused, and note any Failure."""
+        if self._refusals:
+            lines = lines[: bisect_left(lines.numbers, min(refusal.number for refusal in self._refusals))]
         try:
-            answer = await self._post(partition, lines)
+            if lines:
+                run_or_fail(send_batches(self._batches_of(lines), partial(self._send_batch, partition)))
+        except _RecordRefusal as refusal:
+            self._refusals.append(refusal)
+        except Failure as failure:
+            self._failures.append(failure)
+
+    def _batches_of(self, lines: Run) -> list[Run]:
+        if self._options.run_scale.factor <= 1:
+            return [lines]
+        return [lines[part] for part in batch_slices(size + RECORD_OVERHEAD_BYTES for size in lines.sizes())]
+
+    async def _send_batch(self, partition: int, lines: Run, following: Run | None) -> None:
+        """Write the records as one batch, and count them. After any partition's failure, no batch is begun."""
+        with self._mutex:
+            if self._is_abandoned or self._failures:
+                return
+            self.doubts[partition] = lines
+        try:
+            answer = await self._post(partition, lines, following if self._uploads_ahead else None)
         except (Refused, Unavailable) as error:
-            self.doubt = None
+            with self._mutex:
+                if not self._is_abandoned:
+                    del self.doubts[partition]
             if len(lines) == 1 and is_about_records(error):
                 raise _RecordRefusal(lines.numbers[0], self._options.noun, failure_of(error)) from None
             raise
         offsets = None if answer is None else _offsets_in(answer)
-        self._acknowledged.append(lines)
-        self.doubt = None
-        self.receipts.add(partition, lines, offsets)
+        with self._mutex:
+            if not self._is_abandoned:
+                self._acknowledged.append(lines)
+                del self.doubts[partition]
+                self.receipts.add(partition, lines, offsets)
 
-    async def _post(self, partition: int, lines: Run) -> Answer | None:
-        """Send a batch, which is in `doubt` from then on. Return the answer, or None if it has no offsets."""
+    async def _post(self, partition: int, lines: Run, following: Run | None) -> Answer | None:
+        """Send a batch. Return the answer, or None if it has no offsets."""
         topic, acks = self._options.topic, self._options.acks
 
-        def build(stamp: Stamp | None, timeout_ms: int | None) -> tuple[Call[object], dict[str, str]]:
+        def build(lines: Run, stamp: Stamp | None, timeout_ms: int | None) -> tuple[Call[object], dict[str, str]]:
             call = CALLS.produce_record_to_partition(topic, partition, {}, acks=acks, timeout=timeout_ms)
-            call = call._replace(body=self._build_batch(lines, stamp), content_type=RECORD_BATCH)
-            self.doubt = Doubt(partition, lines)
-            return call, {}
+            return call._replace(body=self._build_batch(lines, stamp), content_type=RECORD_BATCH), {}
 
         if self._identities is None:
-            return await self._session.request(build(None, None)[0])
+            return await self._session.request(build(lines, None, None)[0])
         if partition not in self._sequencers:
             self._sequencers[partition] = Sequencer(self._session, self._identities.after, topic, partition)
-        return await self._sequencers[partition].write(len(lines), build, time.monotonic() + self._session.timeout_s)
+        deadline_s = time.monotonic() + self._session.timeout_s
+        return await self._sequencers[partition].write(
+            lines, build, deadline_s, following=following, run_scale=self._options.run_scale.factor
+        )
 
     def _build_batch(self, lines: Run, stamp: Stamp | None) -> bytearray:
         headers, now_ms = self._options.headers, time.time_ns() // 1_000_000

@@ -60,6 +60,12 @@ class ResumePoint(NamedTuple):
         bits = (8 * index + bit for index, byte in enumerate(bitmap) if byte for bit in range(8) if byte >> bit & 1)
         return cls(first, frozenset(first + bit for bit in bits), int(checksum, 16))
 
+    def including(self, other: "ResumePoint") -> "ResumePoint":
+        """Return this point with the lines `later` of another point as written too."""
+        later = self.later.union(number for number in other.later if number >= self.first)
+        checksum = self.checksum if max(later, default=0) in self.later else other.checksum
+        return ResumePoint(self.first, later, checksum) if later else self
+
     def after(self, numbers: Sequence[int], written: Iterable[int]) -> "ResumePoint":
         """Return the point after the next records, with the line `numbers`, of which those in `written` are written."""
         done = self.later.union(written)

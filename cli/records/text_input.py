@@ -7,11 +7,12 @@ written without delay. Invariant: all records before a fault in the input are wr
 import codecs
 import os
 import select
+import time
 from collections.abc import Iterator
 from typing import Final
 
 from cli.records.file_kinds import binary_advice
-from cli.records.line_runs import RUN_BYTES, RUN_RECORDS, Line, Run
+from cli.records.line_runs import Line, Run, RunScale
 from cli.records.line_source import LINGER_S, READ_BYTES
 from cli.records.text_encoding import Converter
 from cli.terminal.failure import Failure
@@ -84,19 +85,21 @@ class TextInput:
         )
 
 
-def runs_of(records: Records, source: TextInput) -> Iterator[Run]:
+def runs_of(records: Records, source: TextInput, scale: RunScale | None = None) -> Iterator[Run]:
     """Yield the records in runs. A run ends when it fills a batch, when the input pauses, and before a Failure."""
     lines: list[Line] = []
-    size_bytes, failure = 0, None
+    size_bytes, failure, scale = 0, None, scale or RunScale()
+    bytes_max, records_max = scale.limits()
     try:
         for line in records:
             if line is not None:
                 lines.append(line)
                 size_bytes += len(line.value or b"") + len(line.key or b"")
-            is_full = size_bytes >= RUN_BYTES or len(lines) >= RUN_RECORDS
-            if is_full or (line is None and lines and not source.has_more):
+            is_full = size_bytes >= bytes_max or len(lines) >= records_max
+            if is_full or (line is None and lines and (time.monotonic() > scale.due_s or not source.has_more)):
                 yield Run.of(lines)
                 lines, size_bytes = [], 0
+                bytes_max, records_max = scale.limits()
     except Failure as raised:
         # The message may quote the input, which can contain control characters.
         failure = Failure(printable(raised.message), raised.exit_code)

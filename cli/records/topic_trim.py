@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 import click
 
 from cli.client.completion import complete_topics
+from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
@@ -53,10 +54,23 @@ def trim(*, name: str, before: str, partitions: tuple[int, ...]) -> None:
     point = _point(before)
     client = HttpClient.of(invocation)
     wanted = partitions or [row["partition_id"] for row in client.api.list_partitions(name)["data"]]
-    ranges = [_find_range(client, name, partition, point) for partition in sorted(set(wanted))]
+    ranges = list(ask_each(client, lambda partition: _find_range(client, name, partition, point), sorted(set(wanted))))
     if invocation.may_ask and (records := sum(one.before - one.earliest for one in ranges)):
         invocation.confirm(f"Delete the oldest {count(records, 'record')} of topic {name}?")
-    print_rows(invocation, COLUMNS, [_trim(client, one) for one in ranges])
+    failures: list[Failure] = []
+
+    def trim_unless_failed(one: _TrimRange) -> _Trimmed | None:
+        try:
+            return None if failures else _trim(client, one)
+        except Failure as failure:
+            failures.append(failure)
+            return None
+
+    # The trims that run beside a failed one are awaited, so that the output names all that was deleted.
+    if trimmed := list(filter(None, ask_each(client, trim_unless_failed, ranges))):
+        print_rows(invocation, COLUMNS, trimmed)
+    if failures:
+        raise failures[0]
 
 
 def _point(text: str) -> Point:

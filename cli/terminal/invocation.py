@@ -119,7 +119,7 @@ def shared_options(formats: tuple[str, ...] = FORMATS) -> list[click.Option]:
             ["--timeout", "timeout_s"],
             type=seconds,
             metavar="DURATION",
-            help="Give up after this long, in seconds or such as 5m.",
+            help="Give up after this long, in seconds or such as 5m. It also ends an upload that is still moving.",
             expose_value=False,
             callback=_store,
         ),

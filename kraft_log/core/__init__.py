@@ -6,4 +6,5 @@ thread instead, so a coroutine runs to its end in one step and needs no event lo
 
 `access/` finds the cluster and logs in. The command line shares its search (`access/search.py`), and nodes share its
 reader of properties files. `queues/` declares queues, and has the parts of a worker that need none of its loops.
+`links/` adapts time limits and the sizes of transfers to a slow or long link.
 """

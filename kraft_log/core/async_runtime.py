@@ -6,9 +6,12 @@ import asyncio
 import contextlib
 import socket
 from collections import Counter
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
+from kraft_log._clock import monotonic, monotonic_with_sleep
 from kraft_log.core.calls import Answer
+from kraft_log.core.links.transfer import IDLE_CONNECTION_S, Transfer, unacknowledged_bytes
 from kraft_log.core.retries import ANSWER_S_MAX, NoAnswerError
 from kraft_log.core.runtime import Attempt, T, WaitEndedError, no_answer
 
@@ -22,7 +25,7 @@ except ModuleNotFoundError as missing:
     ) from missing
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 
 SENDING_ITERATIONS: Final = 3
 """How many iterations of the event loop aiohttp needs to write a request with a body to an open connection."""
@@ -97,13 +100,67 @@ async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandler
         raise _BrokenConnectionError(error) from None
 
 
+class _Watch:
+    """Checks the `Transfer` of one attempt with a timer, and ends the `async with` block of `limit` at a timeout."""
+
+    connection: aiohttp.connector.Connection | None = None
+    response: aiohttp.ClientResponse | None = None
+    timeout: TimeoutError | None = None
+    _timer: asyncio.TimerHandle | None = None
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, attempt: Attempt) -> None:
+        # The limit for connecting is the shorter limit, so that a timeout shows whether the request was sent.
+        self.transfer = Transfer(attempt, max(attempt.answer_s, attempt.connect_s + 0.05))
+        self.limit = asyncio.Timeout(None)
+        self._loop = loop
+
+    def start(self) -> None:
+        self._timer = self._loop.call_later(self.transfer.interval_s, self._check)
+
+    def stop(self) -> None:
+        self.connection = self.response = None
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _check(self) -> None:
+        received_bytes = 0 if self.response is None else getattr(self.response.content, "total_bytes", 0)
+        try:
+            self._timer = self._loop.call_later(self.transfer.check(self._unsent_bytes(), received_bytes), self._check)
+        except TimeoutError as timeout:
+            self.timeout = timeout
+            self.limit.reschedule(self._loop.time())
+
+    def _unsent_bytes(self) -> int:
+        transport = None if self.connection is None else self.connection.transport
+        if transport is None or transport.is_closing():
+            return 0
+        # With TLS, the encrypted bytes wait in a second transport, which asyncio does not show.
+        beneath = getattr(getattr(transport, "_ssl_protocol", None), "_transport", None)
+        buffered_bytes = sum(layer.get_write_buffer_size() for layer in (transport, beneath) if layer is not None)
+        return buffered_bytes + unacknowledged_bytes(transport.get_extra_info("socket"))
+
+
+_current_watch: Final[ContextVar[_Watch]] = ContextVar("kraft_log.watch")
+
+
+async def _held_body(attempt: Attempt, transfer: Transfer) -> AsyncIterator[memoryview]:
+    assert attempt.before_last_byte is not None
+    body = memoryview(attempt.call.body or b"")
+    yield body[:-1]
+    transfer.pause()
+    await attempt.before_last_byte()
+    transfer.count_silence(transfer.silence_s)
+    yield body[-1:]
+
+
 class _SentRequest:
     """A request that runs in a background task of the runtime."""
 
     def __init__(self, runtime: AsyncRuntime, attempt: Attempt) -> None:
-        self._server = attempt.server
         # The wait for the answer is timed only in `receive`, because the application may block the loop until then.
-        self._task = runtime.start_task(_try_exchange(runtime, attempt._replace(answer_s=ANSWER_S_MAX)))
+        self._watch = _Watch(asyncio.get_running_loop(), attempt._replace(answer_s=ANSWER_S_MAX))
+        self._server = attempt.server
+        self._task = runtime.start_task(_try_exchange(runtime, attempt, self._watch))
 
     async def let_leave(self) -> None:
         # A loop over the records of a page need not await anything that would let the task run.
@@ -112,9 +169,10 @@ class _SentRequest:
 
     async def receive(self, timeout_s: float) -> Answer | None:
         if not self._task.done():
-            await asyncio.wait([self._task], timeout=timeout_s)
-        if not self._task.done():
-            raise no_answer(self._server, TimeoutError(), is_sent=True)
+            self._watch.transfer.count_silence(timeout_s)
+            await asyncio.wait([self._task])
+            if self._watch.timeout is not None:
+                raise no_answer(self._server, self._watch.timeout, is_sent=True)
         return None if self._task.cancelled() else self._task.result()
 
     def cancel(self) -> None:
@@ -123,9 +181,9 @@ class _SentRequest:
                 self._task.get_loop().call_soon_threadsafe(self._task.cancel)
 
 
-async def _try_exchange(runtime: AsyncRuntime, attempt: Attempt) -> Answer | None:
+async def _try_exchange(runtime: AsyncRuntime, attempt: Attempt, watch: _Watch) -> Answer | None:
     try:
-        return await runtime.exchange(attempt)
+        return await runtime.exchange_watched(attempt, watch)
     except NoAnswerError:
         return None
 
@@ -143,13 +201,20 @@ class AsyncRuntime:
         """The running requests of `_session`, and of each earlier session until it is closed."""
         self._tasks: set[asyncio.Task[Any]] = set()
         self._tasks_max = SPARE_TASKS
+        self._last_request_s = monotonic_with_sleep()
 
     async def exchange(self, attempt: Attempt) -> Answer:
         """Send one request and return its answer. Redirects are not followed, so the login goes to no other server."""
+        return await self.exchange_watched(attempt, _Watch(self._loop, attempt))
+
+    async def exchange_watched(self, attempt: Attempt, watch: _Watch) -> Answer:
+        """Do as `exchange` does, within the time limits of `watch`."""
         session = self._open_session()
         self._requests_counts[session] += 1
+        token = _current_watch.set(watch)
+        watch.start()
         try:
-            return await self._exchange(session, attempt)
+            return await self._exchange(session, attempt, watch)
         except NoAnswerError as silence:
             # A load balancer may have tied the idle connections to the same frozen node, and aiohttp closes
             # connections only with their session.
@@ -157,30 +222,37 @@ class AsyncRuntime:
                 self._session = None
             raise
         finally:
+            watch.stop()
+            with contextlib.suppress(ValueError):  # the garbage collector ends an abandoned task in another context
+                _current_watch.reset(token)
             self._requests_counts[session] -= 1
-            if session is not self._session and not self._requests_counts[session] and not session.closed:
-                self.start_task(self._close_session(session))
+            self._close_if_unused(session)
 
-    async def _exchange(self, session: aiohttp.ClientSession, attempt: Attempt) -> Answer:
+    def _close_if_unused(self, session: aiohttp.ClientSession) -> None:
+        if session is not self._session and not self._requests_counts[session] and not session.closed:
+            self.start_task(self._close_session(session))
+
+    async def _exchange(self, session: aiohttp.ClientSession, attempt: Attempt, watch: _Watch) -> Answer:
         server, call = attempt.server, attempt.call
         host = f"[{server.host}]" if ":" in server.host else server.host
         url = URL(f"{server.scheme}://{host}:{server.port}{attempt.target}", encoded=True)
-        # The limit for connecting is the shorter limit, so that a timeout shows whether the request was sent.
-        timeout = aiohttp.ClientTimeout(
-            total=max(attempt.answer_s, attempt.connect_s + 0.05), connect=attempt.connect_s
-        )
+        timeout = aiohttp.ClientTimeout(total=None, connect=attempt.connect_s)
         try:
-            async with session.request(
-                call.method,
-                url,
-                data=call.body,
-                headers=attempt.headers,
-                ssl=attempt.tls or True,
-                timeout=timeout,
-                allow_redirects=False,
-            ) as response:
+            async with (
+                watch.limit,
+                session.request(
+                    call.method,
+                    url,
+                    data=call.body if attempt.before_last_byte is None else _held_body(attempt, watch.transfer),
+                    headers=attempt.headers,
+                    ssl=attempt.tls or True,
+                    timeout=timeout,
+                    allow_redirects=False,
+                ) as response,
+            ):
+                watch.response, began_s = response, monotonic()
                 headers = {name.lower(): text for name, text in response.headers.items()}
-                return Answer(response.status, headers, await response.read())
+                return Answer(response.status, headers, await response.read(), monotonic() - began_s)
         except _BrokenConnectionError as broken:
             raise no_answer(server, broken.error, is_sent=True) from broken.error
         except aiohttp.ClientConnectorCertificateError as error:
@@ -190,24 +262,27 @@ class AsyncRuntime:
         except aiohttp.ClientResponseError:  # its repr would show the request's headers, with the login
             raise no_answer(server, OSError("it does not speak HTTP"), is_sent=True) from None
         except (aiohttp.ClientError, OSError) as error:
-            raise no_answer(server, error, is_sent=not isinstance(error, aiohttp.ConnectionTimeoutError)) from error
+            is_sent = not isinstance(error, aiohttp.ConnectionTimeoutError)
+            raise no_answer(server, watch.timeout or error, is_sent=is_sent) from error
 
-    def send_early(self, attempt: Attempt) -> _SentRequest:
+    def send_early(self, attempt: Attempt, *, may_connect: bool = False) -> _SentRequest:  # noqa: ARG002 - no wait
         """Begin a request in a background task."""
         return _SentRequest(self, attempt)
 
     def _open_session(self) -> aiohttp.ClientSession:
+        # aiohttp drops idle connections too, but its clock stands still while the machine sleeps.
+        last_s, self._last_request_s = self._last_request_s, monotonic_with_sleep()
+        if self._last_request_s > last_s + IDLE_CONNECTION_S and (stale := self._session) is not None:
+            self._session = None
+            self._close_if_unused(stale)
         if self._session is None:
             self._session = aiohttp.ClientSession(
-                connector=self._connector(),
+                connector=_NotingConnector(limit=0),
                 cookie_jar=aiohttp.DummyCookieJar(),
                 skip_auto_headers=("Accept-Encoding",),
                 middlewares=(_send_once,),
             )
         return self._session
-
-    def _connector(self) -> aiohttp.TCPConnector:
-        return aiohttp.TCPConnector(limit=0)
 
     async def sleep(self, seconds: float) -> None:
         """Pause the current task."""
@@ -275,28 +350,23 @@ class AsyncRuntime:
 
 
 class _NotingConnector(aiohttp.TCPConnector):
-    """Notes the connection of the latest request, which aiohttp otherwise shows only with the answer."""
-
-    latest: aiohttp.connector.Connection | None = None
+    """Gives each request's connection to its `_Watch`. aiohttp otherwise shows it only with the answer."""
 
     async def connect(self, *arguments: Any, **keywords: Any) -> aiohttp.connector.Connection:
-        self.latest = await super().connect(*arguments, **keywords)
-        return self.latest
+        connection = _current_watch.get().connection = await super().connect(*arguments, **keywords)
+        return connection
 
 
 class _LongPolls(AsyncRuntime):
     """The `LongPolls` for asyncio. It makes one request at a time."""
 
-    _noting: _NotingConnector | None = None
+    _latest: _Watch | None = None
     _has_stopped_waiting = False
 
-    def _connector(self) -> aiohttp.TCPConnector:
-        self._noting = _NotingConnector(limit=0)
-        return self._noting
-
     async def exchange(self, attempt: Attempt) -> Answer:
+        self._latest = _Watch(self._loop, attempt)
         try:
-            return await super().exchange(attempt)
+            return await self.exchange_watched(attempt, self._latest)
         except NoAnswerError:
             if self._has_stopped_waiting:
                 raise WaitEndedError from None
@@ -304,7 +374,7 @@ class _LongPolls(AsyncRuntime):
 
     def stop_waiting(self, *, drops_answers: bool) -> None:
         self._has_stopped_waiting = True
-        connection = None if self._noting is None else self._noting.latest
+        connection = None if self._latest is None else self._latest.connection
         transport = None if connection is None else connection.transport  # None once the request has ended
         # A transport with TLS has no `write_eof`.
         if transport is not None and (connected := transport.get_extra_info("socket")) is not None:

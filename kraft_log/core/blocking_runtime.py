@@ -17,19 +17,21 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kraft_log._clock import monotonic
-from kraft_log.core.calls import Answer
-from kraft_log.core.retries import NoAnswerError
+from kraft_log._clock import monotonic_with_sleep
+from kraft_log.core.links.blocking_connection import Connection
+from kraft_log.core.links.transfer import IDLE_CONNECTION_S
+from kraft_log.core.retries import WAIT_S_MIN, NoAnswerError
 from kraft_log.core.runtime import Attempt, WaitEndedError, no_answer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
+    from kraft_log.core.calls import Answer
+
 T = TypeVar("T")
 
 IDLE_THREAD_S: Final = 60.0
 _FAILURES: Final = (OSError, http.client.HTTPException)
-_STREAM: Final = "application/x-ndjson"
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
@@ -102,7 +104,7 @@ class _SentRequest:
     takes very long, the request just fails.
     """
 
-    def __init__(self, runtime: BlockingRuntime, connection: http.client.HTTPConnection, attempt: Attempt) -> None:
+    def __init__(self, runtime: BlockingRuntime, connection: Connection, attempt: Attempt) -> None:
         self._runtime = runtime
         self._connection = connection
         self._attempt = attempt
@@ -116,7 +118,9 @@ class _SentRequest:
         if self._pid != os.getpid() or not self._runtime.claim(self._connection):
             return None
         try:
-            return self._runtime.finish(self._connection, self._attempt._replace(answer_s=timeout_s), is_sent=True)
+            return await self._runtime.finish(
+                self._connection, self._attempt._replace(answer_s=timeout_s), is_sent=True
+            )
         except NoAnswerError as silence:
             if isinstance(silence.__cause__, TimeoutError):
                 raise
@@ -138,14 +142,14 @@ class BlockingRuntime:
         It may wait for the answer itself, and may raise an exception to end the request.
         """
         self._on_long_poll = on_long_poll
-        self._idle: dict[tuple[int, str, int], list[http.client.HTTPConnection]] = {}
+        self._idle: dict[tuple[int, str, int], list[Connection]] = {}
         """The open connections that are not in use, by process id, host and port.
 
         The process id is in the key so that a reader that was created before a fork does not use its parent's sockets.
         """
-        self._busy: list[http.client.HTTPConnection] = []
+        self._busy: list[Connection] = []
         self._has_stopped_waiting = False
-        self._unclaimed: set[http.client.HTTPConnection] = set()
+        self._unclaimed: set[Connection] = set()
         """The connections of requests that were sent early, and whose answers no thread has begun to read."""
         self._idle_threads: list[queue.SimpleQueue[Coroutine[Any, Any, None] | None]] = []
         self._closings_count = 0
@@ -155,15 +159,17 @@ class BlockingRuntime:
 
     async def exchange(self, attempt: Attempt) -> Answer:
         """Send one request, on an idle connection if there is one, and return its answer. Raises NoAnswerError."""
-        return self.finish(_take_open(self._idle_to(attempt)) or _connect(attempt), attempt, is_sent=False)
+        return await self.finish(_take_open(self._idle_to(attempt)) or _connect(attempt), attempt, is_sent=False)
 
-    def send_early(self, attempt: Attempt) -> _SentRequest | None:
-        """Send a request on an idle connection. Return None if there is none, because connecting could take long."""
-        if (connection := _take_open(self._idle_to(attempt))) is None:
+    def send_early(self, attempt: Attempt, *, may_connect: bool = False) -> _SentRequest | None:
+        """Send a request on an idle connection, or with `may_connect` on a new one. Return None if that fails."""
+        if (connection := _take_open(self._idle_to(attempt))) is None and may_connect:
+            with contextlib.suppress(NoAnswerError):
+                connection = _connect(attempt)
+        if connection is None:
             return None
         try:
-            connection.sock.settimeout(attempt.connect_s)
-            connection.request(attempt.call.method, attempt.target, attempt.call.body, attempt.headers)
+            run(connection.send(attempt))
         except BaseException as error:
             connection.close()
             if isinstance(error, _FAILURES):
@@ -172,7 +178,7 @@ class BlockingRuntime:
         self._unclaimed.add(connection)
         return _SentRequest(self, connection, attempt)
 
-    def claim(self, connection: http.client.HTTPConnection) -> bool:
+    def claim(self, connection: Connection) -> bool:
         """Take over the connection of a request that was sent early. Only the first caller gets True."""
         try:
             self._unclaimed.remove(connection)
@@ -180,15 +186,15 @@ class BlockingRuntime:
             return False
         return True
 
-    def _idle_to(self, attempt: Attempt) -> list[http.client.HTTPConnection]:
+    def _idle_to(self, attempt: Attempt) -> list[Connection]:
         return self._idle.setdefault((os.getpid(), attempt.server.host, attempt.server.port), [])
 
-    def finish(self, connection: http.client.HTTPConnection, attempt: Attempt, *, is_sent: bool) -> Answer:
+    async def finish(self, connection: Connection, attempt: Attempt, *, is_sent: bool) -> Answer:
         """Send the request unless it `is_sent`, read its answer, and keep the connection. Raises NoAnswerError."""
         closings_count, idle = self._closings_count, self._idle_to(attempt)
         self._busy.append(connection)
         try:
-            answer = self._ask(connection, attempt, is_sent=is_sent)
+            answer = await self._ask(connection, attempt, is_sent=is_sent)
         except BaseException as error:
             connection.close()  # the answer may still come, and the next request must not get it
             if isinstance(error, TimeoutError):
@@ -200,25 +206,24 @@ class BlockingRuntime:
             raise
         finally:
             self._busy.remove(connection)
-        if closings_count == self._closings_count:
+        if closings_count == self._closings_count and connection.is_reusable:
+            connection.idle_since_s = monotonic_with_sleep()
             idle.append(connection)
         else:
             connection.close()
         return answer
 
-    def _ask(self, connection: http.client.HTTPConnection, attempt: Attempt, *, is_sent: bool) -> Answer:
-        call, deadline_s = attempt.call, monotonic() + attempt.answer_s
-        connection.sock.settimeout(attempt.answer_s)
-        if not is_sent:
+    async def _ask(self, connection: Connection, attempt: Attempt, *, is_sent: bool) -> Answer:
+        if is_sent:
+            connection.watch(attempt)
+        else:
             # A node that refuses a body before its end closes the connection, and its answer says why.
             with contextlib.suppress(BrokenPipeError, ConnectionResetError, ConnectionAbortedError):
-                connection.request(call.method, attempt.target, body=call.body, headers=attempt.headers)
-        if call.wait_s and self._on_long_poll is not None:
+                await connection.send(attempt)
+        if attempt.call.wait_s and self._on_long_poll is not None:
             self._on_long_poll(connection.sock, attempt.answer_s)
-            connection.sock.settimeout(max(0.05, deadline_s - monotonic()))
-        with connection.getresponse() as response:  # it owns the socket if the node closes the connection after it
-            body = _read_stream(response, deadline_s) if call.accept == _STREAM else response.read()
-        return Answer(response.status, {name.lower(): text for name, text in response.getheaders()}, body)
+            connection.sock.settimeout(WAIT_S_MIN)  # the limit may be used up, so the next check must come soon
+        return connection.receive()
 
     def for_long_polls(self) -> BlockingRuntime:
         """Return a new runtime with its own connections. The caller must close it."""
@@ -228,10 +233,9 @@ class BlockingRuntime:
         """End the running requests, as `LongPolls` describes. Any thread may call this method."""
         self._has_stopped_waiting = True
         for connection in self._busy[:]:
-            if (connected := connection.sock) is not None:
-                with contextlib.suppress(OSError):
-                    # A TLS socket's own `shutdown` would also stop decrypting the answer.
-                    socket.socket.shutdown(connected, socket.SHUT_RDWR if drops_answers else socket.SHUT_WR)
+            with contextlib.suppress(OSError):
+                # A TLS socket's own `shutdown` would also stop decrypting the answer.
+                socket.socket.shutdown(connection.sock, socket.SHUT_RDWR if drops_answers else socket.SHUT_WR)
 
     # ---- threads
 
@@ -349,37 +353,23 @@ class JobThreads(BlockingRuntime):
         self.release()
 
 
-def _read_stream(response: http.client.HTTPResponse, deadline_s: float) -> bytes:
-    """Read a streamed answer to its end, and raise TimeoutError if it goes on after the deadline.
-
-    The socket's timeout is not enough, because it never ends a stream that keeps sending.
-    """
-    pieces = []
-    while piece := response.read1():
-        if monotonic() > deadline_s:
-            raise TimeoutError
-        pieces.append(piece)
-    return b"".join(pieces)
-
-
-def _close_all(idle: list[http.client.HTTPConnection]) -> None:
+def _close_all(idle: list[Connection]) -> None:
     with contextlib.suppress(IndexError):
         while True:
             idle.pop().close()
 
 
-def _take_open(idle: list[http.client.HTTPConnection]) -> http.client.HTTPConnection | None:
+def _take_open(idle: list[Connection]) -> Connection | None:
+    oldest_s = monotonic_with_sleep() - IDLE_CONNECTION_S
     with contextlib.suppress(IndexError):
-        while _is_closed_by_peer(connection := idle.pop()):
+        while (connection := idle.pop()).idle_since_s < oldest_s or _is_closed_by_peer(connection):
             connection.close()
         return connection
     return None
 
 
-def _is_closed_by_peer(connection: http.client.HTTPConnection) -> bool:
+def _is_closed_by_peer(connection: Connection) -> bool:
     """Whether the node has closed this idle connection. An idle socket becomes readable when that happens."""
-    if connection.sock is None:
-        return True
     if not hasattr(select, "poll"):  # Windows, whose `select.select` takes any socket
         return bool(select.select([connection.sock], [], [], 0)[0])
     poll = select.poll()  # `select.select` fails for descriptors above 1023, which a server process has
@@ -387,16 +377,8 @@ def _is_closed_by_peer(connection: http.client.HTTPConnection) -> bool:
     return bool(poll.poll(0))
 
 
-def _connect(attempt: Attempt) -> http.client.HTTPConnection:
-    host, port = attempt.server.host, attempt.server.port
-    connection = (
-        http.client.HTTPConnection(host, port, timeout=attempt.connect_s)
-        if attempt.tls is None
-        else http.client.HTTPSConnection(host, port, timeout=attempt.connect_s, context=attempt.tls)
-    )
+def _connect(attempt: Attempt) -> Connection:
     try:
-        connection.connect()
+        return Connection(attempt)
     except _FAILURES as error:
-        connection.close()
         raise no_answer(attempt.server, error, is_sent=False) from error
-    return connection

@@ -57,6 +57,15 @@ class Call(NamedTuple, Generic[T_co]):
     list is `[]` and then the form of its items. The tuple is empty for a route whose answer is never JSON.
     """
 
+    @property
+    def counts_only_silence(self) -> bool:
+        """Whether the call reads, so that no timeout ends it while it moves. Polls and acquires count as reads."""
+        return (
+            not self.is_write
+            or self.method == "GET"
+            or self.target.partition("?")[0].endswith((":consume", ":acquire"))
+        )
+
     def __repr__(self) -> str:
         return f"<Call {self.method} {self.target}>"  # the body may have a password
 
@@ -89,6 +98,14 @@ class CommonOptions(TypedDict, total=False):
     """Set only by `LastingSession`."""
     _long_polls: Any
     """The `LongPolls` that sends the request if it is a long poll, so that the caller can end the wait."""
+    _limits_whole_call: bool
+    """Whether the timeout also ends a transfer that is moving. By default it does so only for a write."""
+    _extra_moving_s: float
+    """How much longer than that timeout a transfer may move, because it shares the link with others of its call."""
+    _on_overrun: Callable[[float], None]
+    """Called with the seconds that do not count against the timeout, for a caller that has a deadline of its own."""
+    _exchange: Any
+    """The value of `Attempt.exchange`."""
 
 
 class GivenOptions(CommonOptions, total=False):
@@ -116,6 +133,8 @@ class Answer(NamedTuple):
     status: int
     headers: Mapping[str, str]
     body: bytes
+    download_s: float = 0.0
+    """How long the body took to arrive after the headers."""
 
     def document(self) -> Any:
         """The body as JSON; None if it is empty."""

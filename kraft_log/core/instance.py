@@ -27,6 +27,7 @@ from kraft_log.core.error_codes import (
     THROTTLED,
     TOPIC_NOT_FOUND,
 )
+from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.reader import partitions_in
 from kraft_log.core.retries import PAUSE_S
 from kraft_log.core.runtime import jitter_s
@@ -56,6 +57,10 @@ Other requests get the full `attempt_s` at once. A commit waits for the replicas
 """
 HURRIED_RETRIES_S: Final = 0.5
 """How long a stopped member tries again without any answer, so that a proxy's failure does not cost its last commit."""
+POLL_BYTES_MIN: Final = 32 * 1024
+FIRST_POLL_BYTES: Final = 256 * 1024
+"""Polls begin small, because a member sends no heartbeat during a download, and the link's rate is not known yet."""
+FAR_POLL_BYTES_MAX: Final = 4 * 2**20
 
 _decode_packed: Final = msgspec.msgpack.Decoder(list[Record]).decode
 
@@ -75,6 +80,10 @@ class Cluster(Protocol):
     timeout_s: float
     attempt_s: float
 
+    @property
+    def is_far(self) -> bool:
+        """Whether a round trip to the cluster takes so long that larger and fewer requests pay."""
+
     async def request(self, call: Call[Any], **options: Unpack[Options]) -> Answer:
         """Make a call and return its answer unparsed. Raises KraftError."""
 
@@ -93,7 +102,8 @@ class Reading(NamedTuple):
     schema: bool = False
     decode_json: Callable[[bytes], list[Record]] = _decode_json
     """Parses the answer to a poll with `schema`."""
-    poll_bytes: int | None = None
+    poll_bytes: int = 2**20
+    """The most that a poll asks of a cluster that is not far."""
     name_prefix: str = "python"
 
     def check(self) -> None:
@@ -125,6 +135,8 @@ class Instance:
         self.is_polling = False
         self.confirmed_s = -math.inf
         """When the last attempt was sent whose answer has shown whether a rebalance waits for the instance."""
+        self.polled_s = -math.inf
+        """When the last response with records arrived."""
         self.silent_since_s = math.inf
         """Since when the member has waited for an answer without getting one, or else infinity."""
         self.keeps_trying = True
@@ -139,6 +151,15 @@ class Instance:
         self._attempt_sent_s = -math.inf
         """When `_send` began its last attempt. After a success, that is the attempt which has succeeded."""
         self._topic_ids: dict[str, str | None] = {}
+        self._poll_size = TransferSize(least=POLL_BYTES_MIN, first=FIRST_POLL_BYTES, most=FAR_POLL_BYTES_MAX)
+        self._overrun_s = 0.0
+
+    def counted_s(self) -> float:
+        """Return the time for deadlines. It leaves out what failed attempts took beyond their limits for silence."""
+        return monotonic() - self._overrun_s
+
+    def _on_overrun(self, seconds: float) -> None:
+        self._overrun_s += seconds
 
     @property
     def is_numbered(self) -> bool:
@@ -172,7 +193,7 @@ class Instance:
 
     async def join(self, is_wanted: Callable[[], bool]) -> None:
         """Create an instance and subscribe it, unless there is one or `is_wanted` returns False."""
-        deadline_s = monotonic() + self._cluster.timeout_s
+        deadline_s = self.counted_s() + self._cluster.timeout_s
         releases = numbers = True
         while self.name is None and is_wanted():
             name = f"{self._reading.name_prefix}-{os.getpid()}-{os.urandom(4).hex()}"
@@ -181,18 +202,18 @@ class Instance:
                 settings = self._settings(name, releases=releases, numbers=numbers)
                 creation = CALLS.create_consumer_instance(self._group, settings)
                 creation = creation._replace(is_write=False, is_repeatable=True)
-                created = (await self._deliver(creation, deadline_s - monotonic())).document()
+                created = (await self._deliver(creation, deadline_s - self.counted_s())).document()
                 self._incarnation = created.get("incarnation")
                 self.name, self.can_release, self.has_partitions = name, releases, False
                 subscription = CALLS.subscribe_consumer_instance(self._group, name, {"topics": [*self._reading.topics]})
-                await self._send(subscription._replace(is_write=False), deadline_s - monotonic())
+                await self._send(subscription._replace(is_write=False), deadline_s - self.counted_s())
             except KraftError as error:
                 await self.delete()
                 if error.code == CONSUMER_CONFIG and numbers:
                     numbers = False
                 elif error.code == CONSUMER_CONFIG and releases:
                     releases = False
-                elif error.code not in (INSTANCE_EXISTS, INSTANCE_NOT_FOUND) or monotonic() > deadline_s:
+                elif error.code not in (INSTANCE_EXISTS, INSTANCE_NOT_FOUND) or self.counted_s() > deadline_s:
                     raise
 
     def _settings(self, name: str, *, releases: bool, numbers: bool) -> NewInstance:
@@ -231,12 +252,12 @@ class Instance:
 
     async def poll(self, wait_s: float, max_records: int | None) -> list[Record]:
         """Return the next records, or an empty list after `wait_s`."""
-        reading = self._reading
+        reading, fitting_bytes = self._reading, self._poll_size.bytes
         call = CALLS.poll_consumer_instance(
             *self._path,
             timeout=math.ceil(wait_s * 1000),
             max_records=max_records,
-            max_bytes=reading.poll_bytes,
+            max_bytes=fitting_bytes if self._cluster.is_far else min(fitting_bytes, reading.poll_bytes),
             format="schema" if reading.schema else None,
             auto_reset=False if self.is_numbered else None,
         )
@@ -249,7 +270,9 @@ class Instance:
             self.is_polling = False
         records = reading.decode_json(answer.body) if reading.schema else _decode_packed(answer.body)
         self.confirmed_s = self._attempt_sent_s
-        self.has_partitions |= bool(records)
+        if records:
+            self.has_partitions, self.polled_s = True, monotonic()
+            self._poll_size.note(len(answer.body), answer.download_s)
         return records
 
     async def ask_for_rebalance(self, timeout_s: float | None = None) -> bool:
@@ -308,15 +331,15 @@ class Instance:
         if not self.is_numbered:
             return await self._deliver(call._replace(number=self._note_attempt), timeout_s, retry=retry)
         # The wait that a poll asks for does not count against its timeout.
-        deadline_s = monotonic() + call.wait_s + (self._cluster.timeout_s if timeout_s is None else timeout_s)
+        deadline_s = self.counted_s() + call.wait_s + (self._cluster.timeout_s if timeout_s is None else timeout_s)
         numbered, is_in_doubt = call._replace(number=self._number, is_repeatable=True), False
         try:
             while True:
                 try:
-                    answer = await self._deliver(numbered, deadline_s - monotonic(), retry=retry)
+                    answer = await self._deliver(numbered, deadline_s - self.counted_s(), retry=retry)
                 except KraftError as error:
                     # A number is used up if another copy of the request has succeeded, and that answer was lost.
-                    is_lost, left_s = error.code == OLD_REQUEST, deadline_s - monotonic()
+                    is_lost, left_s = error.code == OLD_REQUEST, deadline_s - self.counted_s()
                     is_in_doubt |= is_lost or isinstance(error, OutcomeUnknown)
                     if not is_lost and not (may_resume and await self.resume(error, left_s)):
                         raise
@@ -346,16 +369,17 @@ class Instance:
 
         The requester could do that too, but it would not give up when the application stops its consumer.
         """
-        cluster, now_s = self._cluster, monotonic()
+        cluster, now_s = self._cluster, self.counted_s()
         deadline_s = now_s + (cluster.timeout_s if timeout_s is None else timeout_s)
-        self.silent_since_s = min(self.silent_since_s, now_s + call.wait_s)
+        self.silent_since_s = min(self.silent_since_s, monotonic() + call.wait_s)
         doubt: KraftError | None = None
         options: Options = {"patient": False, "retry": retry, "attempt_s": cluster.attempt_s}
+        options |= {"_limits_whole_call": False, "_on_overrun": self._on_overrun}
         while True:
-            options["timeout_s"] = deadline_s - monotonic()
+            options["timeout_s"] = deadline_s - self.counted_s()
             if call.is_repeatable and call.method in ("GET", "DELETE"):
                 # The requester doubles the limit within a round, and the time that has passed carries it to the next.
-                options["_first_attempt_s"] = max(FIRST_ATTEMPT_S, monotonic() - now_s)
+                options["_first_attempt_s"] = max(FIRST_ATTEMPT_S, self.counted_s() - now_s)
             try:
                 answer = await cluster.request(call, **options)
             except Refused:
@@ -369,8 +393,8 @@ class Instance:
                 pause_s = error.retry_after_s + jitter_s() if error.retry_after_s else PAUSE_S
                 # A deletion never gives up early, because the group would wait for the instance's timeout.
                 keeps_trying = self.keeps_trying or call.method == "DELETE"
-                until_s = deadline_s if keeps_trying else min(deadline_s, self.silent_since_s + HURRIED_RETRIES_S)
-                if not may_repeat or monotonic() + pause_s > until_s:
+                is_late = not keeps_trying and monotonic() + pause_s > self.silent_since_s + HURRIED_RETRIES_S
+                if not may_repeat or is_late or self.counted_s() + pause_s > deadline_s:
                     if doubt is None or doubt is error:
                         raise
                     raise doubt from doubt.__cause__

@@ -52,6 +52,9 @@ before another member gets its partitions.
 """
 POLL_S: Final = 1.0
 POLL_RECORDS: Final = 2_000
+FAR_POLL_RECORDS: Final = 10_000
+FAR_POSITIONS_S: Final = 10.0
+"""How often a far member that keeps getting records spends a round trip on `_commit_positions`."""
 POLL_INTERVAL_S: Final = 0.2
 """How often a wait checks whether the member was stopped. A signal handler may only set a flag, and can't wake it."""
 HURRY_S: Final = 1.0
@@ -160,6 +163,8 @@ class Member:
         except BaseException:
             await self.exit(is_clean=False)
             raise
+        if self._cluster.is_far:
+            self.poll_records = FAR_POLL_RECORDS
         self.runtime.spawn(self._keep_alive())
 
     async def exit(self, *, is_clean: bool) -> None:
@@ -403,12 +408,13 @@ class Member:
 
         If the instance is gone or its positions are uncertain, it goes on with a new one, until the client's timeout.
         """
-        deadline_s = monotonic() + self._cluster.timeout_s
+        deadline_s = math.inf
         while not self.is_stopped:
             async with self._requests:
                 await self._commit(self._held.ranges_due())
                 await self._release_if_due()
-                if monotonic() > self._positions_committed_s + HEARTBEAT_S:
+                is_busy = self._cluster.is_far and self._instance.polled_s > self._instance.confirmed_s
+                if monotonic() > self._positions_committed_s + (FAR_POSITIONS_S if is_busy else HEARTBEAT_S):
                     await self._commit_positions()
                 await self._join()
                 if self.is_stopped:
@@ -419,7 +425,8 @@ class Member:
                     if error.code not in _NEEDS_NEW_INSTANCE and not isinstance(error, OutcomeUnknown):
                         raise
                     await self._replace_instance(error)
-                    if monotonic() > deadline_s:
+                    deadline_s = min(deadline_s, self._instance.counted_s() + self._cluster.timeout_s)
+                    if self._instance.counted_s() > deadline_s:
                         raise Unavailable(str(error), error.status, error.details) from error
                 except Exception:
                     # The answer could not be parsed, or the command line has ended the wait, so its records are lost.
@@ -484,6 +491,9 @@ class Member:
         instance = self._instance
         try:
             self._put_back_abandoned(only_if_ended=True)
+            # Just after a poll, the application is about to commit and poll again, which must not wait for this.
+            if self._cluster.is_far and monotonic() < instance.polled_s + HEARTBEAT_S / 2:
+                return
             if instance.name is not None and monotonic() > instance.confirmed_s + HEARTBEAT_S / 2:
                 self._held.must_release = await instance.ask_for_rebalance(timeout_s)
             await self._commit(self._held.ranges_due(), timeout_s)

@@ -19,8 +19,10 @@ from kraft_log._clock import monotonic
 from kraft_log.core.calls import MSGPACK
 from kraft_log.core.error_codes import PAYLOAD
 from kraft_log.core.foreign_answers import unconfirmed_write
+from kraft_log.core.links.sizes import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, batch_slices
+from kraft_log.core.links.transfer import amount_and_rate
 from kraft_log.core.session import CALLS
-from kraft_log.core.write_rules import Identities, Sequencer, Stamp, is_about_records, send_in_halves
+from kraft_log.core.write_rules import Identities, Sequencer, Stamp, is_about_records, send_batches, send_in_halves
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 
 if TYPE_CHECKING:
@@ -80,11 +82,20 @@ class PendingWrite(Struct, eq=False):
     ended: Signal
     is_withdrawn: bool = False
     """Whether the caller was cancelled. The write is then not sent, unless its request has already begun."""
+    run_scale: int = 1
+    """How many usual requests' worth of records the caller has given to all writers together."""
+    uploads_ahead: bool = False
     first_offset: int = -1
     written_count: int = 0
     doubtful_count: int = 0
     """The number of records, directly after the written records, whose outcome is unknown."""
     error: BaseException | None = None
+
+    def batches(self) -> list[list[Row]]:
+        """Divide the records into requests. Only `send_many` has more records than one request takes."""
+        if self.size <= BATCH_BYTES_MAX and len(self.rows) <= BATCH_RECORDS_MAX:
+            return [self.rows]
+        return [self.rows[part] for part in batch_slices(row.size for row in self.rows)]
 
 
 class PartitionWriter:
@@ -108,6 +119,8 @@ class PartitionWriter:
         self._last: PendingWrite | None = None
         self._sender_number = 0
         """The number of the latest sender. An interrupted `add` may have left an earlier one, which must not send."""
+        self._slow_request: str | None = None
+        """The size and the rate of the last slow request that has succeeded since the writer was idle."""
         self._sequencer = Sequencer(
             session, lambda spent, by_s: session.before_write(topic, identities.after(spent, by_s)), topic, partition
         )
@@ -132,6 +145,7 @@ class PartitionWriter:
 
     async def _send_all(self, sender_number: int) -> None:
         while writes := self._take(sender_number):
+            began_s = monotonic()
             try:
                 if plain := [write for write in writes if write.needs_schema]:
                     await self._apply_schema(plain)
@@ -141,6 +155,8 @@ class PartitionWriter:
                 for write in writes:
                     if write.error is None and write.written_count < len(write.rows):
                         write.error = own_copy(error)
+            if (seconds := monotonic() - began_s) > STALLED_S and writes[0].error is None:
+                self._slow_request = amount_and_rate(sum(write.size for write in writes), seconds)
             for write in writes:
                 write.ended.set()
             # Let the callers that were just woken add their next records before the next request is formed. Otherwise
@@ -164,15 +180,24 @@ class PartitionWriter:
                     break
                 self.waiting_bytes -= self._waiting.popleft().size
                 if write.is_withdrawn or write.deadline_s < too_late_s:
-                    write.error = Unavailable(f"partition {self._topic}-{self.partition} accepted no records in time")
+                    write.error = self._unsent_error()
                     write.ended.set()
                 else:
                     writes.append(write)
                     size, count = size + write.size, count + len(write.rows)
             self.stalls_s = now_s + STALLED_S if writes else math.inf
             if not writes:
-                self._last = None
+                self._last = self._slow_request = None
         return writes
+
+    def _unsent_error(self) -> Unavailable:
+        name = f"partition {self._topic}-{self.partition}"
+        if self._slow_request is None:
+            return Unavailable(f"{name} accepted no records in time")
+        return Unavailable(
+            f"timed out behind earlier records for {name}, which last accepted {self._slow_request}: "
+            "raise timeout_s, or send less at once"
+        )
 
     async def _apply_schema(self, writes: Sequence[PendingWrite]) -> None:
         """Have a node encode the values with the topic's schema. One value that does not fit fails its write."""
@@ -184,7 +209,7 @@ class PartitionWriter:
         )
         try:
             answer = await self._session.ask(
-                call._replace(is_write=False), timeout_s=writes[0].deadline_s - monotonic()
+                call._replace(is_write=False), timeout_s=writes[0].deadline_s - monotonic(), _limits_whole_call=True
             )
         except KraftError as error:
             for write in writes:
@@ -205,7 +230,7 @@ class PartitionWriter:
         """
         if len(writes) == 1:
             try:
-                await send_in_halves(writes[0].rows, functools.partial(self._send_part, writes[0]))
+                await send_batches(writes[0].batches(), functools.partial(self._send_part, writes[0]))
             except KraftError as error:
                 writes[0].error = error
             return
@@ -222,23 +247,31 @@ class PartitionWriter:
             write.first_offset, write.written_count = offset, len(write.rows)
             offset += len(write.rows) if offset >= 0 else 0
 
-    async def _send_part(self, write: PendingWrite, rows: list[Row]) -> None:
+    async def _send_part(self, write: PendingWrite, rows: list[Row], following: list[Row] | None) -> None:
         """Send the next records of a write, and count them as written or doubtful. Raises KraftError."""
+        if write.is_withdrawn and write.written_count:
+            raise self._unsent_error()
         try:
-            offset = await self._post(rows, write.deadline_s)
+            offset = await self._post(
+                rows, write.deadline_s, following if write.uploads_ahead else None, write.run_scale
+            )
         except OutcomeUnknown:
             write.doubtful_count = len(rows)
             raise
         write.first_offset = write.first_offset if write.written_count else offset
         write.written_count += len(rows)
+        if write.written_count < len(write.rows):  # each request of `send_many` has the whole timeout
+            write.deadline_s, self.stalls_s = monotonic() + self._session.timeout_s, monotonic() + STALLED_S
 
-    async def _post(self, rows: list[Row], deadline_s: float) -> int:
+    async def _post(
+        self, rows: list[Row], deadline_s: float, following: list[Row] | None = None, run_scale: int = 1
+    ) -> int:
         """Write the records in one request, all or none, and return the offset of the first record. Raises KraftError.
 
         The offset is -1 if an earlier attempt wrote the records so long ago that the leader has forgotten their offset.
         """
 
-        def build(stamp: Stamp, timeout_ms: int) -> tuple[Call[object], dict[str, str]]:
+        def build(rows: list[Row], stamp: Stamp, timeout_ms: int) -> tuple[Call[object], dict[str, str]]:
             return _produce_call(self._topic, self.partition, timeout_ms)._replace(body=_encode({"records": rows})), {
                 "Producer-Id": str(stamp.producer_id),
                 "Producer-Epoch": str(stamp.producer_epoch),
@@ -246,7 +279,7 @@ class PartitionWriter:
             }
 
         try:
-            answer = await self._sequencer.write(len(rows), build, deadline_s)
+            answer = await self._sequencer.write(rows, build, deadline_s, following=following, run_scale=run_scale)
         except KraftError as error:
             if error.status == 404:
                 self._session.forget_size(self._topic)

@@ -14,6 +14,8 @@ from collections.abc import AsyncIterable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from kraft_log._clock import monotonic
+from kraft_log.core.links.sizes import RUN_TARGET_S, TransferSize
+from kraft_log.core.links.uploads_ahead import pays_to_upload_ahead
 from kraft_log.core.partition_writer import (
     REQUEST_BYTES_MAX,
     REQUEST_RECORDS_MAX,
@@ -36,6 +38,8 @@ WAITING_BYTES_MAX: Final = 32 * 2**20
 """The limit on records that wait to be sent. Above it, a send to a stalled topic or partition fails at once."""
 GATHERING_S: Final = 0.1
 """`send_many` writes the gathered messages when a message arrives at least this long after the first of them."""
+FAR_RUN_BYTES_MAX: Final = 16 * 2**20
+"""How much `send_many` writes at a time to a far cluster, so that its pause for the last response matters little."""
 _SEED: Final = 0x9747B28C
 _MULTIPLIER: Final = 0x5BD1E995
 _MASK: Final = 0xFFFFFFFF
@@ -122,7 +126,7 @@ class Producer:
         """Write all messages to the topic `name`, and return their number. This implements `Client.send_many`."""
         if isinstance(messages, str | bytes | bytearray | Mapping):
             raise TypeError(f"send_many would send each element of this {type(messages).__name__}: use send, or a list")
-        run = _Run(self, self._topic(name), schema=schema)
+        run = _Run(self, self._session, self._topic(name), schema=schema)
         try:
             if isinstance(messages, AsyncIterable):
                 async for message in messages:
@@ -155,16 +159,24 @@ class Producer:
         deadline_s = monotonic() + self._session.timeout_s
         count = await self._size(topic, size)
         now_s = monotonic()
-        keyless = topic.any_writer(count, now_s).partition
+        requests_count = max(1, size // REQUEST_BYTES_MAX, len(rows) // REQUEST_RECORDS_MAX)
+        keyless = [topic.any_writer(count, now_s).partition for _ in range(requests_count)]
+        rows_per_request = -(-len(rows) // requests_count)
         indexes: defaultdict[int, list[int]] = defaultdict(list)
         for index, row in enumerate(rows):
-            by_key = keyless if row.key is None else partition_for_key(row.key, count)
+            by_key = keyless[index // rows_per_request] if row.key is None else partition_for_key(row.key, count)
             indexes[named.get(index, by_key)].append(index)
         writes = []
         try:
             for partition, own in indexes.items():
                 own_rows, own_size = [rows[index] for index in own], size * len(own) // len(rows)
+                if requests_count > 1:  # the size then decides whether the rows need several requests
+                    own_size = sum(row.size for row in own_rows)
                 write = PendingWrite(own_rows, own_size, deadline_s, schema, self._session.runtime.signal())
+                write.run_scale, write.uploads_ahead = (
+                    requests_count,
+                    pays_to_upload_ahead(requests_count, len(indexes)),
+                )
                 self._add(topic.writer(partition), write, now_s)
                 writes.append((write, own))
             for write, _ in writes:
@@ -236,7 +248,7 @@ class Producer:
 
 
 async def _look_up_size(session: Session, topic: str) -> int:
-    return await session.before_write(topic, session.size(topic))
+    return await session.before_write(topic, session.size(topic, _limits_whole_call=True))
 
 
 def _too_much_waits() -> Unavailable:
@@ -244,12 +256,17 @@ def _too_much_waits() -> Unavailable:
 
 
 class _Run:
-    """The state of one call of `send_many`. It gathers one request's worth of messages at a time, and writes them."""
+    """The state of one call of `send_many`. It gathers one request's worth of messages at a time, and writes them.
 
-    def __init__(self, producer: Producer, topic: _Topic, *, schema: bool) -> None:
+    For a far cluster it gathers as many as the link carries in `RUN_TARGET_S`. No write is under way while it gathers,
+    so the caller's iterable may block or raise at any time.
+    """
+
+    def __init__(self, producer: Producer, session: Session, topic: _Topic, *, schema: bool) -> None:
         self.written_count = 0
         self.has_failed = False
         self._producer = producer
+        self._session = session
         self._topic = topic
         self._schema = schema
         self._rows: list[Row] = []
@@ -257,6 +274,9 @@ class _Run:
         """The partition of each gathered message that names its own, by the message's index in `_rows`."""
         self._size = 0
         self._due_s = 0.0
+        self._run_size = TransferSize(least=REQUEST_BYTES_MAX, most=FAR_RUN_BYTES_MAX)
+        self._full_bytes, self._full_count = REQUEST_BYTES_MAX, REQUEST_RECORDS_MAX
+        """The size and the number of the gathered messages at which one more request is full."""
 
     def add(self, message: object) -> bool:
         """Gather a `Message`, a record or a plain value. Returns whether it is time to call `write`."""
@@ -270,12 +290,20 @@ class _Run:
         self._due_s = self._due_s or now_s + GATHERING_S
         self._rows.append(row)
         self._size += row.size
-        return self._size >= REQUEST_BYTES_MAX or len(self._rows) >= REQUEST_RECORDS_MAX or now_s >= self._due_s
+        if self._size < self._full_bytes and len(self._rows) < self._full_count:
+            return now_s >= self._due_s
+        self._full_bytes += REQUEST_BYTES_MAX
+        self._full_count += REQUEST_RECORDS_MAX
+        self._due_s += GATHERING_S
+        return max(self._size, self._full_bytes) > self._run_size.bytes or now_s >= self._due_s
 
     async def write(self) -> None:
         """Write the gathered messages. Raises KraftError, whose `progress` says which messages were written."""
         rows, named, size, first = self._rows, self._named, self._size, self.written_count
         self._rows, self._named, self._size, self._due_s = [], {}, 0, 0.0
+        # A request that is full of tiny records counts like any other full request.
+        counted_bytes, began_s = max(size, self._full_bytes - REQUEST_BYTES_MAX), monotonic()
+        self._full_bytes, self._full_count = REQUEST_BYTES_MAX, REQUEST_RECORDS_MAX
         if not rows:
             return
         self.has_failed = True
@@ -294,6 +322,8 @@ class _Run:
             raise worst
         self.written_count += len(rows)
         self.has_failed = False
+        if self._session.is_far and not self._schema:  # a node encodes only one request's worth at a time
+            self._run_size.note(counted_bytes, monotonic() - began_s, min(RUN_TARGET_S, self._session.timeout_s / 8))
 
 
 def _progress(writes: list[tuple[PendingWrite, list[int]]], first: int) -> Progress:

@@ -6,6 +6,8 @@ to the topic's id: if the topic is recreated, a reader with `follow` warns and s
 While the application works on a page, the request for the next page is already at the node. That request changes
 nothing in the reader until the application asks for its page, and only a successful answer is used. After any failure
 the reader asks again at that moment, so an error comes after the earlier records, and is never an outdated one.
+
+Partitions with few records share a page. A far cluster is asked for larger pages, and for several pages at a time.
 """
 
 from __future__ import annotations
@@ -16,8 +18,8 @@ import math
 import warnings
 from collections import deque
 from collections.abc import Mapping
-from itertools import chain
-from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, TypeVar
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar
 
 import msgspec
 from msgspec import Raw, Struct
@@ -25,6 +27,7 @@ from msgspec import Raw, Struct
 from kraft_log._clock import monotonic
 from kraft_log.core.calls import JSON, MSGPACK
 from kraft_log.core.error_codes import OFFSET_OUT_OF_RANGE, PARTITION_NOT_FOUND, RETRIABLE, TOPIC_NOT_FOUND
+from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.retries import PAUSE_S
 from kraft_log.core.rows import application_level
 from kraft_log.core.session import CALLS, TOPIC_AGE_S
@@ -45,6 +48,10 @@ OtherPartitions: TypeAlias = Literal["earliest", "latest", "skip"]
 
 PAGE_BYTES: Final = 2**20
 PAGE_RECORDS: Final = 10_000
+PAGE_PARTITIONS: Final = 200
+FAR_PAGE_BYTES_MAX: Final = 4 * 2**20
+FAR_PAGES_AHEAD: Final = 2
+"""How many pages, of different partitions, are on their way over a long and fast link."""
 STAY_S: Final = 3.0
 """How long a reader stays with a node that serves some partitions but not others."""
 TOPIC_ID: Final = "topic-id"
@@ -153,11 +160,19 @@ class _RecreatedError(Exception):
     """The topic has another id than the one to which the reader's positions belong."""
 
 
+class _PageRequest(NamedTuple):
+    partitions: list[int]
+    """The partitions of the page. It is empty with `follow`, where each page is for all partitions."""
+    call: Call[Any]
+    leader_of: tuple[str, int] | None = None
+    early: EarlyAttempt[Server] | None = None
+
+
 class Reader:
     """The state of one call of `read`. It looks up where the partitions begin and end at the first `next_page`."""
 
-    _early: EarlyAttempt[Server] | None = None
-    """The request for the next page, if it has been sent."""
+    _ahead: tuple[_PageRequest, ...] = ()
+    """The requests for the next pages that have been sent. Their partitions are the first ones of `_behind`."""
 
     def __init__(
         self,
@@ -199,6 +214,11 @@ class Reader:
         """
         self._behind: deque[int] = deque()
         """The partitions that have not reached their end yet, in the order they are read. Empty with `follow`."""
+        self._read_alone: set[int] = set()
+        """The partitions that have failed in a shared page. A request of their own retries or raises the failure."""
+        self._page_size = TransferSize(least=PAGE_BYTES, most=FAR_PAGE_BYTES_MAX)
+        self._record_bytes = 1_000.0
+        """The average size of a record in the last page, or a guess."""
         self._failing_since_s: dict[int, float] = {}
         self._at_node_since_s = math.inf
         """When a partition first failed since the last change of the node, or infinity."""
@@ -208,46 +228,75 @@ class Reader:
         """A page that has been read but not returned yet. It is kept here so that a cancelled call loses no record."""
 
     def __del__(self) -> None:
-        """Cancel the request for the next page when the application drops the iterator, as `break` does."""
-        if self._early is not None:
-            self._early.sent.cancel()
+        """Cancel the requests for the next pages when the application drops the iterator, as `break` does."""
+        self._cancel_ahead()
+
+    def _cancel_ahead(self) -> None:
+        ahead, self._ahead = self._ahead, ()
+        for request in ahead:
+            if request.early is not None:
+                request.early.sent.cancel()
 
     async def next_page(self) -> list[Record] | None:
         """Return the next records, which may be an empty list. Returns None once all partitions are at their end."""
         if self._page is None:
-            self._page = await self._read_page()
+            try:
+                self._page = await self._read_page()
+            finally:
+                if not self._page:  # the same partitions may be next again, so the later requests are out of turn
+                    self._cancel_ahead()
             if self._page:
                 await self._ask_ahead()
         page, self._page = self._page, None
         return page
 
     async def _ask_ahead(self) -> None:
-        """Send the request for the next page, if the cluster has more records and no partition is failing."""
-        if not self._failing_since_s and (self._behind or self._has_more):
-            self._early = await self._session.send_early(*self._next_call())
-            if self._early is not None:
-                await self._early.sent.let_leave()
+        """Send the requests for the next pages, if the cluster has more records and no partition is failing."""
+        pages_max = FAR_PAGES_AHEAD if self._behind and self._page_size.bytes > PAGE_BYTES else 1
+        while len(self._ahead) < pages_max and not self._failing_since_s:
+            asked_count = sum(len(request.partitions) for request in self._ahead)
+            if asked_count == len(self._behind) and not self._has_more:
+                return
+            request = self._next_request(asked_count)
+            early = await self._session.send_early(request.call, request.leader_of, may_connect=pages_max > 1)
+            if early is None:
+                return
+            self._ahead += (request._replace(early=early),)
+            await early.sent.let_leave()
 
-    def _next_call(self) -> tuple[Call[Any], tuple[str, int] | None]:
-        """Return the call for the next page, and the partition whose leader should get it, if there is one."""
+    def _next_request(self, asked_count: int = 0) -> _PageRequest:
+        """Return the request for the page after those that cover the first `asked_count` partitions of `_behind`."""
+        page_bytes = self._page_size.bytes
         if not self._behind:
-            return self._consume_call(_request_from(self._positions), int(TOPIC_AGE_S * 1000)), None
-        partition = self._behind[0]
-        position = self._positions[partition]
-        if self._schema:
-            return self._consume_call(_request_from({partition: position}), 0), None
-        call = CALLS.fetch_records(self._topic, partition, offset=str(position), max_bytes=PAGE_BYTES)
-        return call._replace(accept=MSGPACK), (self._topic, partition)
+            return _PageRequest(
+                [], self._consume_call(_request_from(self._positions, page_bytes), int(TOPIC_AGE_S * 1000))
+            )
+        positions: dict[int, int] = {}
+        left_count = min(PAGE_RECORDS, page_bytes / self._record_bytes)
+        for partition in islice(self._behind, asked_count, asked_count + PAGE_PARTITIONS):
+            unread_count = self._ends[partition] - self._positions[partition]
+            left_count -= math.inf if partition in self._read_alone else unread_count
+            if positions and left_count < 0:
+                break
+            positions[partition] = self._positions[partition]
+        if self._schema or len(positions) > 1:
+            return _PageRequest([*positions], self._consume_call(_request_from(positions, page_bytes), 0))
+        [(partition, position)] = positions.items()
+        call = CALLS.fetch_records(self._topic, partition, offset=str(position), max_bytes=page_bytes)
+        return _PageRequest([partition], call._replace(accept=MSGPACK), (self._topic, partition))
 
-    async def _request_page(self) -> Answer:
+    async def _request_page(self, request: _PageRequest) -> Answer:
         """Return the answer with the next page, from the request that was sent early if that has succeeded."""
-        early, self._early = self._early, None
+        early = self._ahead[0].early if self._ahead else None
+        self._ahead = self._ahead[1:]
         try:
-            answer = await self._session.request(*self._next_call(), early)
+            answer = await self._session.request(request.call, request.leader_of, early)
         finally:
             if early is not None:
                 early.sent.cancel()
         self._check_topic_id(answer.headers.get(TOPIC_ID))
+        if self._session.is_far:
+            self._page_size.note(len(answer.body), answer.download_s)
         return answer
 
     def _check_topic_id(self, topic_id: str | None) -> None:
@@ -372,10 +421,13 @@ class Reader:
         return parts
 
     async def _read_behind(self) -> list[Record]:
-        """Read a page of the next partition that has not reached its end."""
-        partition = self._behind[0]
+        """Read a page of the next partitions that have not reached their ends."""
+        request = self._ahead[0] if self._ahead else self._next_request()
+        if len(request.partitions) > 1:
+            return await self._read_together(request)
+        [partition] = request.partitions
         position, end = self._positions[partition], self._ends[partition]
-        answer = await self._request_page()
+        answer = await self._request_page(request)
         if self._schema:
             [part] = self._parse_partitions(answer)
             records, following = part.records, part.next_offset
@@ -388,6 +440,36 @@ class Reader:
             self._note_failure(partition, f"partition {self._topic}-{partition} does not reach offset {end} any more")
             await self._session.runtime.sleep(PAUSE_S)
             return []
+        self._note_record_size(answer, len(records))
+        return self._take_turn(partition, records, following)
+
+    async def _read_together(self, request: _PageRequest) -> list[Record]:
+        """Read a page of several partitions. Any partition that fails in it is read alone from then on."""
+        try:
+            answer = await self._request_page(request)
+        except Refused:
+            self._read_alone.update(request.partitions)
+            return []
+        parts = {part.partition_id: part for part in self._parse_partitions(answer)}
+        moved = {at for at, part in parts.items() if part.error_code is None and part.next_offset > self._positions[at]}
+        self._read_alone.update(at for at, part in parts.items() if part.error_code is not None or not moved)
+        self._note_record_size(answer, sum(len(part.records) for part in parts.values()))
+        records: list[Record] = []
+        for partition in request.partitions:
+            if partition in moved:
+                records += self._take_turn(partition, parts[partition].records, parts[partition].next_offset)
+            else:
+                self._behind.rotate(-1)
+        return records
+
+    def _note_record_size(self, answer: Answer, records_count: int) -> None:
+        if records_count:
+            self._record_bytes = len(answer.body) / records_count
+
+    def _take_turn(self, partition: int, records: list[Record], following: int) -> list[Record]:
+        """Move the first partition of `_behind` to the offset `following`, and return its records before its end."""
+        assert partition == self._behind[0]
+        end = self._ends[partition]
         self._advance(partition, following)
         self._behind.popleft()
         if following < end:
@@ -405,8 +487,8 @@ class Reader:
                 self._unread.add(partition)
         elif self._warns_of_others:
             await self._warn_of_others()
-        was_early = self._early is not None
-        parts = self._parse_partitions(await self._request_page())
+        was_early = bool(self._ahead)
+        parts = self._parse_partitions(await self._request_page(self._next_request()))
         if was_early and any(part.error_code is not None for part in parts):
             return []  # the failure may be over by now, so the next request decides
         is_complete = self._are_readable(parts)
@@ -481,9 +563,9 @@ class Reader:
             self._at_node_since_s = math.inf
 
 
-def _request_from(positions: Mapping[int, int]) -> ConsumeRequest:
+def _request_from(positions: Mapping[int, int], page_bytes: int) -> ConsumeRequest:
     return {
         "offsets": [{"partition_id": partition, "offset": offset} for partition, offset in positions.items()],
         "max_poll_records": PAGE_RECORDS,
-        "fetch_max_bytes": PAGE_BYTES,
+        "fetch_max_bytes": page_bytes,
     }

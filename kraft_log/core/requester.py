@@ -25,6 +25,7 @@ from kraft_log.core.foreign_answers import (
     node_error,
     summary,
 )
+from kraft_log.core.links.sizes import FAR_S
 from kraft_log.core.retries import (
     ABOVE_QUOTA,
     WAIT_S_MIN,
@@ -96,12 +97,18 @@ class Requester(Generic[S]):
         self.has_connected = False
         self.cluster = cluster
         self._changes_count = 0
+        self._quickest_s = math.inf
         self._credentials = credentials
         self._silent_s: dict[tuple[str, int], float] = {}
         self._lost_s: dict[str, float] = {}
         """The servers that have not answered since they failed, each with the time of its first failure."""
         self._unrouted_s: dict[str, float] = {}
         """Since when each address that used to work has given only a proxy's 404 or an untrusted certificate."""
+
+    @property
+    def is_far(self) -> bool:
+        """Whether even the quickest response so far has taken so long that round trips are worth saving."""
+        return FAR_S < self._quickest_s < math.inf
 
     async def request(
         self, call: Call[Any], options: Options, preferred: S | None = None, early: EarlyAttempt[S] | None = None
@@ -196,7 +203,9 @@ class Requester(Generic[S]):
             raise NoAnswerError(server, f"{reason}: write :{PUBLIC_PORT} if it leads to one", is_sent=False)
         return PUBLIC_PORT
 
-    async def send_early(self, call: Call[Any], options: Options, preferred: S | None = None) -> EarlyAttempt[S] | None:
+    async def send_early(
+        self, call: Call[Any], options: Options, preferred: S | None = None, *, may_connect: bool = False
+    ) -> EarlyAttempt[S] | None:
         """Send a read that a later `request` will make, or return None if that needs a wait. It raises no error.
 
         The caller must cancel the attempt in the end, whether or not `request` has used it.
@@ -212,7 +221,7 @@ class Requester(Generic[S]):
             attempt = await self._attempt(server, call, {}, attempts, identity)
         except Exception:  # noqa: BLE001 - of the application's token function, which `request` calls again
             return None
-        sent = self.runtime.send_early(attempt)
+        sent = self.runtime.send_early(attempt, may_connect=may_connect and not self.was_silent_lately(server))
         return None if sent is None else EarlyAttempt(call, server, identity, sent)
 
     async def _receive_early(self, early: EarlyAttempt[S], attempts: Attempts) -> Answer | None:
@@ -287,9 +296,9 @@ class Requester(Generic[S]):
         server = cast("S", attempt.server)
         if self._may_be_tls_port(server) and _has_secret(attempt):
             attempt = await self._check_plain_http(attempt)
-        began_s = monotonic()
+        began_s, runtime = monotonic(), attempt.runtime or self.runtime
         try:
-            answer = await (attempt.runtime or self.runtime).exchange(attempt)
+            answer = await (attempt.exchange(runtime, attempt) if attempt.exchange else runtime.exchange(attempt))
         except NoAnswerError as silence:
             _log_attempt(server, attempt.call, silence, began_s)
             if not silence.is_final:
@@ -304,6 +313,8 @@ class Requester(Generic[S]):
             raise ProxyFailureError(server, answer)
         if is_proxy_failure(answer):
             raise ProxyFailureError(server, answer)
+        if answer.status == HTTPStatus.OK:  # an error may come from a nearer proxy, or before the request's end
+            self._quickest_s = min(self._quickest_s, monotonic() - began_s)
         if not self.cluster.has_worked(server) and is_own_answer(attempt.call, answer):
             self.cluster.mark_working(server)
         return answer
@@ -368,7 +379,10 @@ class Requester(Generic[S]):
         tls = self._credentials.tls_context(server) if server.scheme == "https" else None
         now_s = monotonic()
         runtime = options.get("_long_polls") if call.wait_s else None
-        return Attempt(server, tls, call, headers, attempts.connect_s(now_s), attempts.answer_s(now_s), runtime)
+        limits_s = attempts.connect_s(now_s), attempts.answer_s(now_s)
+        return Attempt(
+            server, tls, call, headers, *limits_s, runtime, attempts.total_s(now_s), options.get("_exchange")
+        )
 
 
 def _has_secret(attempt: Attempt) -> bool:

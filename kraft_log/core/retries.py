@@ -5,11 +5,14 @@ Invariants:
 - A proxy's 5xx is a lost answer, exactly like a connection that broke after the request was sent (P1).
 - Once an attempt may have changed something, every error is `OutcomeUnknown` (S15).
 - No attempt and no pause begins after the deadline.
+- The timeout of a write limits the whole call. Any other timeout counts only silence (P6): a failed attempt uses up at
+  most its own limit, however long its bytes were moving or the process was frozen.
 - A node's 429 has changed nothing. The retry goes to the same node, after the time in `Retry-After` and some jitter.
 """
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kraft_log.core.error_codes import DAMAGED
@@ -25,11 +28,13 @@ READ_ATTEMPT_S: Final = 5.0
 WRITE_ATTEMPT_S: Final = 10.0
 """How long the client waits for the answer to a repeatable write before it asks again."""
 UPLOAD_BYTES: Final = 64 * 1024
-"""A larger body may take long only because the link is slow, so sending it again would not help."""
+"""A larger body may still be moving through a tunnel that has taken all of it, so sending it again would not help."""
 ANSWER_S_MAX: Final = 600.0
 """The longest wait for one answer, even in a client without a timeout. No node works on a request for so long."""
 WAIT_S_MIN: Final = 0.05
 PAUSE_S: Final = 0.1
+OVERRUN_S_MIN: Final = 0.5
+"""An attempt that ends less than this after its limit was only late, and counts in full."""
 ABOVE_QUOTA: Final = 429
 """The status for a client above its quota, and also that of a node that is overloaded or at one of its limits."""
 _RETRIED: Final = frozenset({ABOVE_QUOTA, 503})
@@ -92,7 +97,9 @@ class Attempts:
         self._servers_count = servers_count
         self._timeout_s = options.get("timeout_s", timeout_s)
         self._deadline_s = now_s + self._timeout_s
-        self._began_s = now_s
+        self._began_s = self._attempt_began_s = now_s
+        self._limits_whole_call = options.get("_limits_whole_call", not call.counts_only_silence)
+        self._has_overrun = False
         self.is_in_doubt = False
         """Whether an attempt may have changed something, so that any error must be `OutcomeUnknown`."""
         self._timeouts_count = 0
@@ -110,7 +117,7 @@ class Attempts:
         return max(WAIT_S_MIN, min(CONNECT_S, (self._deadline_s - now_s) / share))
 
     def answer_s(self, now_s: float) -> float:
-        """Return how long the next attempt may wait for its answer.
+        """Return how long the next attempt may wait while no byte moves.
 
         Even a single address gets a limit, because it may be a load balancer that has chosen a frozen node. It may also
         be a slow node, so the limit grows with each timeout, and has doubled when every address has been tried.
@@ -128,11 +135,31 @@ class Attempts:
             attempt_s = min(attempt_s, first_s * 2 ** min(self._timeouts_count, 16))
         return max(WAIT_S_MIN, attempt_s + self._call.wait_s)
 
+    def total_s(self, now_s: float) -> float:
+        """Return how long the next attempt may take even while its bytes move."""
+        extra_s = self._call.wait_s + self._options.get("_extra_moving_s", 0.0)
+        return self._deadline_s + extra_s - now_s if self._limits_whole_call else math.inf
+
+    def _discount_overrun(self, now_s: float, *, is_sent: bool = True) -> None:
+        """Postpone the deadline by the time that the failed attempt has taken beyond its limit for silence.
+
+        Without a connection that happens only once, because a name server that hangs looks like a frozen process.
+        """
+        began_s, self._attempt_began_s = self._attempt_began_s, now_s
+        overrun_s = now_s - began_s - max(self.connect_s(began_s), self.answer_s(began_s))
+        if overrun_s > OVERRUN_S_MIN and not self._limits_whole_call and (is_sent or not self._has_overrun):
+            self._has_overrun = True
+            self._began_s += overrun_s
+            self._deadline_s += overrun_s
+            if (on_overrun := self._options.get("_on_overrun")) is not None:
+                on_overrun(overrun_s)
+
     def on_silence(self, silence: NoAnswerError, now_s: float, *, has_connected: bool = False) -> Next:
         """Decide how to go on after an attempt has got no answer from a node, or raise KraftError.
 
         `has_connected` says whether an earlier request of this client has succeeded.
         """
+        self._discount_overrun(now_s, is_sent=silence.is_sent)
         self._silences.append(silence)
         self._timeouts_count += silence.has_timed_out
         self.is_in_doubt |= silence.is_sent and self._call.is_write
@@ -174,6 +201,7 @@ class Attempts:
 
         `jitter_s` is added to the pause after a 429, but takes at most half of the time that is left for the retry.
         """
+        self._discount_overrun(now_s)
         self._silences.clear()
         self._last_answer = answer
         details = node_error(answer) or {}
@@ -188,6 +216,7 @@ class Attempts:
             pause_s += max(0.0, min(jitter_s, (self._deadline_s - now_s - pause_s) / 2))
             wants_retry = self._options.get("_retry_after_429", wants_retry)
         if may_retry and (wants_retry or self.is_in_doubt) and now_s + pause_s < self._deadline_s:
+            self._attempt_began_s += pause_s
             # After a 503 another node is asked, because this node may be isolated from the others.
             return Next(pause_s, changes_node=answer.status != ABOVE_QUOTA)
         raise self._answer_error(answer)

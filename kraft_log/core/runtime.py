@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import ssl
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, Self, TypeVar
@@ -44,8 +45,15 @@ class Attempt(NamedTuple):
     headers: Mapping[str, str]
     connect_s: float
     answer_s: float
+    """For how long no byte may move, in either direction."""
     runtime: Runtime | None = None
     """The runtime that makes the attempt, if it is not the client's own."""
+    total_s: float = math.inf
+    """How long the attempt may take even while bytes move."""
+    exchange: Callable[[Runtime, Attempt], Awaitable[Answer]] | None = None
+    """A function that the requester calls in place of the runtime's `exchange`."""
+    before_last_byte: Callable[[], Awaitable[None]] | None = None
+    """The runtime awaits this before it sends the body's last byte. An OSError from it ends the attempt."""
 
     @property
     def target(self) -> str:
@@ -91,8 +99,11 @@ class Runtime(Protocol):
     async def exchange(self, attempt: Attempt) -> Answer:
         """Send the request and return the answer, of any status; raises NoAnswerError."""
 
-    def send_early(self, attempt: Attempt) -> SentRequest | None:
-        """Begin a request without waiting for the node, or return None if that is not possible now."""
+    def send_early(self, attempt: Attempt, *, may_connect: bool = False) -> SentRequest | None:
+        """Begin a request without waiting for its response, or return None if that is not possible now.
+
+        Only with `may_connect` does it wait for a new connection.
+        """
 
     async def sleep(self, seconds: float) -> None: ...
     async def let_others_run(self) -> None:
@@ -126,6 +137,10 @@ class WaitEndedError(Exception):
     """`stop_waiting` has ended a request. Unlike NoAnswerError, this says nothing about the node."""
 
 
+class PartialTransferError(TimeoutError):
+    """An attempt has timed out during its upload or download. The text says how much has moved, and at what rate."""
+
+
 class Background(Generic[T]):
     """Work that goes on when its caller is cancelled or interrupted, so that it leaves nothing half done."""
 
@@ -154,7 +169,7 @@ def no_answer(server: Address, error: BaseException, *, is_sent: bool) -> NoAnsw
     if isinstance(error, ssl.SSLCertVerificationError):
         return NoAnswerError(server, error.verify_message, is_sent=False, is_final=True)
     if isinstance(error, TimeoutError):
-        reason = "timed out"
+        reason = str(error) if isinstance(error, PartialTransferError) else "timed out"
     elif isinstance(error, ConnectionRefusedError):
         reason = "connection refused"
     elif type(error).__name__ in ("RemoteDisconnected", "ServerDisconnectedError"):  # of http.client and of aiohttp

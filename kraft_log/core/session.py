@@ -61,6 +61,11 @@ class Session:
         self._leaders: dict[tuple[str, int], int] = {}
         self._sizes: dict[str, tuple[int, float]] = {}
 
+    @property
+    def is_far(self) -> bool:
+        """Whether a round trip to the cluster takes so long that bulk transfers should keep more on the way."""
+        return self._requester.is_far
+
     def adopt_nodes(self, advertised: Sequence[Server], *, cluster_id: str | None, identity: str) -> None:
         """Begin with the nodes that another client of the same cluster has found, and its `ClusterCheck.identity`.
 
@@ -78,7 +83,8 @@ class Session:
         began_s = monotonic()
         options["_token_keeper"] = self._token_keeper
         await self._find_nodes(options)
-        left_s = options.get("timeout_s", self.timeout_s) - (monotonic() - began_s)
+        # The look-up takes longer than its own limit only if the process was frozen meanwhile.
+        left_s = options.get("timeout_s", self.timeout_s) - min(monotonic() - began_s, self.attempt_s)
         # A cluster that has answered before is worth waiting for. A wrong address should fail at once.
         if self._requester.has_connected or self.timeout_s == math.inf:
             return {"patient": True, **options, "timeout_s": left_s}
@@ -110,11 +116,13 @@ class Session:
         return answer
 
     async def send_early(
-        self, call: Call[Any], leader_of: tuple[str, int] | None = None
+        self, call: Call[Any], leader_of: tuple[str, int] | None = None, *, may_connect: bool = False
     ) -> EarlyAttempt[Server] | None:
         """Send a read before `request` is called for it, as `Requester.send_early` describes."""
         leader = None if leader_of is None else self._usable_leader(self._leaders.get(leader_of, -1))
-        return await self._requester.send_early(call, {"_token_keeper": self._token_keeper}, leader)
+        return await self._requester.send_early(
+            call, {"_token_keeper": self._token_keeper}, leader, may_connect=may_connect
+        )
 
     def _usable_leader(self, leader_id: int) -> Server | None:
         """Return None if the client may not reach this leader. Any other node then passes the request on."""

@@ -75,7 +75,8 @@ class BaseClient:
         - `certificate` is the client's certificate and key for mTLS, as one file or as `(chain, key)`.
         - `tls` is an SSL context to use in place of `ca_file` and `certificate`.
         - `config_file` is a file from `kraft client-config`, with the servers, credentials and CA certificate.
-        - `timeout_s` is how long a call keeps retrying. With `math.inf`, it waits for the cluster forever.
+        - `timeout_s` is how long a call keeps retrying. With `math.inf`, it waits for the cluster forever. It also
+          ends a write that is still uploading, but no download.
 
         Each argument in seconds, here and in all methods, may also be a `timedelta`.
         """

@@ -33,6 +33,7 @@ from kraft_log.core.handlers import (
     log,
 )
 from kraft_log.core.job_locks import JOBS_MAX, OLD_NODE_S, PAUSE_S, SLOW_ANSWER_S, HeldJob, JobLocks
+from kraft_log.core.queues.acquire_size import AcquireSize
 from kraft_log.core.queues.delivery_log import log_delivery
 from kraft_log.core.queues.draining import is_drained
 from kraft_log.core.queues.failure_texts import stored_reason, stored_traceback
@@ -189,6 +190,7 @@ class Worker:
         self._slots_count = slots_count or (lambda: order.concurrency)
         self._locks = JobLocks(session, order.group, start_jobs=self._start_jobs, on_failure=self._fail)
         self._long_polls = session.runtime.for_long_polls()
+        self._acquire_size = AcquireSize()
         self._drops_answer_s = math.inf
         self._doubts_login = False
         """Whether a request that waited has got 401. The next request does not wait, so its 401 is final."""
@@ -303,6 +305,7 @@ class Worker:
             jobs, is_ahead = locks.held_jobs(), locks.expects_jobs
             taken = [held for held in jobs if held.verdict is not ACCEPT or held.is_troubled] if is_ahead else jobs
             free_count = min(self._slots_count() - len(taken), 2 * self._order.concurrency - len(jobs))
+            free_count = min(free_count, self._acquire_size.jobs_max)
             if not jobs:
                 must_be_alone = False
                 lone_job.end()
@@ -383,13 +386,17 @@ class Worker:
             elif error.status == 401 and waits:
                 self._doubts_login = True  # the token may have expired during the wait, and the next may be valid
             else:
-                await self._wait_out(error, expected_s)
+                # The time of a download, or of a frozen process, was no silence of the cluster.
+                await self._wait_out(error, max(expected_s, monotonic() - timeout_s))
             return None
         self._locks.answered_s, self._failing_since_s, self._has_reported_absence = monotonic(), math.inf, False
         self._doubts_login = False
         if not waits:
             self._request_s = self._locks.answered_s - expected_s
-        return _decode_acquired(answer.body)
+        acquired = _decode_acquired(answer.body)
+        if acquired.records and acquired.lock_ms:
+            self._acquire_size.note(answer, len(acquired.records), acquired.lock_ms / 1000)
+        return acquired
 
     async def _wait_out(self, error: KraftError, expected_s: float) -> None:
         """Pause after a failed request. Raise instead after a refusal, or once failures outlast the timeout.

@@ -14,16 +14,18 @@ Invariants:
 from __future__ import annotations
 
 import os
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVar, Unpack
 
 from kraft_log._clock import monotonic
 from kraft_log.core.error_codes import FENCED_PRODUCER, OUT_OF_ORDER_SEQUENCE, WRITTEN_BEFORE
 from kraft_log.core.foreign_answers import TOO_LARGE, is_from_node
+from kraft_log.core.links.uploads_ahead import UploadsAhead
 from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from kraft_log.core.calls import Answer, Call, Options, T
     from kraft_log.core.runtime import Runtime
@@ -34,6 +36,14 @@ REPEAT_S_MAX: Final = 300.0
 """The longest time for which a request with a key is repeated. The cluster recognizes it for twice as long."""
 _SEQUENCES: Final = 2**31
 """Sequence numbers wrap around to 0 here, as for Kafka's producers."""
+
+
+class _Divisible(Protocol):
+    def __len__(self) -> int: ...
+    def __getitem__(self, part: slice, /) -> Self: ...
+
+
+Records = TypeVar("Records", bound=_Divisible)
 
 
 class Sender(Protocol):
@@ -89,9 +99,18 @@ class Identities:
                     {} if spent is None else {"producer_id": spent[0], "producer_epoch": spent[1]}
                 )
                 # An id that is lost on the way has written nothing, so this call leaves no record in doubt.
-                answer = await self._sender.ask(call._replace(is_write=False), timeout_s=deadline_s - monotonic())
+                answer = await self._sender.ask(
+                    call._replace(is_write=False), timeout_s=deadline_s - monotonic(), _limits_whole_call=True
+                )
                 self._newest = Identity(answer["producer_id"], answer["producer_epoch"])
             return self._newest
+
+
+class _Request(NamedTuple):
+    records: object
+    stamp: Stamp
+    call: Call[Any]
+    headers: Mapping[str, str]
 
 
 class Sequencer:
@@ -111,19 +130,28 @@ class Sequencer:
         self._identity: Identity | None = None
         self._sequence: int | None = None
         """The number of the next record, or None if the next batch needs a new producer epoch."""
+        self._uploads = UploadsAhead()
+        self._ahead: _Request | None = None
+        """The request whose upload has begun beside the last batch."""
 
     async def write(
         self,
-        count: int,
-        build: Callable[[Stamp, int], tuple[Call[Any], Mapping[str, str]]],
+        records: Records,
+        build: Callable[[Records, Stamp, int], tuple[Call[Any], Mapping[str, str]]],
         deadline_s: float,
         *,
+        following: Records | None = None,
+        run_scale: float = 1,
         may_restart: bool = True,
     ) -> Answer | None:
-        """Write a batch of `count` records, all or none, and return the node's answer. Raises KraftError.
+        """Write the records as one batch, all or none, and return the node's answer. Raises KraftError.
 
-        `build` gets the batch's numbers and the node's timeout in ms, and returns the call with its headers. The result
-        is None if an earlier attempt wrote the batch so long ago that the leader has forgotten its offset.
+        `build` gets records, their numbers and the node's timeout in ms, and returns the call with its headers. The
+        result is None if an earlier attempt wrote the batch so long ago that the leader has forgotten its offset.
+
+        `following` is the object that the caller will write next if this batch succeeds. Its upload begins meanwhile.
+        `run_scale` says how many usual requests' worth of records share the link. The batch may move for that many
+        timeouts, so that a run which has grown on a fast link does not fail when the link slows down.
 
         Call it only through `send_in_halves`, because the halves of a refused batch inherit that batch's numbers.
         """
@@ -133,22 +161,35 @@ class Sequencer:
         sequence, self._sequence = self._sequence, None
         attempt_s, left_s = self._sender.attempt_s, deadline_s - monotonic()
         # The node gives up a little before the client does, so that its answer says what has become of the records.
-        call, headers = build(Stamp(*self._identity, sequence), max(1, int(min(attempt_s, left_s) * 900)))
+        timeout_ms = max(1, int(min(attempt_s, left_s) * 900))
+        stamp, next_sequence = Stamp(*self._identity, sequence), (sequence + len(records)) % _SEQUENCES
+        request, self._ahead = self._ahead, None
+        options: Options = {"repeatable": True, "patient": True, "attempt_s": attempt_s, "timeout_s": left_s}
+        if run_scale > 1:
+            options["_extra_moving_s"] = (run_scale - 1) * self._sender.timeout_s
+        if request is not None or following is not None:
+            options["_exchange"] = self._uploads.exchange
+        if request is None or request.records is not records or request.stamp != stamp:
+            request = _Request(records, stamp, *build(records, stamp, timeout_ms))
+        if following is not None:
+            next_stamp = Stamp(*self._identity, next_sequence)
+            self._uploads.following = build(following, next_stamp, timeout_ms)
+            self._ahead = _Request(following, next_stamp, *self._uploads.following)
+        options["headers"] = request.headers
         try:
-            answer = await self._sender.request(
-                call, self._key, headers=headers, repeatable=True, patient=True, attempt_s=attempt_s, timeout_s=left_s
-            )
+            answer = await self._sender.request(request.call, self._key, **options)
         except KraftError as error:
+            self._uploads.drop()
             if may_restart and isinstance(error, Refused) and error.code in (OUT_OF_ORDER_SEQUENCE, FENCED_PRODUCER):
                 # The leader does not expect these numbers, as after its log has lost records or was restored from a
                 # backup. It would have recognized a written copy, so the batch can take the numbers of a new epoch.
-                return await self.write(count, build, deadline_s, may_restart=False)
+                return await self.write(records, build, deadline_s, run_scale=run_scale, may_restart=False)
             if error.code != WRITTEN_BEFORE:
-                if count > 1 and is_about_records(error):
+                if len(records) > 1 and is_about_records(error):
                     self._sequence = sequence
                 raise
             answer = None
-        self._sequence = (sequence + count) % _SEQUENCES
+        self._sequence = next_sequence
         return answer
 
 
@@ -168,14 +209,6 @@ async def ask_once(sender: Sender, call: Call[T]) -> T:
 # ---- halves
 
 
-class _Divisible(Protocol):
-    def __len__(self) -> int: ...
-    def __getitem__(self, part: slice, /) -> Self: ...
-
-
-Records = TypeVar("Records", bound=_Divisible)
-
-
 async def send_in_halves(records: Records, send: Callable[[Records], Awaitable[None]]) -> None:
     """Send the records with `send`. If they are refused for their size or content, send each half in the same way.
 
@@ -191,6 +224,16 @@ async def send_in_halves(records: Records, send: Callable[[Records], Awaitable[N
         return
     await send_in_halves(records[: len(records) // 2], send)
     await send_in_halves(records[len(records) // 2 :], send)
+
+
+async def send_batches(batches: Sequence[Records], send: Callable[[Records, Records | None], Awaitable[None]]) -> None:
+    """Send each batch as `send_in_halves` does. With a whole batch, `send` also gets the batch that follows it."""
+
+    async def send_part(part: Records) -> None:
+        await send(part, following if part is batch else None)
+
+    for batch, following in zip_longest(batches, batches[1:]):  # noqa: B007 - the function above reads it
+        await send_in_halves(batch, send_part)
 
 
 def is_about_records(error: KraftError) -> bool:

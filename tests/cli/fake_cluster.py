@@ -41,6 +41,8 @@ class FakeCluster:
 
             def handle_any(self) -> None:
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                if len(body) < int(self.headers.get("Content-Length", 0)):
+                    return  # the client has dropped its upload
                 if self.headers["Kraft-Cluster"] == "?" and "Authorization" not in self.headers:
                     found = 421, {"error_code": 42101, "message": "another cluster"}  # a node's response to the probe
                 else:
@@ -68,6 +70,7 @@ class FakeCluster:
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self._server.daemon_threads = True
+        self._server.socket.listen(128)  # commands open more connections at once than the default of 5
         self.port: int = self._server.server_address[1]
         self._thread = threading.Thread(target=self._server.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True)
 

@@ -180,7 +180,7 @@ def test_a_write_is_never_repeated_when_the_connection_breaks(cluster):
 def test_a_connection_closed_while_idle_is_replaced(cluster):
     client = HttpClient([parse_server(cluster.address)], timeout_s=5)
     client.api.list_topics()
-    [[connection]] = client._runtime._idle.values()
+    [[connection]] = client.runtime._idle.values()
     connection.sock.shutdown(socket.SHUT_RDWR)
     assert "a" == client.api.create_topic({"topic_name": "a"})["topic_name"]
     client.close()

@@ -7,10 +7,11 @@ import re
 import signal
 import subprocess
 import sys
+import threading
 
 import pytest
 
-from cli.records import line_runs, line_source, text_input
+from cli.records import line_runs, line_source
 from cli.records.resumption import ResumePoint, numbers_text
 from tests.waiting import wait_until
 
@@ -30,17 +31,37 @@ def file_of(kind, rows):
     return (), "".join(f"{row[1]}:" * (kind == "pairs") + f"{one}\n" for row, one in zip(rows, documents, strict=True))
 
 
+def partition_in(target):
+    return int(re.search(r"/partitions/(\d+)/", target)[1])
+
+
+def follow_advice(report, resume, written_doubts):
+    """Return the options for the next attempt, as an operator who has looked into the doubtful partitions would."""
+    if advice := re.search(r"\((--resume-at) (\S+)\)", report):
+        resume = advice.groups()
+    for partition, option, text in re.findall(r"written to partition (\d+),.* (--\S+) (\S+)", report):
+        if int(partition) in written_doubts:
+            resume = (option, text) if option == "--resume-at" else (*resume, option, text)
+    return resume
+
+
 class Accidents:
     """Refuses each batch with an oversized row, and makes some of the others fail in a way that the seed draws."""
 
     def __init__(self, cluster, chance):
         self.left_count = 4
         self.has_signalled = False
-        self.was_last_doubt_written = False
+        self.written_doubts = set()
+        """The partitions whose batch with an unknown outcome was written."""
+        self._mutex = threading.Lock()
         self._answer, self._chance = cluster.answer, chance
         cluster.answer = self.answer
 
-    def answer(self, method, target, body):
+    def answer(self, *request):
+        with self._mutex:
+            return self._answer_alone(*request)
+
+    def _answer_alone(self, method, target, body):
         if method != "POST" or "/records" not in target:
             return self._answer(method, target, body)
         if b"OVERSIZED" in body:
@@ -53,8 +74,8 @@ class Accidents:
             self.has_signalled = True
             os.kill(os.getpid(), self._chance.choice([signal.SIGINT, signal.SIGTERM]))
             return self._answer(method, target, body)
-        self.was_last_doubt_written = accident == "unknown and written"
-        if self.was_last_doubt_written:
+        if accident == "unknown and written":
+            self.written_doubts.add(partition_in(target))
             self._answer(method, target, body)
         return FULL if accident == "full" else UNKNOWN
 
@@ -68,8 +89,12 @@ def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
     kraft, cluster, monkeypatch, kind, has_keys, round_number
 ):
     chance = random.Random(f"{SEED} {kind} {has_keys} {round_number}")
-    for module in (line_runs, line_source, text_input):
+    for module in (line_runs, line_source):
         monkeypatch.setattr(module, "RUN_RECORDS", 40)
+    # For a far cluster, the runs grow to several batches for each partition.
+    monkeypatch.setattr("kraft_log.core.requester.FAR_S", 1000 if round_number == 2 else 0)
+    monkeypatch.setattr("cli.records.producer.RUN_RECORDS", 40)
+    monkeypatch.setattr("kraft_log.core.links.sizes.BATCH_RECORDS_MAX", 12)
     cluster.add_topic("a", chance.randint(2, 5))
     accidents = Accidents(cluster, chance)
     rows = [[n, f"k{chance.randrange(12)}", chance.choice(["tea", "two\nlines"])] for n in range(150)]
@@ -79,16 +104,14 @@ def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
     keys = ("-K", ":") if kind == "pairs" else ("--key-field", "key") if has_keys else ()
     resume, acknowledged = (), 0
     for _ in range(10):
-        accidents.has_signalled = False
+        accidents.has_signalled, accidents.written_doubts = False, set()
         options, text = file_of(kind, rows)
         ended = kraft("produce", "a", *options, *keys, *resume, stdin=text.encode())
         if ended.code == 0:
             break
         acknowledged += int(re.search(r"(\d+) records? acknowledged", ended.err)[1])
-        if advice := re.search(r"\((--resume-at) (\S+)\)", ended.err):
-            resume = advice.groups()
-        if "may or may not have been written" in ended.err and accidents.was_last_doubt_written:
-            resume = re.search(r"continue with (--resume-at) (\S+) instead", ended.err).groups()
+        resume = follow_advice(ended.err, resume, accidents.written_doubts)
+        if accidents.written_doubts:
             acknowledged = len(cluster.values("a"))
         assert acknowledged == len(cluster.values("a")), ended.err
         if "too large" in ended.err:
@@ -101,6 +124,30 @@ def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
     for key in {row["key"] for row in written} if has_keys else ():
         ids = [int(row["id"]) for row in written if row["key"] == key]
         assert sorted(ids) == ids
+
+
+@pytest.mark.parametrize("written_doubts", [{0, 2}, {1, 2, 3}])
+def test_an_import_with_several_doubtful_batches_resumes_exactly(kraft, cluster, written_doubts):
+    cluster.add_topic("a", 5)
+    real, together = cluster.answer, threading.Barrier(5)
+
+    def lose_outcomes(method, target, body):
+        if "/records" not in target:
+            return real(method, target, body)
+        together.wait(30)  # all partitions of the run are under way at the same time
+        if partition_in(target) in written_doubts:
+            real(method, target, body)
+        return real(method, target, body) if partition_in(target) == 4 else UNKNOWN
+
+    cluster.answer = lose_outcomes
+    stdin = b"".join(b"k%d:%d\n" % (number, number) for number in range(60))
+    ended = kraft("produce", "a", "-K", ":", stdin=stdin)
+    assert 4 == ended.err.count("add --also-written")
+    assert f"{len(cluster.topics['a'][4])} records acknowledged" in ended.err
+    cluster.answer = real
+    assert 0 == kraft("produce", "a", "-K", ":", *follow_advice(ended.err, (), written_doubts), stdin=stdin).code
+    assert list(range(60)) == sorted(map(int, cluster.values("a")))
+    assert 2 == kraft("produce", "a", "--also-written", "7").code
 
 
 def test_a_resume_point_that_was_copied_in_part_is_refused(kraft):

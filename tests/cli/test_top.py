@@ -78,6 +78,8 @@ def test_lag_that_only_waits_for_the_next_commit_does_not_grow(monkeypatch):
     moment = itertools.count()
 
     class Client:
+        has_connected = is_far = False
+
         api = property(lambda self: self)
 
         def list_consumer_groups(self):

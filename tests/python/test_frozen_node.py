@@ -13,11 +13,13 @@ from kraft_log.core.retries import Attempts, NoAnswerError
 class Balancer:
     """One address with the client's real rules for retries, on a clock that only the waits move."""
 
-    timeout_s, attempt_s = 60.0, 10.0
+    timeout_s, attempt_s, is_far = 60.0, 10.0, False
 
     def __init__(self):
         self.runtime = self
         self.now_s, self.frozen_count, self.waits_s = 0.0, 0, []
+        self.freeze_s = 0.0
+        """For how long the client's own process is frozen in its next wait."""
         self.created = {"incarnation": "i"}
 
     async def sleep(self, seconds):
@@ -32,7 +34,7 @@ class Balancer:
                 document = self.created | {"partitions": []}
                 return Answer(200, {}, b"\x90" if "/records" in call.target else msgspec.json.encode(document))
             self.waits_s.append(attempts.answer_s(self.now_s))
-            self.now_s += self.waits_s[-1]
+            self.now_s, self.freeze_s = self.now_s + self.waits_s[-1] + self.freeze_s, 0.0
             silence = NoAnswerError("balancer", "timed out", is_sent=True)
             silence.has_timed_out = True
             attempts.on_silence(silence, self.now_s)
@@ -73,6 +75,12 @@ def test_a_confirmation_dates_from_the_attempt_that_has_succeeded(balancer):
     balancer.frozen_count += 3
     run(instance.ask_for_rebalance())
     assert balancer.now_s == instance.confirmed_s
+
+
+def test_a_member_that_was_frozen_itself_keeps_trying(balancer):
+    instance = join(balancer, then_frozen=3)
+    balancer.freeze_s = 130
+    assert [] == run(instance.poll(1, None))
 
 
 def test_a_query_that_fails_confirms_nothing(balancer):

@@ -7,7 +7,6 @@ a program computes, and a run stays a function of its seed.
 
 import asyncio
 import io
-import socket
 import sys
 import threading
 from collections.abc import Callable, Coroutine
@@ -139,7 +138,7 @@ class _ProgramLoop(VirtualLoop):
 
 
 class ProgramSocket(asyncio.Protocol):
-    """A blocking socket on the simulated network, with the methods that `http.client` calls."""
+    """A blocking socket on the simulated network, with the methods that the client calls."""
 
     def __init__(self, program: Program, port: int, timeout_s: float) -> None:
         """Connect; raises OSError."""
@@ -148,8 +147,6 @@ class ProgramSocket(asyncio.Protocol):
         self._timeout_s = timeout_s
         self._received = bytearray()
         self._has_news = asyncio.Event()
-        self._users_count = 1
-        """The socket and its open files; the last one to close ends the connection."""
         self._transport, _ = program.wait(self._in_time(program.loop.create_connection, lambda: self, "", port))
 
     async def _in_time(self, work: Callable[..., Coroutine[Any, Any, Any]], *arguments: object) -> Any:
@@ -171,9 +168,10 @@ class ProgramSocket(asyncio.Protocol):
     def setsockopt(self, *_option: int) -> None:
         """Without effect."""
 
-    def sendall(self, data: bytes) -> None:
+    def send(self, data: memoryview) -> int:
         if not self._program.is_killed:
-            self._transport.write(data)
+            self._transport.write(bytes(data))
+        return len(data)
 
     def recv_into(self, buffer: memoryview) -> int:
         while not self._received and not self.is_closed_by_peer:
@@ -187,13 +185,6 @@ class ProgramSocket(asyncio.Protocol):
     async def _wait_for_news(self) -> None:
         await self._in_time(self._has_news.wait)
 
-    def makefile(self, mode: str) -> io.BufferedReader:
-        self._users_count += 1
-        return io.BufferedReader(socket.SocketIO(self, mode))
-
     def close(self) -> None:
-        self._users_count -= 1
-        if not self._users_count and not self._program.loop.is_closed():
+        if not self._program.loop.is_closed():
             self._transport.close()
-
-    _decref_socketios = close

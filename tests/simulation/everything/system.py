@@ -22,6 +22,7 @@ from api import served_node
 from api.http.atomic import transactional_ids
 from archive import opening
 from broker import steps
+from cli.client import concurrent_requests
 from kraft import threaded_quorum
 from kraft.files.disk import PosixDisk
 from kraft.peers.transport import PeerTransport
@@ -54,10 +55,8 @@ class _Connector(aiohttp.BaseConnector):
     """Connects a client, or a node that forwards a request to another one.
 
     When the process is killed, it and its connections count as closed, since aiohttp would warn of them otherwise.
+    Simulated sockets can't be half closed, so a worker that stops gets no connection on which to end its poll.
     """
-
-    latest = None
-    """Simulated sockets can't be half closed, so a worker that stops gets no connection on which to end its poll."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**{name: value for name, value in options.items() if name not in _TCP_OPTIONS})
@@ -142,7 +141,10 @@ def simulated_system(loop: VirtualLoop, seed: int, store_at: Callable[[str], Any
             (served_node, "READY_POLL_S", 0.1),  # nodes wait for many seconds here, and each poll costs time
             (transactional_ids, "POOL_SIZE", 1),  # each start asks the coordinators about all of them
             (socket, "create_connection", _connect),
-            (blocking_runtime, "_is_closed_by_peer", lambda used: used.sock is None or used.sock.is_closed_by_peer),
+            (blocking_runtime, "_is_closed_by_peer", lambda used: used.sock.is_closed_by_peer),
+            (blocking_runtime, "monotonic_with_sleep", loop.time),
+            (async_runtime, "monotonic_with_sleep", loop.time),
+            (concurrent_requests, "AT_ONCE_MAX", 1),  # a program has only one thread
             (aiohttp, "TCPConnector", _Connector),
             (async_runtime, "_NotingConnector", _Connector),
             (opening, "FolderStore", lambda path: store_at(str(path))),

@@ -60,11 +60,9 @@ export async function createTopic() {
 
 /** The names of the ordered queues that read the topic, as far as the user may see them. */
 async function orderedQueues(topic) {
-  const names = [];
-  for (const { share_group_id: group, is_ordered } of (await call("listKraftShareGroups")).data) {
-    if (is_ordered && (await call("getKraftShareGroup", { group })).partitions.some((one) => one.topic_name === topic)) names.push(group);
-  }
-  return names;
+  const names = (await call("listKraftShareGroups")).data.filter((one) => one.is_ordered).map((one) => one.share_group_id);
+  const queues = await Promise.all(names.map((group) => call("getKraftShareGroup", { group })));
+  return names.filter((_, index) => queues[index].partitions.some((one) => one.topic_name === topic));
 }
 
 export async function growTopic(topic, partitionsCount) {

@@ -1,0 +1,55 @@
+"""A restore and a mirror do not give up a transfer that moves, unless `--timeout` says so (P6)."""
+
+import pytest
+
+from cli.mirroring.source_connection import Address
+from tests.cli.copying.sites import records
+from tests.distance.slow_proxy import SlowProxy
+
+pytestmark = [pytest.mark.long, pytest.mark.ci]
+
+SIZE_BYTES = 400_000
+TIMEOUT_S = 2
+
+
+@pytest.fixture(autouse=True)
+async def one_large_record(source, monkeypatch):
+    for name in (
+        "client.http_client.DEFAULT_TIMEOUT_S",
+        "mirroring.commands.DEFAULT_TIMEOUT_S",
+        "mirroring.fetcher.ANSWER_S",
+    ):
+        monkeypatch.setattr(f"cli.{name}", TIMEOUT_S)
+    await source.create("t")
+    await source.write(records(b"x" * SIZE_BYTES))
+
+
+def slow_link(port):
+    link = SlowProxy(port)
+    link.bytes_per_s = SIZE_BYTES / (1.5 * TIMEOUT_S)
+    return link
+
+
+async def test_only_a_given_timeout_ends_a_slow_restore(source, target, kraft, tmp_path):
+    await kraft(source, "backup", tmp_path / "backup")
+    with slow_link(target.cluster.nodes[0].http.port) as link:
+        await kraft(link, "restore", tmp_path / "backup")
+        assert link.passed_bytes < 1.3 * SIZE_BYTES
+        assert await source.read() == await target.read()
+        limited = "--topics", "t", "--prefix", "second-", "--timeout", TIMEOUT_S
+        assert (
+            "kB/s) of a request of 400 kB" in (await kraft(link, "restore", tmp_path / "backup", *limited, code=5)).err
+        )
+
+
+@pytest.mark.usefixtures("mirror")
+async def test_a_mirror_waits_for_a_slow_fetch_and_a_slow_write(source, target, kraft, monkeypatch):
+    with (
+        slow_link(int(source.cluster.bootstrap.rpartition(":")[2])) as front,
+        slow_link(target.cluster.nodes[0].http.port) as back,
+    ):
+        monkeypatch.setattr("cli.mirroring.source.Address", lambda host, _: Address(host, front.port))
+        await kraft(back, "mirror", "--from", source.cluster.bootstrap, "--once")
+    assert await source.read() == await target.read()
+    assert SIZE_BYTES < front.passed_bytes < 1.3 * SIZE_BYTES
+    assert SIZE_BYTES < back.passed_bytes < 1.7 * SIZE_BYTES  # with the responses about topics and settings

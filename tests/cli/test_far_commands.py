@@ -1,0 +1,57 @@
+"""Commands pay no round trip for each topic or partition, and continue after their process was frozen."""
+
+import re
+import threading
+import time
+
+import pytest
+
+
+def await_each_other(cluster, pattern, count):
+    """Let the requests that match wait until `count` of them are under way."""
+    together = threading.Barrier(count)
+
+    def wait(_, target):
+        if re.search(pattern, target):
+            together.wait(30)
+
+    cluster.rules.append(wait)
+
+
+def test_topics_are_described_side_by_side_and_printed_in_order(kraft, cluster):
+    for name in "abcde":
+        cluster.add_topic(name, 1)
+    await_each_other(cluster, "/configs$", 5)
+    assert [*"abcde"] == re.findall(r"^Topic: (\w)", kraft("topic", "describe").out, re.MULTILINE)
+    cluster.rules.clear()
+    ended = kraft("topic", "describe", "a", "b", "missing", "c")
+    assert (3, [*"ab"]) == (ended.code, re.findall(r"^Topic: (\w)", ended.out, re.MULTILINE))
+
+
+def test_the_offsets_of_a_time_are_asked_side_by_side(kraft, cluster):
+    cluster.add_topic("a", 4)
+    await_each_other(cluster, "timestamp=", 4)
+    assert 0 == kraft("consume", "a", "-o", "@-1h").code
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_backlogs_that_are_fetched_side_by_side_are_printed_once_and_in_order(kraft, cluster, monkeypatch):
+    monkeypatch.setattr("kraft_log.core.requester.FAR_S", 0)
+    monkeypatch.setattr("cli.records.consumer.BACKLOGS_RECORDS_MIN", 1)
+    cluster.add_topic("a", 4)
+    expected = [f"{partition} {offset}" for partition in range(4) for offset in range(900)]
+    for value in expected:
+        cluster.add_record("a", int(value[0]), value)
+    await_each_other(cluster, r"/records\?offset=300", 4)
+    printed = kraft("consume", "a", "--from-beginning").out.splitlines()
+    assert expected == sorted(printed, key=lambda value: value[0])
+
+
+def test_a_follower_that_was_frozen_with_its_cluster_continues(kraft, cluster, monkeypatch):
+    cluster.add_topic("a", 1)
+    cluster.add_record("a", 0, "after the freeze")
+    real, left = time.monotonic, [(503, {"error_code": 50003, "message": "no leader"}), "drop"]
+    monkeypatch.setattr("kraft_log.core.requester.monotonic", lambda: real() + (130 if len(left) < 2 else 0))
+    cluster.rules.append(lambda _, target: left.pop() if "records:consume" in target and left else None)
+    assert "after the freeze\n" == kraft("consume", "a", "--from-beginning", "--follow", "-n", "1").out

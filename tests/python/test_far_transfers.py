@@ -1,0 +1,144 @@
+"""Bulk transfers to a far cluster keep more on the way, and still write and read each record once and in order."""
+
+import itertools
+import json
+import os
+import random
+
+import msgspec
+import pytest
+
+from kraft_log import KraftError, Message, Refused
+from kraft_log.core.calls import Answer
+from kraft_log.core.links import sizes, uploads_ahead
+from kraft_log.core.requester import Requester
+from kraft_log.core.retries import NoAnswerError
+
+SEED = int(os.environ.get("KRAFT_TEST_SEED", "1"))
+BATCH = 10
+
+
+@pytest.fixture
+def far(monkeypatch):
+    """Every cluster is far, and a few records fill a request or a page."""
+    for name, value in {
+        "requester.FAR_S": 0,
+        "producer.REQUEST_RECORDS_MAX": BATCH,
+        "producer.GATHERING_S": 60,
+        "producer.RUN_TARGET_S": 60,
+        "partition_writer.BATCH_RECORDS_MAX": BATCH,
+        "links.sizes.BATCH_RECORDS_MAX": BATCH,
+        "reader.PAGE_BYTES": 100,
+        "reader.FAR_PAGE_BYTES_MAX": 400,
+    }.items():
+        monkeypatch.setattr(f"kraft_log.core.{name}", value)
+
+
+def numbers_by_partition(records):
+    found = {}
+    for record in records:
+        found.setdefault(record.partition, []).append(record.json())
+    return found
+
+
+@pytest.mark.usefixtures("far")
+def test_batches_that_were_uploaded_ahead_are_sent_once_and_in_order(connect, proxy, topic):
+    kraft = connect(proxy.address)
+    assert 100 == kraft.send_many(topic, range(100))
+    assert 100 // BATCH == sum("/records?" in request for request in proxy.requests)
+    assert list(range(100)) == [record.json() for record in kraft.read(topic)]
+
+
+@pytest.mark.sampled(3)
+@pytest.mark.usefixtures("far")
+@pytest.mark.parametrize("accident", ["lost response", "unknown", "late turn"])
+def test_an_upload_ahead_is_not_written_before_its_turn(kraft, topic, monkeypatch, accident):
+    """The third batch is written, but its response goes wrong, while the fourth lacks only its last byte (P2)."""
+    send, numbers, was_ahead = Requester._send, itertools.count(1), []
+
+    async def send_and_spoil(requester, attempt):
+        answer = await send(requester, attempt)
+        if attempt.call.method != "POST" or "/records?" not in attempt.call.target or next(numbers) != 3:
+            return answer
+        was_ahead.append(attempt.exchange.__self__._held is not None)
+        if accident == "lost response":
+            raise NoAnswerError(attempt.server, "lost", is_sent=True)
+        return (
+            Answer(500, {}, json.dumps({"error_code": 500, "message": "a bug"}).encode())
+            if accident == "unknown"
+            else answer
+        )
+
+    monkeypatch.setattr(Requester, "_send", send_and_spoil)
+    if accident == "late turn":
+        monkeypatch.setattr(uploads_ahead, "HOLD_S_MAX", 0)
+    if accident == "unknown":
+        with pytest.raises(KraftError) as failure:
+            kraft.send_many(topic, range(60))
+        assert (20, (), tuple(range(20, 30))) == failure.value.progress
+    kraft.send_many(topic, range(30 if accident == "unknown" else 0, 60))
+    assert [True] == was_ahead
+    assert list(range(60)) == [record.json() for record in kraft.read(topic)]
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.usefixtures("far")
+@pytest.mark.parametrize("has_keys", [False, True])
+def test_the_progress_of_a_large_run_is_exact(kraft, kraft_cluster, has_keys):
+    topic = kraft_cluster.create_topic(partitions=3, configs={"max.message.bytes": 1_000})
+    bad = random.Random(SEED).randrange(60, 200)
+    messages = [Message("x" * 2_000 if at == bad else at, key=at % 7 if has_keys else None) for at in range(200)]
+    with pytest.raises(Refused) as failure:
+        kraft.send_many(topic, messages)
+    progress, stored = failure.value.progress, numbers_by_partition(kraft.read(topic)).values()
+    assert (bad, ()) == (progress.written_count, progress.in_doubt)
+    assert [*range(bad), *progress.also_written] == sorted(itertools.chain(*stored))
+    assert [*map(sorted, stored)] == [*stored]
+
+
+@pytest.mark.sampled(1)
+def test_small_partitions_share_one_page(connect, proxy, kraft_client, kraft_cluster):
+    topic = kraft_cluster.create_topic(partitions=8)
+    kraft_client.send_many(topic, [Message(number, partition=number // 3) for number in range(24)])
+    assert list(range(24)) == [record.json() for record in connect(proxy.address).read(topic)]
+    assert 2 == sum("/records" in request for request in proxy.requests)  # the first finds the partitions' ends
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.usefixtures("far")
+def test_a_read_with_pages_ahead_survives_failures_of_partitions_and_requests(kraft, kraft_cluster, monkeypatch):
+    chance, request, pages_ahead = random.Random(SEED), Requester.request, set()
+    topic = kraft_cluster.create_topic(partitions=8)
+    expected = {at: list(range(150 if at < 2 else chance.randint(1, 2))) for at in range(8)}
+    kraft.send_many(topic, [Message(number, partition=at) for at, numbers in expected.items() for number in numbers])
+
+    async def request_and_spoil(requester, call, *arguments):
+        answer = await request(requester, call, *arguments)
+        if len(found) > 100 and chance.random() < 0.3:
+            raise Refused("not now")
+        if found and "records:consume" in call.target:
+            parts = msgspec.msgpack.decode(answer.body)["partition_data_list"]
+            parts[0] = {"partition_id": parts[0]["partition_id"], "error_code": 50003}
+            return answer._replace(body=msgspec.msgpack.encode({"partition_data_list": parts}))
+        return answer
+
+    monkeypatch.setattr(Requester, "request", request_and_spoil)
+    records, found = kraft.read(topic), []
+    for _ in range(100):
+        try:
+            for record in records:
+                found.append(record)
+                pages_ahead.add(len(getattr(records, "_twin", records)._reader._ahead))
+        except Refused:
+            continue
+    assert expected == numbers_by_partition(found)
+    assert 2 == max(pages_ahead)
+
+
+def test_batches_have_all_records_and_stay_within_the_limits():
+    chance = random.Random(SEED)
+    records = [chance.choice([0, 10, 300_000, 900_000, 2_000_000]) for _ in range(200)] + [1] * 25_000
+    batches = [records[part] for part in sizes.batch_slices(records)]
+    assert records == [*itertools.chain(*batches)]
+    assert all(len(batch) == 1 or 0 <= sum(batch) <= sizes.BATCH_BYTES_MAX for batch in batches)
+    assert sizes.BATCH_RECORDS_MAX == max(map(len, batches))
