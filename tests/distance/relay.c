@@ -5,7 +5,7 @@
  *
  * Each line on standard input is an order, and the response to each order ends with an empty line:
  *   FROM TO DELAY_US JITTER_US LOSS_PPM BYTES_PER_S QUEUE_US   sets one direction of a link
- *   count                                                      prints FROM TO PACKETS BYTES DROPPED for each direction
+ *   count                                                      prints FROM TO PACKETS BYTES DROPPED DELIVERED_BYTES
  *
  * Jitter never reorders packets. The relay ends when its standard input does. */
 #define _GNU_SOURCE
@@ -34,7 +34,7 @@ typedef struct {
 
 typedef struct {
     Shape shape;
-    long packets, bytes, dropped;
+    long packets, bytes, dropped, delivered_bytes;
     int64_t free_at_us; /* when the packets that wait for the rate will have been sent */
     Packet *first, *last;
 } Link;
@@ -53,7 +53,8 @@ static void print_counts(void) {
     for (int from = 1; from <= hosts; from++) {
         for (int to = 1; to <= hosts; to++) {
             Link *link = &links[from][to];
-            printf("%d %d %ld %ld %ld\n", from, to, link->packets, link->bytes, link->dropped);
+            printf("%d %d %ld %ld %ld %ld\n", from, to, link->packets, link->bytes, link->dropped,
+                   link->delivered_bytes);
         }
     }
 }
@@ -118,6 +119,7 @@ static int64_t deliver_due_packets(void) {
             Packet *packet;
             while ((packet = link->first) && packet->due_us <= now_us) {
                 if (write(inputs[to].fd, packet->data, packet->size) < 0) link->dropped++;
+                else link->delivered_bytes += packet->size;
                 link->first = packet->next;
                 free(packet);
             }

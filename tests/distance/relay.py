@@ -38,6 +38,7 @@ class Traffic:
     packets: int
     bytes: int
     dropped_packets: int
+    delivered_bytes: int
 
 
 def open_device(name: str) -> int:

@@ -1,6 +1,11 @@
 """Kraft over links with a delay and a limited rate. It needs root, iproute2 and a C compiler.
 
 Each host is a network namespace with a real TCP stack (`tests/distance/network.py`).
+
+bulk: the rate of each bulk transfer at 150 ms and 50 Mbit, beside that of confluent-kafka.
+thin: whether each transfer ends at 0.5 Mbit, and how often its data crosses the link.
+wide: the round trips that many partitions or topics add to a small operation.
+near: with `--against`, the same transfers on loopback beside the clients of another checkout, at the same node.
 """
 
 import argparse
@@ -8,6 +13,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
+from scripts.bench.distance import clients
 from scripts.bench.nodes import KRAFT
 from scripts.bench.report import parser, show
 from tests.distance.network import why_not
@@ -15,13 +21,22 @@ from tests.distance.network import why_not
 Part = Callable[[argparse.Namespace], Iterator[tuple[str, Sequence[Mapping[str, object]]]]]
 """Measures with the given options, and yields the title and the rows of each table."""
 
-PARTS: Final[dict[str, Part]] = {}
+PARTS: Final[dict[str, Part]] = {
+    "bulk": clients.measure_bulk,
+    "thin": clients.measure_thin,
+    "wide": clients.measure_wide,
+    "near": clients.measure_near,
+}
 
 
 def main() -> None:
     options = parser(__doc__ or "")
     options.add_argument("--only", nargs="+", choices=PARTS, default=list(PARTS), help="the parts to run")
     options.add_argument("--kraft", default=KRAFT, metavar="PATH", help="the command `kraft` of another checkout")
+    options.add_argument("--transfers", default="", metavar="REGEX", help="only these rows of `bulk`, `thin`, `near`")
+    options.add_argument("--partitions", type=int, nargs="+", default=[1, 6], help="of the topics of `bulk`")
+    options.add_argument("--against", metavar="PATH", help="the other checkout of `near`, with its own .venv")
+    options.add_argument("--pairs", type=int, default=5, help="how often `near` runs both sides")
     chosen = options.parse_args()
     if why_not():
         sys.exit(f"bench: {why_not()}")
