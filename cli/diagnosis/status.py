@@ -8,6 +8,7 @@ cli/diagnosis/status_text.py formats the result.
 import contextlib
 import time
 from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, cast
@@ -92,10 +93,11 @@ def status(*, data_directory: str, watch_s: float | None) -> None:
 
 def _report(collect: Callable[[], Status]) -> None:
     """Collect and print the status; raises Failure if there is a problem, or if a check has still not run (H4)."""
-    invocation = current()
+    invocation, document = current(), collect()
     deadline_s = time.monotonic() + (invocation.timeout_s or TIMEOUT_S)
-    while verdict_of((document := collect())["reasons"]) == NOT_KNOWN and time.monotonic() < deadline_s:
+    while verdict_of(document["reasons"]) == NOT_KNOWN and time.monotonic() < deadline_s:
         time.sleep(PAUSE_S)
+        document = collect()
     print_document(invocation, document, lines(document, wide=invocation.format == "wide"))
     if not document["healthy"]:
         # The text output already shows the reasons, so the failure needs a message only with JSON.
@@ -119,7 +121,9 @@ def _local_cluster(invocation: Invocation, directory: Path) -> LocalCluster | No
 
 def gather(cluster: LocalCluster, *, timeout_s: float, chosen: ServerAccess = OPEN) -> Status:
     """Collect the status of a local cluster. Values that no node has supplied stay None."""
-    nodes = [_node_row(node) for node in cluster.nodes]
+    # A busy node may need seconds. All are asked at once, so that frozen nodes cost only one timeout.
+    with ThreadPoolExecutor(len(cluster.nodes) or 1) as threads:
+        nodes = list(threads.map(lambda node: _node_row(node, timeout_s), cluster.nodes))
     running = [(node, row) for node, row in zip(cluster.nodes, nodes, strict=True) if row["pid"]]
     answering = [node for node, _ in sorted(running, key=lambda pair: pair[1]["state"] != "ready")]
     document = _document(cluster.cluster_id, str(cluster.directory), nodes)
@@ -219,9 +223,9 @@ def _document(cluster_id: str, data_directory: str | None, nodes: list[NodeStatu
     }
 
 
-def _node_row(node: LocalNode) -> NodeStatus:
+def _node_row(node: LocalNode, timeout_s: float) -> NodeStatus:
     pid = node_process.running_pid(node)
-    found = readiness.ask(node) if pid is not None else None
+    found = readiness.ask(node, timeout_s) if pid is not None else None
     row: NodeStatus = {
         "node_id": node.node_id,
         "state": "down" if found is None else "ready" if found.ready else "not ready",

@@ -26,7 +26,7 @@ class Readiness(NamedTuple):
     reasons: tuple[str, ...] = ()
 
 
-def ask(node: LocalNode) -> Readiness:
+def ask(node: LocalNode, timeout_s: float = TIMEOUT_S) -> Readiness:
     """Ask the node once whether it is ready. The request has no login, because the first user may not exist yet."""
     # These are slow to import, and `kraft up` starts its nodes first.
     from http.client import HTTPException  # noqa: PLC0415 - see above
@@ -40,7 +40,7 @@ def ask(node: LocalNode) -> Readiness:
     runtime, server = BlockingRuntime(), Server(node.http_scheme, HOST, node.http_port)
     try:
         tls = None if node.trusted_file is None else _context(node.trusted_file)
-        answer = run(runtime.exchange(Attempt(server, tls, CALLS.get_readiness(), {}, TIMEOUT_S, TIMEOUT_S)))
+        answer = run(runtime.exchange(Attempt(server, tls, CALLS.get_readiness(), {}, timeout_s, timeout_s)))
     except (NoAnswerError, OSError) as silence:
         if isinstance(silence, NoAnswerError) and silence.is_final:
             return Readiness(answers=True, ready=False, reasons=(f"its certificate is refused: {silence.reason}",))
