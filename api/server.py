@@ -55,6 +55,7 @@ from logstore.set_aside import SET_ASIDE, time_label
 from metadata.access.credentials import Users
 from runtime.background.node_loop import NodeLoop
 from runtime.sockets.acceptor import Acceptor
+from runtime.sockets.host_names import known_addresses
 from runtime.system.allocator import keep_free_memory, release_memory_when_idle
 from wire.errors import RefusedError
 
@@ -248,7 +249,12 @@ class _Process:
         admit_older_brokers(config, tls, lambda: self._node.image)
         self._node.counts.certificate_ends_s = tls.ends_s
         self._served = ServedNode(KafkaContext(self._node, _kafka_settings(config), connections=self._connections))
-        self._acceptor = Acceptor(self._node.work_queue, self._node.tasks, room=self._connections.room)
+        self._acceptor = Acceptor(
+            self._node.work_queue,
+            self._node.tasks,
+            room=self._connections.room,
+            broker_addresses=self._broker_addresses,
+        )
         self._tasks = self._node.tasks.child()
         """The background tasks of the process, which are cancelled as soon as the node is asked to stop."""
 
@@ -295,6 +301,11 @@ class _Process:
         self._connections.can_grow = descriptors.has_room_for_connections(config, files_max)
         self._connections.connections_max = fitting.max_connections
         self._connections.per_address_max = fitting.max_connections_per_ip
+
+    def _broker_addresses(self) -> set[str]:
+        brokers = self._node.image.brokers.values()
+        hosts = {at.host for one in brokers for at in (one.peer, one.http, *one.listeners.values())}
+        return {address for host in hosts for address in known_addresses(host)}
 
     def _new_kafka_listeners(self) -> list[KafkaListener]:
         config = self._config

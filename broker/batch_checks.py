@@ -4,7 +4,6 @@ The estimated cost of a check is its *weight*. One unit of weight is the cost of
 less than a microsecond. Invariant: no check blocks the loop for more than 5 ms.
 """
 
-import asyncio
 import time
 from collections.abc import Callable
 from functools import partial
@@ -12,6 +11,7 @@ from typing import Final
 
 from logstore.append_rules import CheckedBatches, check_append, check_records_of
 from logstore.log_config import LogConfig
+from runtime.background.client_threads import in_thread
 from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, Buffer, check_batches, iterate_batches
 
 FIRST_BATCHES: Final = 10
@@ -96,7 +96,7 @@ async def check_readable(buffer: Buffer) -> None:
         _check_readable(buffer)
     else:
         check = partial(_check_readable, buffer, rest=Rests().rest_if_due)
-        await asyncio.get_running_loop().run_in_executor(None, check)
+        await in_thread(check, is_batch_check=True)
 
 
 def _check_readable(buffer: Buffer, rest: Callable[[], object] = lambda: None) -> None:
@@ -131,8 +131,6 @@ def _weight(buffer: Buffer) -> int:
     return sum(weight_of_batch(batch.buffer) for batch in iterate_batches(buffer))
 
 
-def check_in_thread(
-    buffer: Buffer, config: LogConfig, *, now_ms: int, reads_all: bool
-) -> asyncio.Future[CheckedBatches]:
+async def check_in_thread(buffer: Buffer, config: LogConfig, *, now_ms: int, reads_all: bool) -> CheckedBatches:
     check = partial(check_append, buffer, config, now_ms=now_ms, reads_all=reads_all, rest=Rests().rest_if_due)
-    return asyncio.get_running_loop().run_in_executor(None, check)
+    return await in_thread(check, is_batch_check=True)

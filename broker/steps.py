@@ -13,6 +13,7 @@ from time import perf_counter
 from typing import Any, Final, TypeVar
 
 from runtime.background.client_tasks import pause
+from runtime.background.client_threads import in_thread
 from runtime.background.node_loop import NodeLoop
 
 STEP_S: Final = 0.005
@@ -199,7 +200,7 @@ def _cancel(tasks: list[asyncio.Task[Any]]) -> None:
 
 async def in_thread_if(is_long: bool, work: Callable[[], Result]) -> Result:  # noqa: FBT001 - it reads as a sentence
     """Return the result of `work`, computed in a thread if `is_long`. `work` must use nothing that the loop changes."""
-    return await asyncio.get_running_loop().run_in_executor(None, work) if is_long else work()
+    return await in_thread(work) if is_long else work()
 
 
 def begin(work: Coroutine[Any, Any, Result]) -> Result | asyncio.Future[Result]:

@@ -311,6 +311,26 @@ def test_pure_packages_take_time_and_chance_as_arguments():
     none_of(impure())
 
 
+USERS_OF_THE_DEFAULT_POOL = {
+    "api/http/metrics/node_series.py": "two short reads of /proc, which must not wait behind clients' computations",
+    "api/http/protocol/kept_reply.py": "each document is built once",
+    "api/http/routing/dispatch.py": "each module is imported once",
+    "broker/remote/checkpoints.py": "the node's own work",
+    "runtime/background/client_threads.py": "only on the loops of tests and of the simulator",
+}
+
+
+def test_clients_work_stays_out_of_the_default_pool():
+    """That pool grows with the host's cores, and its threads then starve the node's loop (L9)."""
+    none_of(
+        f"{path}: use `in_thread` of runtime/background/client_threads.py, or an executor with a bound of its own"
+        for package in ("api", "archive", "broker", "kraft", "runtime")
+        for path in python_files(only=package)
+        if re.search(r"\bto_thread\b|run_in_executor\(\s*None", text_of(path))
+        and str(path) not in USERS_OF_THE_DEFAULT_POOL
+    )
+
+
 def test_tests_wait_for_conditions_not_for_guesses():
     def guesses() -> Iterator[str]:
         for path in python_files(only="tests"):

@@ -84,6 +84,7 @@ def create_app(node: Node, settings: HttpSettings) -> web.Application:
     forwarder = app[FORWARDER] = Forwarder(node, settings, context.node_signature)
     instances = app[INSTANCES] = Instances(context)
     transactional_ids = app[TRANSACTIONAL_IDS] = TransactionalIds(context)
+    node.load.adapted_slots.append(transactional_ids.slots)
     joined_writes = app[JOINED_WRITES] = JoinedWrites(context)
     serve_calls(context, instances)
     app[TAILS] = Tails(context)

@@ -10,12 +10,15 @@ connection is counted exactly once, from its accept to its close.
 from __future__ import annotations
 
 import asyncio
+import os
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import EMPTY_PAYLOAD, web
 
 from api.connection_count import ConnectionCount, Slot
+from api.http.early_refusal import encode_refusal, is_exempt
 from api.http.protocol.errors import BAD_REQUEST, ApiError
 from api.http.protocol.pinned_aiohttp import PinnedConnection
 from api.http.protocol.replies import error_reply
@@ -28,6 +31,7 @@ from broker.batch_checks import BatchSample
 from broker.configuration.config_values import Listener
 from broker.event_log import logger
 from runtime.background.timer import Timer
+from runtime.sockets.acceptor import REQUEST_BYTES, Acceptor, Refusals
 from runtime.sockets.closing_ports import close_port
 from runtime.sockets.host_names import addresses_to_bind
 from runtime.sockets.unsent_bytes import can_send
@@ -37,7 +41,6 @@ if TYPE_CHECKING:
     from ssl import SSLContext
 
     from api.http.routing.context import Context
-    from runtime.sockets.acceptor import Acceptor
 
 CHECK_S: Final = 1.0
 """How often a listener checks that its clients read their answers."""
@@ -46,7 +49,7 @@ HEADER_BYTES_MAX: Final = 65 * 1024
 HEAD_BYTES_MAX: Final = 256 * 1024
 """How many bytes of an incomplete request head a client may send before its connection is aborted."""
 OVERFLOW_WAIT_S: Final = 2.0
-"""How long a connection beyond the limits may take to send its request before it is refused anyway."""
+"""How long a connection beyond the limits may take to send its request before it is closed."""
 
 _log: Final = logger(api="http")
 
@@ -154,9 +157,12 @@ class GuardedConnection(PinnedConnection):
             self._abort(self.transport)
 
     def _abort(self, transport: asyncio.Transport) -> None:
-        """Close the connection at once. An overflow connection that has sent no request yet first gets a 429."""
-        if self.overflow is not None and self._payload is None and can_send(transport):
-            transport.write(_encode_response(self.overflow.refusal()))
+        """Close the connection at once. An overflow connection whose request is unread first gets a refusal."""
+        is_unread = self._payload is None and not self._head_bytes and not transport.get_extra_info("ssl_object")
+        if self.overflow is not None and is_unread and can_send(transport):
+            with suppress(OSError):
+                received = os.read(transport.get_extra_info("socket").fileno(), REQUEST_BYTES)
+                transport.write(encode_refusal(self.overflow.refusal(), received))
         transport.abort()
 
     async def finish_response(
@@ -264,7 +270,8 @@ class HttpListener:
         self._connections = GuardedServer(self._app, self._count)
         create_server: Callable[..., Awaitable[asyncio.Server]] = asyncio.get_running_loop().create_server
         if self._acceptor is not None:
-            create_server = partial(self._acceptor.create_server, refusal=_encode_response(overloaded()))
+            refusals = Refusals(partial(encode_refusal, overloaded()), is_exempt)
+            create_server = partial(self._acceptor.create_server, refusals=refusals)
         self._server = await create_server(
             self._connections,
             await addresses_to_bind(self.address.host) or None,
@@ -316,13 +323,3 @@ class HttpListener:
         context.listeners -= 1
         if context.listeners == 0:
             await self._app.cleanup()
-
-
-def _encode_response(error: ApiError) -> bytes:
-    """Return a 429 error as the raw bytes of an HTTP answer, for a connection that has sent no request."""
-    response = error_reply(error)
-    body = response.body
-    assert isinstance(body, bytes)
-    lines = [f"HTTP/1.1 {error.status} Too Many Requests", f"Content-Length: {len(body)}", "Connection: close"]
-    lines += [f"{name}: {value}" for name, value in response.headers.items() if name != "Content-Length"]
-    return "\r\n".join([*lines, "", ""]).encode() + body

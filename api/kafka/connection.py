@@ -301,13 +301,13 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Return whether the next request waits in the node's `WorkQueue`, and put it there if it must wait."""
         if not self._is_queued and self._queue.must_wait() and self.is_client and not self._has_ended:
             self._is_queued = True
-            self._queue.add(flow_of(self._unhandled[0].header, self.address), self._on_admission)
+            self._queue.add(flow_of(self._unhandled[0].header, self.identity), self._on_admission)
         return self._is_queued
 
     def _pause_in_queue(self, header: RequestHeader, answer: asyncio.Future[Any]) -> None:
         """If a task builds a client's response in steps, let its pauses wait in the node's `WorkQueue`."""
         if isinstance(answer, asyncio.Task) and self.is_client:
-            adopt(answer, ClientRequest(self._queue, partial(flow_of, header, self.address)))
+            adopt(answer, ClientRequest(self._queue, partial(flow_of, header, self.identity)))
 
     def _on_admission(self, _admission: Admission) -> None:
         asyncio.get_running_loop().call_soon(self._handle_admitted)

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from msgspec import structs
 
+from api.client_changes import admin_for_client
 from api.kafka.context import Caller
 from api.kafka.declaration import kafka_api
 from api.kafka.flow.mutation_quota import MutationQuota
@@ -139,7 +140,12 @@ async def _create(caller: Caller, name: str, quota: MutationQuota) -> ErrorCode 
     try:
         check_name(name)
         with quota.changing(context.node.config.num_partitions):
-            await context.node.admin(CreateTopicRequest(name=name), timeout_s=context.settings.admin_timeout_s)
+            await admin_for_client(
+                context.node,
+                CreateTopicRequest(name=name),
+                timeout_s=context.settings.admin_timeout_s,
+                late_code=ErrorCode.LEADER_NOT_AVAILABLE,
+            )
     except RefusedError as refused:
         return None if refused.code is ErrorCode.TOPIC_ALREADY_EXISTS else refused.code
     except OutcomeUnknownError:

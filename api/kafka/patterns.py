@@ -4,11 +4,12 @@ RE2 takes linear time and releases the GIL while it matches. With Python's `re`,
 RE2 is installed with Kraft only on the platforms for which it has wheels.
 """
 
-import asyncio
 import time
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Final
 
+from runtime.background.client_threads import in_thread
 from wire.errors import ErrorCode, RefusedError
 
 PATTERN_LENGTH_MAX: Final = 768
@@ -32,9 +33,9 @@ async def matching_names(pattern: str, names: Iterable[str]) -> set[str]:
     `names` is iterated in a thread. Raise RefusedError(INVALID_REGULAR_EXPRESSION) if the pattern is invalid or too
     costly, or if RE2 is not installed.
     """
-    matches = await asyncio.to_thread(_compile, pattern)
+    matches = await in_thread(partial(_compile, pattern))
     rest, found, cpu_s = iter(names), set[str](), 0.0
-    while (step_s := await asyncio.to_thread(_match_some, matches, rest, found)) is not None:
+    while (step_s := await in_thread(partial(_match_some, matches, rest, found))) is not None:
         cpu_s += step_s
         if cpu_s > TOTAL_CPU_S:
             raise _invalid(f"the pattern takes more than {TOTAL_CPU_S:g} s for all names: use a simpler one")

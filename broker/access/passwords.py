@@ -18,6 +18,7 @@ from broker.access.login_credentials import LoginCredentials
 from metadata.access.access_state import AccessState
 from metadata.access.credentials import MIN_ITERATIONS, Credentials, ScramCredential, ScramMechanism
 from metadata.access.scram import credentials_of, is_password
+from runtime.background.client_threads import counted_wait
 from wire.errors import ErrorCode, RefusedError
 
 THREADS: Final = 1
@@ -67,7 +68,8 @@ class Passwords:
             self._running[key] = running
             running.add_done_callback(partial(self._on_checked, key, address))
         # Logins with the same user and password share one check, so a cancelled login must not cancel the check.
-        return await asyncio.shield(running)
+        with counted_wait("checks of passwords"):
+            return await asyncio.shield(running)
 
     async def new_credentials(self, password: str, *, iterations: int = MIN_ITERATIONS) -> Credentials:
         """Compute a password's credentials for all SCRAM mechanisms, with a new salt, in the thread of the checks."""

@@ -8,11 +8,12 @@ these appends only while the topic has the setting, and takes no other appends d
 
 from __future__ import annotations
 
-import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from broker.batch_checks import Rests, is_quick_to_check
 from broker.copying.append_limits import BATCHES_MAX, BYTES_MAX, OFFSET_SPAN_MAX
+from runtime.background.client_threads import in_thread
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, build_marker
 from wire.record_batch import NO_PRODUCER_ID, Buffer, RecordBatch, iterate_batches, stamp
@@ -81,7 +82,9 @@ async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: 
         checked = check_copied(batches, expected_offset=expected_offset)
     else:
         rest = Rests().rest_if_due
-        checked = await asyncio.to_thread(check_copied, batches, expected_offset=expected_offset, rest=rest)
+        checked = await in_thread(
+            partial(check_copied, batches, expected_offset=expected_offset, rest=rest), is_batch_check=True
+        )
     return await replica.append_copied(bytearray(batches), checked, expected_offset=expected_offset, timeout_ms=WAIT_MS)
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from archive.objects import ArchiveObject, build_object
 from broker.steps import STEP_BYTES
+from runtime.background.client_threads import in_thread
 from wire.record_batch import Buffer, RecordBatch, iterate_batches
 
 if TYPE_CHECKING:
@@ -85,7 +86,7 @@ async def read_next_object(
         stable_offset = later_end_offset if is_cleaned else end_offset
         return NextObject(built, start_offset, stable_offset, last_crc, is_cleaned, high_watermark, producer_id)
 
-    return await asyncio.to_thread(build) if sum(map(len, parts)) > LOOP_BYTES_MAX else build()
+    return await in_thread(build) if sum(map(len, parts)) > LOOP_BYTES_MAX else build()
 
 
 async def _ends_with(replica: Replica, end_offset: int, last: LastBatch) -> bool:

@@ -6,6 +6,7 @@ retriable error instead.
 
 import asyncio
 from collections.abc import Awaitable, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -19,6 +20,7 @@ from logstore.append_rules import RECORDS_NAMED_MAX, CheckedBatches, check_appen
 from logstore.log_config import LogConfig
 from metadata.image import Topic
 from metadata.topic_configs import KEY_VALIDATION, PAYLOAD_VALIDATION, VALUE_VALIDATION
+from runtime.background.client_threads import in_thread
 from schemas.errors import RegistryError
 from schemas.framing import KEY_HEADER, PREFIX_BYTES, VALUE_HEADER, SchemaKey, frame_of, name_of
 from schemas.subjects import subject_of
@@ -142,14 +144,14 @@ async def _validate(client: SchemaClient, validation: Validation, checked: Check
     if checked.fault is not None or (is_quick and passes_at_once(client, validation, checked.batches)):
         return checked
     try:
-        records = await asyncio.to_thread(_records_in, checked.batches)
+        records = await in_thread(partial(_records_in, checked.batches), is_batch_check=True)
     except RefusedError as unreadable:
         return CheckedBatches(checked.batches, unreadable)
     problems: dict[int, str] = {}
     try:
         for is_key in validation.parts:
             if not validation.checks_payloads:
-                keys = await asyncio.to_thread(_schemas_in, records, is_key=is_key)
+                keys = await in_thread(partial(_schemas_in, records, is_key=is_key), is_batch_check=True)
                 if _are_known(client, validation, keys, is_key=is_key):
                     continue
             problems = await _problems(client, validation, records, is_key=is_key) | problems

@@ -14,6 +14,7 @@ from msgspec import msgpack
 from broker.event_log import logger
 from broker.schemas.fair_lock import FairLock
 from broker.schemas.jobs import CPU_S_MAX, LENGTH_BYTES, Conversion, Convert, Job, JobAnswer, Result
+from runtime.background.client_threads import counted_wait
 from runtime.background.tasks import Tasks
 from schemas.errors import Code, RegistryError
 from schemas.model import Definition
@@ -55,7 +56,8 @@ class WorkerProcess:
 
         Raises RegistryError if the job is refused, or RefusedError if another attempt may succeed.
         """
-        await self._fair_lock.acquire()
+        with counted_wait(f"its process for schemas ({self._name})"):
+            await self._fair_lock.acquire()
         running = self._tasks.start(self._exchange(job), f"{self._name} job", may_raise=(RegistryError, RefusedError))
         running.add_done_callback(self._on_done)
         # The exchange goes on if the caller is cancelled. Otherwise the next job would read this job's answer.

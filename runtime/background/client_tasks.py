@@ -16,7 +16,7 @@ from runtime.background.work_queue import Flow, WorkQueue
 FAVOURED_STEPS: Final = 500
 """For how many steps a request goes before the new requests of its kind.
 
-A response needs fewer. A request that needs more, such as an endless upload, then waits as new requests do.
+A page of the flood `readers` needs fewer. A request that needs more, such as an endless upload, waits as new ones do.
 """
 
 
@@ -55,14 +55,21 @@ async def pause(*, holds_much_memory: bool = False) -> None:
         await request.wait_to_continue()
 
 
-def adopt(task: asyncio.Task[Any], request: ClientRequest) -> None:
-    """Let the task pause as a part of `request` until it ends."""
+def adopt(task: asyncio.Task[Any], request: ClientRequest) -> asyncio.Task[Any]:
+    """Let the task pause as a part of `request` until it ends, and return the task."""
     CLIENT_TASKS[task] = request
     task.add_done_callback(CLIENT_TASKS.pop)
+    return task
 
 
 def current_request() -> ClientRequest | None:
     return CLIENT_TASKS.get(asyncio.current_task())
+
+
+def current_flow() -> Flow:
+    """Return the flow of the running task. It has no address if the task belongs to no single request."""
+    request = current_request()
+    return Flow("forwarded or joined work", "") if request is None else request.flow_of()
 
 
 @contextmanager

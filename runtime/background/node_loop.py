@@ -6,20 +6,30 @@ iteration reads (L9). It uses only public names of asyncio.
 
 import asyncio
 import selectors
+from concurrent.futures import ThreadPoolExecutor
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
+from runtime.background.slots import Slots
 from runtime.background.work_queue import ITERATION_S, WorkQueue
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 SOCKETS_AT_ONCE: Final = 64
-"""The most ready sockets that one iteration reads. The others are still ready in the next iteration."""
+"""The most ready sockets that one iteration reads. The others are still ready in the next iteration.
+
+Reading and parsing come before the queue, so this is their only bound when all clients of `readers` ask at once.
+"""
 ITERATIONS_MAX: Final = 16
-"""More sockets are read if some would otherwise wait for more iterations than this."""
+"""More sockets are read if some would otherwise wait for more iterations, such as followers beside `consumers`."""
 SAMPLE_S: Final = 0.1
 """The time between two samples of the loop's delay."""
+THREAD_JOBS_MAX: Final = 4
+"""The most jobs that a thread for clients has been given. With one, it would be idle while the loop finds the next.
+
+The other jobs wait in rotation, so a small client waits for only so many checks of `compacted`.
+"""
 
 Ready = list[tuple[selectors.SelectorKey, int]]
 _select: Final = selectors.DefaultSelector.select
@@ -61,11 +71,26 @@ class Iterations(selectors.DefaultSelector):
         return ready
 
 
+class ClientThread:
+    """A thread for `client_threads.in_thread`, which starts at its first job."""
+
+    def __init__(self, queue: WorkQueue, purpose: str) -> None:
+        self.slots = Slots(queue, THREAD_JOBS_MAX, purpose, is_for_thread=True)
+        self.executor = ThreadPoolExecutor(1, purpose)
+
+
 class NodeLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self.work_queue = WorkQueue()
         self.iterations = Iterations(self.work_queue)
+        self.check_thread = ClientThread(self.work_queue, "checks of batches")
+        self.computation_thread = ClientThread(self.work_queue, "long computations")
         super().__init__(self.iterations)
+
+    def close(self) -> None:
+        for thread in (self.check_thread, self.computation_thread):
+            thread.executor.shutdown(cancel_futures=True)
+        super().close()
 
 
 def queue_of_loop() -> WorkQueue:

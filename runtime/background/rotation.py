@@ -19,12 +19,12 @@ class Rotation(OrderedDict[Hashable, deque[Item]]):
         """Return the oldest item of the next client."""
         return next(iter(self.values()))[0]
 
-    def take(self, *, newest: bool = False) -> Item:
-        """Remove and return the oldest item of the next client, or its newest."""
+    def take(self) -> Item:
+        """Remove and return the oldest item of the next client."""
         client, waiting = self.popitem(last=False)
         if len(waiting) > 1:
             self[client] = waiting
-        return waiting.pop() if newest else waiting.popleft()
+        return waiting.popleft()
 
     def discard(self, client: Hashable, item: Item) -> None:
         """Remove the item if it still waits."""

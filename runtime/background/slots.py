@@ -7,9 +7,11 @@ rotation, and health sees their waits.
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import Final, Self
 
+from runtime.background.client_tasks import current_flow
 from runtime.background.rotation import Rotation
 from runtime.background.work_queue import LATE_S, Admission, Flow, WorkQueue
 
@@ -18,14 +20,16 @@ GAVE_UP_S: Final = 60.0
 
 In a flood of atomic batches with short timeouts, each batch would otherwise begin just before its client leaves.
 """
+GROWTH_MAX: Final = 8
+"""How many times their usual number the slots may become in `Slots.adapt`."""
 
 
 class Slots:
     """The slots for one kind of work. `purpose` names that work for health and in refusals, such as "searches"."""
 
-    def __init__(self, queue: WorkQueue, count: int, purpose: str) -> None:
+    def __init__(self, queue: WorkQueue, count: int, purpose: str, *, is_for_thread: bool = False) -> None:
         self.count, self.purpose = count, purpose
-        self._queue = queue
+        self._queue, self._usual_count, self._is_for_thread = queue, count, is_for_thread
         self._holders: dict[Claim, float] = {}
         """The claims that have a slot, with the time at which they got it."""
         self._waiting = Rotation[tuple[Claim, asyncio.Future[None]]]()
@@ -34,6 +38,13 @@ class Slots:
     @property
     def has_waiters(self) -> bool:
         return bool(self._waiting)
+
+    @asynccontextmanager
+    async def hold(self) -> AsyncIterator[None]:
+        """Have a slot during the block, for work of the running task that is never refused."""
+        with Claim(self, current_flow()) as claim:
+            await claim.take()
+            yield
 
     async def take(self, claim: "Claim", wait_s_max: float | None) -> Admission:
         """Wait for a slot. Whatever the result, and also after a cancellation, the caller must call `free`."""
@@ -45,12 +56,13 @@ class Slots:
         if wait_s_max is not None and since_s < self._gave_up_s + GAVE_UP_S:
             wait_s_max = min(wait_s_max, LATE_S)
         granted = loop.create_future()
-        self._waiting.add(claim.flow, (claim, granted))
+        client = claim.flow if claim.flow.address else claim  # work without an address may be that of many clients
+        self._waiting.add(client, (claim, granted))
         try:
             await asyncio.wait([granted], timeout=wait_s_max)
         finally:
             if not granted.done():
-                self._waiting.discard(claim.flow, (claim, granted))
+                self._waiting.discard(client, (claim, granted))
         waited_s = loop.time() - since_s
         if waited_s > LATE_S and claim.is_gone():  # a client that closes at once may just not want the response
             self._gave_up_s = loop.time()
@@ -58,16 +70,33 @@ class Slots:
         if not granted.done():
             self._queue.count_refusal(claim.flow)
             return Admission.LATE
-        # Only a queue that moves counts as load. One that stands still waits for a failure that health names itself.
-        self._queue.count_wait(f"its {self.count} slots for {self.purpose}", waited_s)
+        if self._is_for_thread or self._queue.is_core_busy:
+            self._queue.count_wait(f"other {self.purpose}", waited_s)
+        else:  # this is no overload: the others wait for a disk, a link or a failover, which health names itself
+            self._queue.on_waited(waited_s)
         return Admission.BEGIN
 
     def free(self, claim: "Claim") -> None:
         """Pass the claim's slot on to the next client. Do nothing if it has none."""
         if (since_s := self._holders.pop(claim, None)) is not None and self._waiting:
-            following, granted = self._waiting.take()
-            now_s = self._holders[following] = granted.get_loop().time()
-            self._queue.count_load(claim.flow, (now_s - since_s) / self.count)
+            self._queue.count_load(claim.flow, (asyncio.get_running_loop().time() - since_s) / self.count)
+            self._grant()
+
+    def adapt(self, *, has_spare_cpu: bool) -> None:
+        """Double the slots if requests wait although no core is full, and otherwise return towards the usual number.
+
+        The holders then only wait, such as for a far node, an offline partition or a slow client.
+        """
+        if has_spare_cpu and self._waiting:
+            self.count = min(2 * self.count, GROWTH_MAX * self._usual_count)
+            self._grant()
+        elif not has_spare_cpu or 2 * len(self._holders) < self.count:
+            self.count = max(self.count // 2, self._usual_count)
+
+    def _grant(self) -> None:
+        while self._waiting and len(self._holders) < self.count:
+            claim, granted = self._waiting.take()
+            self._holders[claim] = granted.get_loop().time()
             granted.set_result(None)
 
 

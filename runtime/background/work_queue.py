@@ -13,6 +13,8 @@ need not know about load. The rules are:
 
 Invariants: work of one flow begins in the order in which it was added, unless it is refused or dropped. Work is only
 refused before it has begun.
+
+A constant names the flood that needs it. Try a change with `python -m scripts.bench.overload --only FLOOD`.
 """
 
 import asyncio
@@ -21,7 +23,7 @@ import math
 from collections.abc import Callable
 from contextvars import copy_context
 from enum import Enum, auto
-from itertools import count, cycle
+from itertools import count
 from operator import attrgetter
 from time import perf_counter, thread_time
 from typing import Final, NamedTuple
@@ -30,38 +32,43 @@ from runtime.background.rotation import Rotation
 from runtime.background.tasks import raise_bug
 
 ITERATION_S: Final = 0.05
-"""An iteration that has lasted this long begins no more work of clients."""
+"""An iteration that has lasted this long begins no more work of clients. Without it, `acks-all` fences nodes."""
 ALLOWANCE_S_MAX: Final = 0.005
 ALLOWANCE_S_MIN: Final = 0.0003
 """The limits of the CPU time of the queued work that one iteration starts.
 
-The allowance shrinks after a long iteration, because a request also causes later work, which is not measured.
+The allowance shrinks after a long iteration, because a request also causes later work, which is not measured. A pause
+under a container's CPU limit counts too. That costs throughput, because fewer writes are joined. But a write takes many
+iterations, and with longer ones most clients of `http-writes` time out.
 """
 SLICE_S: Final = 0.001
-"""How long queued work may continue before `must_wait` is true again. It is also the first estimate of a cost."""
-LATE_S: Final = 2.0
-"""Work that may be refused is late if it could not begin within this time."""
-HURRIED_LATE_S: Final = 0.2
-"""This replaces `LATE_S` for a kind whose clients have given up in the last `HURRIED_S`.
+"""How long queued work may continue before `must_wait` is true again. It is also the first estimate of a cost.
 
-Such clients have short timeouts, so the node would otherwise finish only requests for which nobody waits any more.
+A connection of `acks-1` has thousands of requests, which it must handle neither singly nor all at once.
 """
+LATE_S: Final = 2.0
+"""Work that may be refused is late if it could not begin within this time. It bounds the waits of `readers`."""
+HURRIED_LATE_S: Final = 0.2
 HURRIED_S: Final = 5.0
+"""`HURRIED_LATE_S` replaces `LATE_S` for a kind whose clients have given up in the last `HURRIED_S`.
+
+In `http-writes`, the node would otherwise finish only requests for which nobody waits any more.
+"""
 BACKLOG_S: Final = 0.1
-"""The queue is backlogged if work that may be refused has lately waited this long."""
+"""The queue is backlogged if work that may be refused has lately waited this long. See the acceptor (`http-writes`)."""
 URGENT_SHARES: Final = 8.0
 """The shares of work that keeps a lock or a membership, or that finishes what another node has begun.
 
-A job needs one acquire and several acknowledgements. With equal shares, jobs would lose their locks.
+A job needs one acquire and several acknowledgements. With equal shares, the jobs of `workers` would lose their locks.
 """
 REFUSAL_SHARES: Final = 0.25
-"""The share of all refusals, which must not crowd out the work that they make room for."""
+"""The share of all refusals. `readers` has five for each response, and they must not crowd out the responses."""
 PAUSED_MAX: Final = 4
-"""While this many requests of a kind are paused, no other request of that kind begins."""
+"""While this many requests of a kind are paused, no other begins. It bounds the memory of `readers`."""
 PROGRAM_LENGTH_MAX: Final = 60
-"""The names that a client gives itself are truncated to this length."""
+"""The names that a client gives itself are truncated to this length, which bounds their memory."""
 SKIP_S: Final = 0.00003
-"""The cost of dropping a piece of work, or of passing it on to the refusals."""
+"""The cost of dropping a piece of work, or of passing it on to the refusals, as `http-writes` does in bulk."""
 CORE: Final = "its core"
 
 
@@ -72,8 +79,11 @@ class Flow(NamedTuple):
     """A route, a Kafka API or the like. The queue keeps each kind for good, so clients must not choose this text."""
     address: str
     program: str = ""
-    """What tells the clients at one address apart, such as a `client.id`."""
+    """What tells the clients at one address apart, such as a `User-Agent`."""
     shares: float = 1.0
+    client_id: str = ""
+    principal: str = ""
+    """Empty until the client has logged in. Health names the user and the client id, because quotas take them."""
 
 
 class Admission(Enum):
@@ -117,17 +127,15 @@ class _Kind:
         self.new.add(work.flow, work)
 
     def is_late(self, work: _Work, now_s: float) -> bool:
-        return work.may_refuse and now_s - work.since_s > (HURRIED_LATE_S if self.is_hurried(now_s) else LATE_S)
+        is_hurried = now_s < self.gave_up_s + HURRIED_S
+        return work.may_refuse and now_s - work.since_s > (HURRIED_LATE_S if is_hurried else LATE_S)
 
-    def is_hurried(self, now_s: float) -> bool:
-        return now_s < self.gave_up_s + HURRIED_S
-
-    def take(self, now_s: float, *, newest: bool) -> _Work:
-        """Remove and return the next piece of work. With `newest`, prefer the one whose client most likely waits."""
+    def take(self, now_s: float) -> _Work:
+        """Remove and return the next piece of work."""
         self.is_paused_next = not self.is_paused_next
         if self.paused and (self.is_paused_next or not self._may_take_new(now_s)):
             return heapq.heappop(self.paused)[-1]
-        return self.new.take(newest=newest and not _has_gone(self.new.peek()))
+        return self.new.take()
 
     def _may_take_new(self, now_s: float) -> bool:
         """Late work is taken even while many requests are paused, because it is only refused."""
@@ -136,17 +144,15 @@ class _Kind:
         return len(self.paused) < PAUSED_MAX or self.is_late(self.new.peek(), now_s)
 
 
-def _has_gone(work: _Work) -> bool:
-    return work.is_gone is not None and work.is_gone()
-
-
 class QueueUsage:
     """What a queue has done since `WorkQueue.take_usage` was last called."""
 
-    __slots__ = ("awaited", "cpu_s", "refusals", "wait_s_max")
+    __slots__ = ("awaited", "cpu_s", "loop_cpu_s", "refusals", "wait_s_max")
 
     def __init__(self) -> None:
         self.cpu_s: dict[Flow, float] = {}
+        self.loop_cpu_s = 0.0
+        """All CPU time of the loop's thread, also for work that has not waited."""
         self.refusals = 0
         self.wait_s_max = 0.0
         self.awaited = CORE
@@ -163,6 +169,8 @@ class WorkQueue:
         self.iteration_deadline_s = math.inf
         """When the running iteration will have lasted `ITERATION_S`."""
         self.is_in_use = False
+        self.is_core_busy = False
+        """Whether the loop has lately been busy for most of the time. The node sets it regularly."""
         self.on_bug: Callable[[BaseException], None] = raise_bug
         """Must stop the node. Otherwise all clients could wait forever while the node's heartbeats continue."""
         self.on_waited: Callable[[float], None] = lambda _: None
@@ -178,11 +186,10 @@ class WorkQueue:
         """The `used_s` of the kind that was served last. A kind that had nothing to do starts from here."""
         self._allowance_s = ALLOWANCE_S_MAX
         self._slice_deadline_s = self._backlogged_until_s = -math.inf
-        self._served_s = self._first_cpu_s = self._measured_cpu_s = 0.0
-        self._refuses_newest = cycle((True, True, True, False))
-        """Every fourth refusal goes to the oldest request, whose client could otherwise wait for the whole overload."""
+        self._served_s = self._measured_cpu_s = 0.0
         self._numbers = count()
-        self._usage = QueueUsage()
+        self._usage, self._taken_cpu_s = QueueUsage(), cpu_s()
+        self._logged_in: Flow | None = None
 
     def must_wait(self) -> bool:
         """Return whether a client's work must go through the queue now."""
@@ -228,19 +235,18 @@ class WorkQueue:
 
     async def wait_as_paused(self, flow: Flow, rank: int) -> None:
         """Wait until a request that has begun may do its next step."""
-        since_s = self.now_s()
-        while True:
-            admitted: asyncio.Future[Admission] = asyncio.get_running_loop().create_future()
-            work = _Work(flow, _resolver(admitted), since_s)
-            heapq.heappush(self._activate(self._kind_of(flow)).paused, (rank, next(self._numbers), work))
-            await admitted
-            # Cheap first steps can make the estimate far too low, so check what this iteration has really cost.
-            if self._measured_cpu_s - self._first_cpu_s <= 2 * ALLOWANCE_S_MAX:
-                return
+        admitted: asyncio.Future[Admission] = asyncio.get_running_loop().create_future()
+        work = _Work(flow, _resolver(admitted), self.now_s())
+        heapq.heappush(self._activate(self._kind_of(flow)).paused, (rank, next(self._numbers), work))
+        await admitted
 
     def paused_count(self, flow: Flow) -> int:
         """Return how many requests of this flow's kind have paused, and wait in the queue."""
         return len(self._kind_of(flow).paused)
+
+    def on_login(self, flow: Flow) -> None:
+        """Count the running piece of work for this flow, which has the principal that was unknown while it waited."""
+        self._logged_in = flow
 
     def count_refusal(self, flow: Flow) -> None:
         """Count a request that was refused because the node is overloaded, here or by another limit."""
@@ -261,6 +267,8 @@ class WorkQueue:
     def take_usage(self) -> QueueUsage:
         """Return the usage since the last call. Call it regularly, because the usage grows with each new flow."""
         usage, self._usage = self._usage, QueueUsage()
+        cpu_s = self._cpu_s()
+        usage.loop_cpu_s, self._taken_cpu_s = cpu_s - self._taken_cpu_s, cpu_s
         return usage
 
     def call_in_next_iteration(self, callback: Callable[[], None]) -> None:
@@ -297,7 +305,7 @@ class WorkQueue:
         now_s, call_soon = self.now_s(), asyncio.get_running_loop().call_soon
         was_long, self._served_s = now_s - self._served_s > ITERATION_S, now_s
         left_s = min(max(self._allowance_s * (0.7 if was_long else 1.1), ALLOWANCE_S_MIN), ALLOWANCE_S_MAX)
-        self._allowance_s, self._first_cpu_s = left_s, math.inf
+        self._allowance_s = left_s
         last: tuple[_Kind, Flow] | None = None
         while self._waiting and left_s > 0:
             kind, work = self._take(now_s)
@@ -319,8 +327,7 @@ class WorkQueue:
     def _take(self, now_s: float) -> tuple[_Kind, _Work]:
         kind = min(self._waiting, key=attrgetter("used_s"))
         self._front_s = kind.used_s
-        newest = kind is self._late and kind.is_hurried(now_s) and next(self._refuses_newest)
-        work = kind.take(now_s, newest=newest)
+        work = kind.take(now_s)
         if not kind.new and not kind.paused:
             del self._waiting[kind]
         return kind, work
@@ -328,8 +335,8 @@ class WorkQueue:
     def _decide(self, kind: _Kind, work: _Work, now_s: float) -> Admission | None:
         """Return what becomes of the work, or None if it must wait among the refusals."""
         # A client that closes at once may just not want the response. Only one that has waited has given up.
-        if now_s - work.since_s > HURRIED_LATE_S and _has_gone(work):
-            kind.gave_up_s = self._kinds[work.flow.kind].gave_up_s = now_s
+        if now_s - work.since_s > HURRIED_LATE_S and work.is_gone is not None and work.is_gone():
+            self._kinds[work.flow.kind].gave_up_s = now_s
             return Admission.GONE
         if kind is self._late:
             return Admission.LATE
@@ -345,12 +352,11 @@ class WorkQueue:
     def _measure(self, last: tuple[_Kind, Flow] | None, next_slice_s: float) -> None:
         """Note what the last piece of work has cost, and set the deadline of the next piece."""
         cpu_s = self._cpu_s()
-        if self._first_cpu_s == math.inf:
-            self._first_cpu_s = cpu_s
-        elif last is not None:
+        if last is not None:
             (kind, flow), cost_s = last, cpu_s - self._measured_cpu_s
             kind.cost_s += 0.25 * (cost_s - kind.cost_s)
-            self._usage.add(flow, cost_s)
+            self._usage.add(self._logged_in or flow, cost_s)
+        self._logged_in = None
         self._measured_cpu_s, self._slice_deadline_s = cpu_s, self.now_s() + next_slice_s
 
 

@@ -2,39 +2,50 @@
 
 An accepted socket waits without a transport or TLS, and so costs little more than its descriptor. It is not left in the
 kernel's queue, where a probe would wait behind clients that have long gone. The sockets are grouped by their address
-and their first bytes, and the groups are served in rotation.
+and their first bytes, and the groups are served in rotation. A socket that has waited for too long is turned away.
 
 Invariant: no more sockets wait than `max.connections` leaves room for, or than `WAITING_MIN` if that is more.
+
+As in the queue, a constant names the flood of `scripts.bench.overload` that needs it.
 """
 
 import asyncio
 import socket
-from collections import deque
-from collections.abc import Awaitable, Callable
+from collections import Counter, deque
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from functools import partial
-from itertools import cycle, islice
 from typing import Any, Final, NamedTuple
 
 from runtime.background.tasks import Tasks
 from runtime.background.timer import Timer
-from runtime.background.work_queue import Admission, Flow, WorkQueue
+from runtime.background.work_queue import LATE_S, Admission, Flow, WorkQueue
 
-ACCEPTS_AT_ONCE: Final = 128
+SOCKETS_AT_ONCE: Final = 128
+"""How many sockets one step accepts or turns away. Both must keep up with the reconnects of `http-writes`."""
 STORM_COUNT: Final = 32
-"""A group with more waiting sockets than this is no longer served in the order of arrival."""
+"""A group with more sockets than this opens the newest first, whose client most likely still waits (`logins`)."""
+GROUPS_MAX: Final = 8
+"""While this many groups wait, further addresses share their groups, except those of brokers (`devices`)."""
+FEW_SOCKETS: Final = 4
+"""An address with fewer waiting sockets shares no group with busier ones, such as the twenty hosts of one flood."""
+REQUEST_WAIT_S: Final = 2 * LATE_S
+"""How long an HTTP connection without TLS may wait. Its client has sent a request, and must learn the outcome."""
+HANDSHAKE_WAIT_S: Final = 30.0
+"""How long any other connection may wait. Its client has written nothing yet, and may be the sender of a webhook."""
 WAITING_MIN: Final = 32
 """How many sockets may wait at a node that has no room for clients, so that nodes and probes still get in (L8)."""
-SHARES: Final = 0.5
-"""The share of opening connections. Accepting them is far cheaper, and has a whole share so that it keeps up."""
 ACCEPTING: Final = "accepting connections"
-CONNECTING: Final = "new connections"
+STORM: Final = "a storm of new connections"
+"""The kind of all large groups. The small groups of each port are another, so probes and brokers never pay for it."""
 PLAIN_COST_S: Final = 0.0005
 TLS_COST_S: Final = 0.0015
-"""The CPU time of a new connection. Its transport and handshake come in later iterations, which are not measured."""
-SLOWED_FACTOR: Final = 16
-"""While HTTP requests queue up, a storm's connections open this many times more slowly: they would only bring more."""
-COMPARED_GROUPS_MAX: Final = 64
+"""The CPU time of a new connection of `http-writes` and `logins`. It comes in later, unmeasured iterations."""
+SLOWED_FACTOR: Final = 32
+"""While HTTP requests queue up, a storm's connections open this many times more slowly: they would only bring more.
+
+Without that, `http-writes` does half as much useful work.
+"""
 RETRY_S: Final = 1.0
 """The pause after a failed accept, which usually means that the process has no free descriptor."""
 REQUEST_BYTES: Final = 64 * 1024
@@ -42,50 +53,82 @@ TLS_HANDSHAKE: Final = b"\x16"
 TCP_ESTABLISHED: Final = b"\x01"
 
 
+class Refusals(NamedTuple):
+    """How a port without TLS turns clients away. Both functions get the bytes that the client has sent so far."""
+
+    encode: Callable[[bytes], bytes]
+    is_exempt: Callable[[bytes], bool]
+    """Whether the request is never late, but waits for as long as there is room."""
+
+
 class _Group(NamedTuple):
     """The sockets at one port that have the same address and the same first bytes."""
 
     port: "_Port"
     flow: Flow
+    has_deadline: bool = True
+    has_busy_addresses: bool = False
+
+
+class _Waiting(NamedTuple):
+    sock: socket.socket
+    address: str
+    since_s: float
 
 
 class Acceptor:
     """Creates the servers of one node, and keeps the sockets that wait at all of them."""
 
-    def __init__(self, queue: WorkQueue, tasks: Tasks, *, room: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        queue: WorkQueue,
+        tasks: Tasks,
+        *,
+        room: Callable[[], int],
+        broker_addresses: Callable[[], Collection[str]],
+    ) -> None:
         """`room` returns how many more connections of clients the node may have."""
         self.queue = queue
         self.tasks = tasks
+        self.broker_addresses = broker_addresses
         self._room = room
-        self._waiting: dict[_Group, deque[tuple[socket.socket, float]]] = {}
-        """The sockets with the times of their accept, the oldest first. A group has one piece of queued work."""
+        self._waiting: dict[_Group, deque[_Waiting]] = {}
+        """The sockets of each group, the oldest first. A group has one piece of queued work."""
         self._waiting_count = 0
-        self._takes_newest = cycle((True, True, True, False))
-        """In a storm the newest client most likely still waits. Every fourth is the oldest, so that none starves."""
+        self._by_address = Counter[str]()
 
     async def create_server(
-        self, new_protocol: Callable[[], Any], host: Any, port: int, *, backlog: int, refusal: bytes = b"", **tls: Any
+        self,
+        new_protocol: Callable[[], Any],
+        host: Any,
+        port: int,
+        *,
+        backlog: int,
+        refusals: Refusals | None = None,
+        **tls: Any,
     ) -> asyncio.Server:
-        """Listen as `loop.create_server` does. `refusal` is sent to a client without TLS that is turned away."""
+        """Listen as `loop.create_server` does. Without `refusals`, or with TLS, a refused connection is just closed."""
         loop = asyncio.get_running_loop()
         server = await loop.create_server(new_protocol, host, port, backlog=backlog, **tls)
         connect = partial(loop.connect_accepted_socket, new_protocol, **tls)
         for listening in server.sockets:
-            _Port(self, server, listening.fileno(), connect, None if tls.get("ssl") else refusal).watch()
+            _Port(self, server, listening.fileno(), connect, refusals, has_tls=bool(tls.get("ssl"))).watch()
         return server
 
-    def add(self, sock: socket.socket, group: _Group) -> None:
+    def group_of(self, port: "_Port", address: str, first_bytes: str, *, is_broker: bool) -> _Group:
+        """Return a new socket's group. The groups stay few, so that each is served soon and a storm is one group."""
+        group = _Group(port, Flow(port.kind, address, first_bytes))
+        if group in self._waiting or len(self._waiting) < GROUPS_MAX:
+            return group
+        program = first_bytes if len(self._waiting) < 2 * GROUPS_MAX else ""
+        flow = Flow(port.kind, address if is_broker else "", program)
+        return _Group(port, flow, has_busy_addresses=not is_broker and self._by_address[address] >= FEW_SOCKETS)
+
+    def add(self, sock: socket.socket, address: str, group: _Group) -> None:
         """Let an accepted socket wait. If there is no room for it, the largest group loses its oldest socket."""
-        if (waiting := self._waiting.get(group)) is None:
-            waiting = self._waiting[group] = deque()
-            self._queue_next(group, self.queue.now_s())
-        waiting.append((sock, self.queue.now_s()))
-        self._waiting_count += 1
-        if len(waiting) > STORM_COUNT and _has_closed(waiting[0][0]):
-            self._take(group, newest=False).close()
-        elif self._waiting_count > max(self._room(), WAITING_MIN):
-            compared = (group, *islice(self._waiting, COMPARED_GROUPS_MAX))
-            largest = max(compared, key=lambda one: len(self._waiting[one]))
+        self._put(group, _Waiting(sock, address, self.queue.now_s()))
+        if self._waiting_count > max(self._room(), WAITING_MIN):
+            largest = max(self._waiting, key=lambda one: len(self._waiting[one]))
             self.queue.count_refusal(largest.flow)
             largest.port.refuse(self._take(largest, newest=False))
 
@@ -95,33 +138,57 @@ class Acceptor:
             while waiting:
                 group.port.refuse(self._take(group, newest=False))
 
+    def _put(self, group: _Group, one: _Waiting) -> None:
+        if group not in self._waiting:
+            self._waiting[group] = deque()
+            self._queue_next(group, one.since_s)
+        self._waiting[group].append(one)
+        self._waiting_count += 1
+        self._by_address[one.address] += 1
+
     def _take(self, group: _Group, *, newest: bool) -> socket.socket:
+        sock, address, _ = self._waiting[group].pop() if newest else self._waiting[group].popleft()
         self._waiting_count -= 1
-        return (self._waiting[group].pop() if newest else self._waiting[group].popleft())[0]
+        self._by_address[address] -= 1
+        if not self._by_address[address]:
+            del self._by_address[address]
+        return sock
 
     def _queue_next(self, group: _Group, since_s: float) -> None:
-        is_slowed = len(self._waiting[group]) > STORM_COUNT and self.queue.is_backlogged
-        cost_s = group.port.cost_s * (SLOWED_FACTOR if is_slowed else 1)
-        self.queue.add(group.flow, partial(self._on_admission, group), cost_s_min=cost_s, since_s=since_s)
+        flow, cost_s = group.flow, group.port.cost_s
+        if len(self._waiting[group]) > STORM_COUNT and group.has_deadline:
+            flow, cost_s = flow._replace(kind=STORM), cost_s * (SLOWED_FACTOR if self.queue.is_backlogged else 1)
+        self.queue.add(flow, partial(self._on_admission, group), cost_s_min=cost_s, since_s=since_s)
 
     def _on_admission(self, group: _Group, _admission: Admission) -> None:
-        """Open one of the group's sockets. In a storm, close those on the way whose clients have gone."""
-        waiting = self._waiting[group]
-        newest = len(waiting) > STORM_COUNT and next(self._takes_newest)
-        for _ in range(min(len(waiting), STORM_COUNT)):
-            sock = self._take(group, newest=newest)
-            if len(waiting) < STORM_COUNT or not _has_closed(sock):
-                group.port.open(sock)
+        """Open one of the group's sockets. First remove the oldest if they are late or their clients have gone."""
+        waiting, port = self._waiting[group], group.port
+        late_s = self.queue.now_s() - (HANDSHAKE_WAIT_S if port.refusals is None else REQUEST_WAIT_S)
+        for _ in range(min(len(waiting), SOCKETS_AT_ONCE) if group.has_deadline else 0):
+            sock, _, since_s = oldest = waiting[0]
+            if since_s > late_s and not (len(waiting) > STORM_COUNT and _has_closed(sock)):
                 break
-            sock.close()
+            self._take(group, newest=False)
+            if (
+                port.refusals is not None
+                and not _has_closed(sock)
+                and port.refusals.is_exempt(_peek(sock, REQUEST_BYTES))
+            ):
+                self._put(_Group(port, Flow(port.kind, ""), has_deadline=False), oldest)
+            else:
+                self.queue.count_refusal(group.flow)
+                port.refuse(sock)
         if waiting:
-            self._queue_next(group, waiting[0][1])
+            self.queue.count_load(group.flow, port.cost_s)
+            port.open(self._take(group, newest=group.has_deadline and len(waiting) > STORM_COUNT))
+        if waiting:
+            self._queue_next(group, waiting[0].since_s)
         else:
             del self._waiting[group]
 
 
 class _Port:
-    """One listening socket, whose reader replaces that of asyncio. `refusal` is None if the port has TLS."""
+    """One listening socket, whose reader replaces that of asyncio."""
 
     def __init__(
         self,
@@ -129,12 +196,16 @@ class _Port:
         server: asyncio.Server,
         descriptor: int,
         connect: Callable[[socket.socket], Awaitable[object]],
-        refusal: bytes | None,
+        refusals: Refusals | None,
+        *,
+        has_tls: bool,
     ) -> None:
-        self.cost_s = TLS_COST_S if refusal is None else PLAIN_COST_S
+        self.kind = f"new connections at port {server.sockets[0].getsockname()[1]}"
+        self.cost_s = TLS_COST_S if has_tls else PLAIN_COST_S
+        self.refusals = None if has_tls else refusals
         self._acceptor, self._queue = acceptor, acceptor.queue
         self._loop = server.get_loop()
-        self._server, self._descriptor, self._connect, self._refusal = server, descriptor, connect, refusal
+        self._server, self._descriptor, self._connect = server, descriptor, connect
         self._retry = Timer(self._loop)
 
     def watch(self) -> None:
@@ -155,15 +226,18 @@ class _Port:
         """Accept some connections, and let them wait. With `opens_first`, the first does not wait."""
         if not self._server.is_serving():
             return
+        brokers: Collection[str] = ()
         listening = socket.socket(fileno=self._descriptor)  # asyncio's wrapper has no `accept`
         try:
-            for number in range(ACCEPTS_AT_ONCE):
+            for number in range(SOCKETS_AT_ONCE):
                 sock, peer = listening.accept()
                 sock.setblocking(False)  # noqa: FBT003 - Python's signature
                 if opens_first and not number:
                     self.open(sock)
                 else:
-                    self._acceptor.add(sock, _Group(self, Flow(CONNECTING, peer[0], _first_bytes(sock), SHARES)))
+                    brokers = brokers or self._acceptor.broker_addresses()
+                    group = self._acceptor.group_of(self, peer[0], _first_bytes(sock), is_broker=peer[0] in brokers)
+                    self._acceptor.add(sock, peer[0], group)
         except (BlockingIOError, ConnectionAbortedError):
             self.watch()
         except OSError as error:
@@ -186,8 +260,16 @@ class _Port:
 
     def refuse(self, sock: socket.socket) -> None:
         with sock, suppress(OSError):
-            if self._refusal and sock.recv(REQUEST_BYTES):  # a close with unread bytes would reset the connection
-                sock.send(self._refusal)
+            if self.refusals is not None:
+                sock.send(self.refusals.encode(sock.recv(REQUEST_BYTES)))
+                sock.recv(16 * REQUEST_BYTES)  # a close with unread bytes would reset the connection
+
+
+def _peek(sock: socket.socket, size_bytes: int) -> bytes:
+    try:
+        return sock.recv(size_bytes, socket.MSG_PEEK)
+    except OSError:
+        return b""
 
 
 def _first_bytes(sock: socket.socket) -> str:
@@ -196,10 +278,7 @@ def _first_bytes(sock: socket.socket) -> str:
     That is the start of an HTTP request, such as `GET /hea`, or the length of a TLS hello, which differs between
     programs. Other bytes could be a secret, and health shows this text.
     """
-    try:
-        start = sock.recv(8, socket.MSG_PEEK)
-    except OSError:
-        return ""
+    start = _peek(sock, 8)
     if start[:1] == TLS_HANDSHAKE:
         return f"TLS hello of {int.from_bytes(start[3:5])} bytes"
     return start.decode(errors="replace") if b" /" in start else ""

@@ -43,23 +43,23 @@ class _Name:
         self._lock = threading.Lock()
         self._lookup: Future[None] | None = None
         self._began_s = self._ended_s = 0.0
-        self._addresses: tuple[str, ...] = ()
+        self.last_addresses: tuple[str, ...] = ()
         self._failure = ""
 
     async def addresses(self, timeout_s: float) -> tuple[str, ...]:
         lookup = self._current_lookup()
-        wait_s = self._began_s + REFRESH_WAIT_S - time.monotonic() if self._addresses else timeout_s
+        wait_s = self._began_s + REFRESH_WAIT_S - time.monotonic() if self.last_addresses else timeout_s
         if not lookup.done() and wait_s > 0:
             with suppress(TimeoutError):
                 await asyncio.wait_for(asyncio.wrap_future(lookup), wait_s)
-        if addresses := self._addresses:
+        if addresses := self.last_addresses:
             return addresses
         reason = f"failed: {self._failure}" if lookup.done() else f"has no response after {timeout_s:g} s"
         raise socket.gaierror(socket.EAI_AGAIN, f"the look-up of the name {self._host!r} {reason}")
 
     def _current_lookup(self) -> Future[None]:
         with self._lock:
-            is_fresh = bool(self._addresses) and time.monotonic() - self._ended_s < FRESH_S
+            is_fresh = bool(self.last_addresses) and time.monotonic() - self._ended_s < FRESH_S
             if self._lookup is None or (self._lookup.done() and not is_fresh):
                 lookup = Future[None]()
                 lookup.set_running_or_notify_cancel()  # so that a caller that gives up does not cancel it for all
@@ -71,13 +71,13 @@ class _Name:
     def _look_up(self, lookup: Future[None]) -> None:
         try:
             answers = socket.getaddrinfo(self._host, None, type=socket.SOCK_STREAM)
-            self._addresses = tuple(dict.fromkeys(_address_text(answer[4]) for answer in answers))
+            self.last_addresses = tuple(dict.fromkeys(_address_text(answer[4]) for answer in answers))
         except ValueError as error:
             self._failure = f"it is no host name: {error}"
         except OSError as error:
             self._failure = error.strerror or str(error)
             if isinstance(error, socket.gaierror) and error.errno == socket.EAI_NONAME:
-                self._addresses = ()  # the name is gone, and its address may belong to another machine by now
+                self.last_addresses = ()  # the name is gone, and its address may belong to another machine by now
         finally:
             self._ended_s = time.monotonic()
             lookup.set_result(None)
@@ -91,6 +91,13 @@ async def addresses_of(host: str, *, timeout_s: float = LOOKUP_TIMEOUT_S) -> tup
     if _is_number(host):
         return (host,)
     return await _names.setdefault(host, _Name(host)).addresses(timeout_s)
+
+
+def known_addresses(host: str) -> tuple[str, ...]:
+    """Return the last addresses of `host` without a look-up. A name that was never used has none."""
+    if _is_number(host):
+        return (host,)
+    return _names[host].last_addresses if host in _names else ()
 
 
 async def addresses_to_bind(host: str) -> str | tuple[str, ...]:

@@ -7,7 +7,10 @@ import ssl
 
 import pytest
 
+from api.client_changes import admin_for_client
 from api.http.consumers import instances
+from api.http.forwarding.forwarder import forwarder_of
+from api.http.protocol.errors import ApiError
 from api.http.reads import answer_records
 from api.http.routes import STAGES
 from api.http.routing import overload
@@ -17,6 +20,7 @@ from api.http.shares import acquire
 from api.http.streams import search, stream
 from api.kafka.listener import KafkaListener
 from broker.configuration.config_values import Listener
+from metadata.requests import CreateTopicRequest
 from runtime.background.client_tasks import CLIENT_TASKS
 from runtime.background.work_queue import LATE_S, Flow, QueueUsage
 from tests.api.http.instance_client import Client, instance_of
@@ -27,6 +31,7 @@ from tests.api.slow_reader import client_tls, server_tls
 from tests.runtime.held_queue import held
 from tests.waiting import until
 from wire.connection import ClientConnection
+from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey
 from wire.messages.api_versions import ApiVersionsRequest
 from wire.messages.metadata import MetadataRequest
@@ -221,7 +226,7 @@ async def test_all_nodes_report_an_overload_and_it_moves_no_leadership(tmp_path)
         health = (await api("GET", f"{C}/health", node=2)).body
         (found,) = [one for one in health["conditions"] if one["name"] == "node_overloaded"]
         assert "node 1 is overloaded" in found["message"]
-        assert "Produce from 10.0.0.7" in found["message"]
+        assert 'Produce, 100% of it from address "10.0.0.7"' in found["message"]
         assert 200 == (await api("GET", "/readyz")).status
 
 
@@ -307,3 +312,43 @@ async def test_a_large_read_is_refused_while_many_others_wait_to_be_built_but_a_
         monkeypatch.setattr(node_of(api).work_queue, "must_wait", lambda: False)  # as if they had begun together
         assert (429, 200) == ((await api.fetch()).status, (await api.fetch(query="offset=1")).status)
     assert 200 == (await first).status
+
+
+async def test_a_late_webhook_is_stored_and_counted_for_its_client_id_and_user(api, monkeypatch):
+    monkeypatch.setattr(node_of(api).work_queue, "take_usage", QueueUsage)
+    assert 200 == (await late(api, "POST", f"{C}/topics/t/webhook", data="a", headers={"Client-Id": "shop"})).status
+    assert ["a"] == await api.values()
+    flows = node_of(api).work_queue._usage.cpu_s
+    assert {("shop", "User:ANONYMOUS")} == {(flow.client_id, flow.principal) for flow in flows}
+
+
+async def test_clients_changes_of_metadata_wait_for_a_slot_but_the_nodes_own_do_not(api):
+    node = node_of(api)
+    node.load.admin_slots.count = 1
+    async with node.load.admin_slots.hold():
+        creating = asyncio.create_task(api("POST", f"{C}/topics", json={"topic_name": "waits"}))
+        await until(lambda: node.load.admin_slots.has_waiters)
+        with pytest.raises(RefusedError, match="nothing was changed"):
+            await admin_for_client(
+                node, CreateTopicRequest(name="own"), timeout_s=0.001, late_code=ErrorCode.REQUEST_TIMED_OUT
+            )
+        await node.admin(CreateTopicRequest(name="own"), timeout_s=30)
+    assert 201 == (await creating).status
+
+
+async def test_a_route_that_calls_all_coordinators_is_refused_without_a_slot(api, monkeypatch):
+    monkeypatch.setattr(overload, "FAN_OUTS_MAX", 1)
+    monkeypatch.setattr(overload, "FAN_OUT_WAIT_S", 0)
+    assert 200 == (await api("GET", f"{C}/schedules")).status
+    async with api.cluster.members[1].http._app[CONTEXT].route_slots["countKraftSchedules"].hold():
+        assert 429 == (await api("GET", f"{C}/schedules")).status
+
+
+@pytest.mark.parametrize("is_overloaded", [False, True])
+async def test_a_forwarded_request_that_times_out_blames_the_port_only_without_overload(api, is_overloaded):
+    node, forwarder = node_of(api), forwarder_of(api.cluster.members[1].http._app[CONTEXT])
+    if is_overloaded:
+        report_overload(node)
+    with held(node.work_queue), pytest.raises(ApiError, match="did not respond"):
+        await forwarder.get(node.image.brokers[1], "/topics", timeout_s=0.01)
+    assert is_overloaded == (not node.unserved._refusals)

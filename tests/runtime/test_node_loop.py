@@ -4,18 +4,23 @@ import asyncio
 import contextlib
 import socket
 import sys
+import threading
 
 import pytest
 
 from runtime.background import node_loop
+from runtime.background.client_threads import in_thread
 from runtime.background.node_loop import NodeLoop
 from runtime.background.tasks import Tasks, raise_bug
 from runtime.background.work_queue import ITERATION_S, WorkQueue
 from runtime.sockets import acceptor
-from runtime.sockets.acceptor import Acceptor
+from runtime.sockets.acceptor import Acceptor, Refusals
 from runtime.sockets.closing_ports import close_port
 from tests.runtime.held_queue import held
 from tests.waiting import until
+
+BROKER = "10.0.0.2"
+REFUSALS = Refusals(lambda _: b"429", is_exempt=lambda received: b"webhook" in received)
 
 
 @pytest.fixture
@@ -57,12 +62,31 @@ def test_an_iteration_reads_few_sockets_and_each_socket_gets_its_chance(loop):
     assert 150 == len(set().union(*chosen))
 
 
+def test_clients_share_one_thread_for_computations_which_delays_no_check_of_a_batch(loop):
+    may_end = threading.Event()
+
+    def compute():
+        assert may_end.wait(60)
+        return threading.current_thread()
+
+    async def run():
+        computing = asyncio.gather(*(in_thread(compute) for _ in range(20)))
+        await until(lambda: loop.computation_thread.slots.has_waiters)
+        await in_thread(may_end.set, is_batch_check=True)
+        return set(await computing)
+
+    (thread,) = loop.run_until_complete(run())
+    assert "other long computations" == loop.work_queue.take_usage().awaited
+    loop.close()
+    assert not thread.is_alive()
+
+
 class Port:
     """A server behind an `Acceptor`, which notes the first bytes of each connection that it opens."""
 
     def __init__(self):
         self.queue, self.tasks, self.room = WorkQueue(), Tasks(raise_bug), 1000
-        self.acceptor = Acceptor(self.queue, self.tasks, room=lambda: self.room)
+        self.acceptor = Acceptor(self.queue, self.tasks, room=lambda: self.room, broker_addresses=lambda: {BROKER})
         self.served, self.clients = [], []
 
     async def listen(self):
@@ -76,7 +100,7 @@ class Port:
                 served.append(data)
                 self.transport.close()
 
-        return await self.acceptor.create_server(Serves, "127.0.0.1", 0, backlog=500, refusal=b"429")
+        return await self.acceptor.create_server(Serves, "127.0.0.1", 0, backlog=500, refusals=REFUSALS)
 
     def connect(self, server, request):
         """Connect and send without letting the loop run."""
@@ -153,3 +177,42 @@ async def test_connections_that_wait_when_the_port_closes_are_refused(port):
         await asyncio.sleep(0)
     await until(lambda: not port.queue.is_in_use)
     assert [b"429"] * 4 == [client.recv(10) for client in waiting]
+
+
+@pytest.mark.parametrize(
+    ("hosts", "other"),
+    [(120, (BROKER, b"POST /v3/broker")), (120, ("10.0.0.9", b"GET /healthz")), (9, ("10.0.0.9", b"POST /v3/small"))],
+)
+async def test_another_client_gets_through_a_storm_from_many_addresses(port, monkeypatch, hosts, other):
+    """It arrives in the middle, so that neither the oldest nor the newest socket first would help it."""
+    clients = [(f"10.1.0.{min(number, hosts)}", b"POST /v3/records") for number in range(120)]
+    clients.insert(60, other)
+    addresses, accept = iter(clients), socket.socket.accept
+    monkeypatch.setattr(socket.socket, "accept", lambda sock: (accept(sock)[0], (next(addresses)[0], 0)))
+    for _, request in clients:
+        port.connect(port.server, request)
+    await until(lambda: len(port.served) == len(clients))
+    assert other[1] in port.served[:40]
+    assert not port.acceptor._by_address
+
+
+async def test_a_connection_that_has_waited_too_long_is_refused_unless_it_is_exempt(port):
+    with held(port.queue, is_crowded=False) as hold:
+        _, late, _ = [port.connect(port.server, one) for one in (b"GET /", b"POST /v3/records", b"POST /v3/webhook")]
+        await until(lambda: port.served)
+        while hold.waiting_count:
+            hold.pass_time(acceptor.REQUEST_WAIT_S + 1)
+            await hold.serve_once()
+    assert b"429" == late.recv(10)
+    await until(lambda: b"POST /v3/webhook" in port.served)
+
+
+async def test_late_webhooks_are_served_although_the_room_has_shrunk_meanwhile(port):
+    with held(port.queue, is_crowded=False) as hold:
+        for _ in range(50):
+            port.connect(port.server, b"POST /v3/webhook")
+        await until(lambda: port.served)
+        port.room = 40
+        hold.pass_time(acceptor.REQUEST_WAIT_S + 1)
+        await hold.serve_all()
+    await until(lambda: len(port.served) == 50)

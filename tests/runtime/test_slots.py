@@ -13,6 +13,7 @@ FLOOD, SMALL = Flow("batch", "10.0.0.1"), Flow("batch", "10.0.0.2")
 
 async def test_a_small_client_does_not_wait_behind_a_flood_and_health_sees_the_queue():
     slots, order = Slots(queue := WorkQueue(), 2, "batches"), []
+    queue.is_core_busy = True
 
     async def request(flow):
         with Claim(slots, flow) as claim:
@@ -23,7 +24,7 @@ async def test_a_small_client_does_not_wait_behind_a_flood_and_health_sees_the_q
     await asyncio.gather(*map(request, [FLOOD] * 50 + [SMALL]))
     assert 3 == order.index(SMALL)
     usage = queue.take_usage()
-    assert "its 2 slots for batches" == usage.awaited
+    assert "other batches" == usage.awaited
     assert {FLOOD, SMALL} == usage.cpu_s.keys()
 
 
@@ -35,6 +36,24 @@ async def test_a_client_that_gives_up_shortens_the_wait_of_the_next(monkeypatch)
     assert Admission.LATE is await Claim(slots, FLOOD).take(3600)
     assert 1 == queue.refusals_count
     assert not slots.has_waiters
+
+
+async def test_stuck_requests_on_an_idle_node_get_more_slots_up_to_a_bound_and_are_no_overload():
+    slots = Slots(queue := WorkQueue(), 1, "batches")
+    claims = [Claim(slots, FLOOD) for _ in range(9)]
+    *first, last = [asyncio.create_task(claim.take()) for claim in claims]
+    await asyncio.sleep(0)
+    counts = []
+    for has_spare_cpu in (False, True, True, True, True, False, False, False):
+        slots.adapt(has_spare_cpu=has_spare_cpu)
+        counts.append(slots.count)
+    assert [1, 2, 4, 8, 8, 4, 2, 1] == counts
+    await asyncio.gather(*first)
+    for claim in claims[:-1]:
+        assert slots.has_waiters
+        claim.free()
+    await last
+    assert 0 == queue.take_usage().wait_s_max
 
 
 @settings(max_examples=40, deadline=None)

@@ -18,6 +18,7 @@ from api.http.protocol.media import STORE_FILE
 from api.http.protocol.replies import body_reply
 from api.http.routing.context import context_of
 from api.http.routing.declaration import route
+from api.http.routing.overload import limit_fan_out
 from api.http.routing.path_templates import CLUSTER
 from broker.errors import OutcomeUnknownError
 from broker.groups.all_offsets import collect_all_offsets
@@ -33,7 +34,14 @@ if TYPE_CHECKING:
     from archive.group_offsets import GroupOffset
 
 
-@route("GET", CLUSTER + "/state", "getKraftClusterState", needs=ALTER_CLUSTER, answers={200: {STORE_FILE: bytes}})
+@route(
+    "GET",
+    CLUSTER + "/state",
+    "getKraftClusterState",
+    wrapper=limit_fan_out,
+    needs=ALTER_CLUSTER,
+    answers={200: {STORE_FILE: bytes}},
+)
 async def get_cluster_state(request: web.Request) -> web.Response:
     """Get everything for a backup except the records, including all password verifiers."""
     return _reply(await _read_state(request))
@@ -43,6 +51,7 @@ async def get_cluster_state(request: web.Request) -> web.Response:
     "GET",
     CLUSTER + "/topics/-/state",
     "getKraftTopicsState",
+    wrapper=limit_fan_out,
     needs=(*SEE_TOPIC_CONFIGS, *SEE_GROUPS),
     answers={200: {STORE_FILE: bytes}},
 )

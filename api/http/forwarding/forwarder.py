@@ -178,7 +178,9 @@ class Forwarder:
                 error.outcome = Outcome.UNKNOWN
             raise
         except (aiohttp.ClientError, OSError) as error:  # TimeoutError is an OSError
-            message = self._note_failure(leader, f"did not respond, and may have the records: {_error_text(error)}")
+            message = self._note_failure(
+                leader, f"did not respond, and may have the records: {_error_text(error)}", error
+            )
             raise ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN) from None
 
     async def get(
@@ -206,11 +208,11 @@ class Forwarder:
                 timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=timeout_s)
                 call = Call("GET", self._cluster_path + path, query or {}, headers, None, timeout, as_node)
                 return await self._call(leader, call, on_head=lambda: until_head.reschedule(None))
-        except TimeoutError:
-            message = self._note_failure(leader, f"did not respond within {timeout_s:.1f} s")
+        except TimeoutError as error:
+            message = self._note_failure(leader, f"did not respond within {timeout_s:.1f} s", error)
             raise StaleRouteError(503, RETRIABLE, message) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:  # ValueError: its advertised host is no host name
-            message = self._note_failure(leader, f"did not respond: {_error_text(error)}")
+            message = self._note_failure(leader, f"did not respond: {_error_text(error)}", error)
             raise StaleRouteError(503, RETRIABLE, message) from None
 
     async def relay(self, broker: Broker, relayed: RelayedRequest) -> ForwardedAnswer:
@@ -225,7 +227,7 @@ class Forwarder:
         try:
             return await self._call(broker, call)
         except (aiohttp.ClientError, OSError) as error:
-            message = self._note_failure(broker, f"did not respond: {_error_text(error)}")
+            message = self._note_failure(broker, f"did not respond: {_error_text(error)}", error)
             if relayed.is_repeatable:
                 outcome = None if relayed.method in ("GET", "HEAD") else Outcome.UNKNOWN
                 raise StaleRouteError(503, RETRIABLE, message, outcome=outcome) from None
@@ -264,7 +266,9 @@ class Forwarder:
             problem = f"presents a certificate that this node does not trust: {_certificate_error_text(error)}"
             raise StaleRouteError(503, RETRIABLE, self._note_failure(broker, problem)) from None
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-            raise StaleRouteError(503, RETRIABLE, self._note_failure(broker, _connect_error_text(error))) from None
+            raise StaleRouteError(
+                503, RETRIABLE, self._note_failure(broker, _connect_error_text(error), error)
+            ) from None
 
     def _refusal_error(self, status: int, answer: bytes, broker: Broker, *, is_about_a_leader: bool) -> ApiError:
         """Rebuild the ApiError from another node's error answer, as a StaleRouteError if a retry may succeed."""
@@ -286,12 +290,13 @@ class Forwarder:
             return StaleRouteError(503, RETRIABLE, message, outcome=outcome)
         return ApiError(status, error_code, message, outcome=outcome, details=body)
 
-    def _note_failure(self, broker: Broker, problem: str) -> str:
+    def _note_failure(self, broker: Broker, problem: str, error: Exception | None = None) -> str:
         """Note for health that a request did not get through to the broker, and return the message for the client."""
         message, node = f"broker {broker.broker_id} at {_address_of(broker)} {problem}", self._node
         advice = "open that port to the other nodes, or correct that broker's advertised.http.listeners"
         reason = f"it can't forward HTTP requests, because {message}; {advice}"
-        if not broker.fenced:  # health names a node that is down, and the advice would be wrong for it (H3)
+        # Health names a node that is down or overloaded, and the advice would be wrong for it (H3, L9).
+        if not broker.fenced and not (isinstance(error, TimeoutError) and node.reporter.is_any_node_overloaded()):
             node.unserved.on_refusal(f"forwarding to {broker.broker_id}", reason, now_ms=node.clock.monotonic_ms())
         return message
 

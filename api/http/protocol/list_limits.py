@@ -4,9 +4,9 @@ The check comes first because a decoder would build all items of the lists witho
 above the limits of single lists, which the routes check afterwards with a better message.
 """
 
-import asyncio
 from collections.abc import Callable
 from contextvars import ContextVar
+from functools import partial
 from itertools import count
 from typing import Annotated, Final
 
@@ -16,6 +16,7 @@ from msgspec import Meta, Raw, Struct
 from api.http.protocol.errors import BATCH, ApiError, bad_request
 from api.http.protocol.json_outline import without_strings
 from broker.steps import Pace
+from runtime.background.client_threads import in_thread
 
 VALUES_MAX: Final = 200_000
 """The most JSON values in a body without records. That allows 20 for each of 10,000 partitions, offsets or ACLs."""
@@ -95,7 +96,7 @@ async def check_json_records(body: bytes) -> None:
     """Refuse (422) JSON with more than `RECORDS_AND_HEADERS_MAX` records and headers."""
     # A record or header takes at least three bytes (`{},`), so these cheap tests rule out almost every body.
     if len(body) > 3 * RECORDS_AND_HEADERS_MAX and body.count(b"{") > RECORDS_AND_HEADERS_MAX:
-        await asyncio.to_thread(_count_items, _decode_json, body)
+        await in_thread(partial(_count_items, _decode_json, body))
 
 
 async def check_packed_records(body: bytes) -> None:
@@ -105,7 +106,7 @@ async def check_packed_records(body: bytes) -> None:
     or an array is refused too (400).
     """
     if len(body) > RECORDS_AND_HEADERS_MAX:
-        await asyncio.to_thread(_count_items, _decode_packed, body)
+        await in_thread(partial(_count_items, _decode_packed, body))
 
 
 def _count_items(decode: Callable[[bytes], object], body: bytes) -> None:

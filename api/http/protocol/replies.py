@@ -5,14 +5,15 @@ Large bodies are compressed in a thread, because a megabyte takes milliseconds a
 
 from __future__ import annotations
 
-import asyncio
 import zlib
+from functools import partial
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 import msgspec
 from aiohttp import hdrs, web
 
 from api.http.protocol.media import RECORD_BATCH, STORE_FILE
+from runtime.background.client_threads import in_thread
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -63,7 +64,7 @@ async def compress(request: web.Request, response: web.StreamResponse) -> None:
     if not accepts_gzip(request.headers.get("Accept-Encoding")):
         return
     if len(body) >= THREAD_BYTES_MIN:
-        response.body = await asyncio.get_running_loop().run_in_executor(None, gzip, body)
+        response.body = await in_thread(partial(gzip, body))
     else:
         response.body = gzip(body)
     headers["Content-Encoding"] = "gzip"

@@ -18,7 +18,7 @@ from api.http.access.rights import Rights, begin_request
 from api.http.protocol.node_headers import has_node_headers
 from api.http.protocol.query import check_no_query
 from api.http.routing.context import context_of
-from api.http.routing.overload import wait_for_admission
+from api.http.routing.overload import flow_of, wait_for_admission
 from api.http.routing.paths import path_text
 from api.http.routing.route import READING_METHODS, route_of
 from api.http.routing.without_metadata import check_metadata
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from api.http.routing.route import Handler
 
 
-async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
+async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:  # noqa: C901 - saves a call
     """Check that the client may send this request, then run the handler and return its answer.
 
     No resource is looked up before the checks have passed. A GET or HEAD request, which may wait for a long time, is
@@ -61,6 +61,8 @@ async def admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     else:
         login = Login(client, challenge_of(node))
     REQUESTER.set(login.identity)
+    if node.work_queue.is_in_use and client is None:
+        node.work_queue.on_login(flow_of(request))
     CONNECTION.set(request.transport)
     rights = Rights(node.authorizer, login, NOTHING if route is None else route.needs)
     begin_request(rights)

@@ -7,16 +7,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from api.http.access.quotas import CLIENT_ID
 from api.http.protocol.errors import THROTTLED, ApiError
 from api.http.protocol.in_flight import request_bytes
 from api.http.protocol.sending import LARGE_BYTES
 from api.http.routing.context import context_of
 from api.http.routing.route import route_of
+from broker.access.audit import REQUESTER
 from runtime.background.slots import Claim, Slots
 from runtime.background.work_queue import PROGRAM_LENGTH_MAX, URGENT_SHARES, Admission, Flow
 
 if TYPE_CHECKING:
     from aiohttp import web
+
+    from api.http.routing.route import Handler
 
 URGENT_ROUTES: Final = frozenset(
     {
@@ -28,15 +32,21 @@ URGENT_ROUTES: Final = frozenset(
 
 A worker lists the clusters before it sends an acknowledgement to a node that it has not used yet.
 """
+WEBHOOK_ROUTE: Final = "produceKraftWebhook"
+"""A webhook waits for as long as memory allows, because many senders never retry."""
 READ_AHEAD_BYTES: Final = 512 * 1024
 """About how much of a body aiohttp reads before a handler asks for it."""
 LARGE_READS_MAX: Final = 32
+"""Without this limit, the flood `readers` takes a node above three times its idle memory."""
+FAN_OUTS_MAX: Final = 2
+FAN_OUT_WAIT_S: Final = 10.0
+"""How many requests of a route with `limit_fan_out` run at a time, and how long a further request may wait."""
 WAITING_MEMORY_SHARE: Final = 0.75
 """The part of `queued.max.request.bytes` up to which bodies may wait. The rest is for urgent and begun requests."""
 
 
 def flow_of(request: web.Request, *, is_forwarded: bool = False) -> Flow:
-    """Return the request's kind and client. The login is not known yet, so a client is an address and a program."""
+    """Return the request's kind and client. The principal is empty before the request's login."""
     route, names = route_of(request), request.match_info
     kind = (route and route.name) or "other HTTP requests"
     program = request.headers.get("User-Agent", "")[:PROGRAM_LENGTH_MAX]
@@ -44,7 +54,9 @@ def flow_of(request: web.Request, *, is_forwarded: bool = False) -> Flow:
         program = f"{program} on {subject[:PROGRAM_LENGTH_MAX]}".lstrip()
     if is_forwarded:
         return Flow(f"forwarded {kind}", request.remote or "", program, URGENT_SHARES)
-    return Flow(kind, request.remote or "", program, URGENT_SHARES if kind in URGENT_ROUTES else 1.0)
+    shares, client = URGENT_SHARES if kind in URGENT_ROUTES else 1.0, REQUESTER.get()
+    client_id = request.headers.get(CLIENT_ID, "")[:PROGRAM_LENGTH_MAX]
+    return Flow(kind, request.remote or "", program, shares, client_id, "" if client is None else client.principal)
 
 
 async def wait_for_admission(request: web.Request, *, is_forwarded: bool) -> None:
@@ -62,6 +74,7 @@ async def wait_for_admission(request: web.Request, *, is_forwarded: bool) -> Non
             queue.count_refusal(flow)
             raise overloaded()
         held.change_body(size_bytes)
+    may_refuse = may_refuse and flow.kind != WEBHOOK_ROUTE
     admission = await queue.wait(flow, is_gone=lambda: request.transport is None, may_refuse=may_refuse)
     held.set_body(0)
     if admission is Admission.GONE:
@@ -81,6 +94,21 @@ async def take_slot(claim: Claim, wait_s_max: float | None) -> None:
         raise ConnectionResetError("the client has closed the connection")
     if admission is Admission.LATE:
         raise overloaded(f"runs {slots.count} other {slots.purpose}, which is its limit")
+
+
+def limit_fan_out(handler: Handler) -> Handler:
+    """Wrap a route that calls all coordinators or brokers. Such calls wait in no queue at the other nodes."""
+
+    async def limited(request: web.Request) -> web.StreamResponse:
+        context, kind = context_of(request), flow_of(request).kind
+        if kind not in context.route_slots:
+            context.route_slots[kind] = Slots(context.node.work_queue, FAN_OUTS_MAX, f"{kind} requests")
+            context.node.load.adapted_slots.append(context.route_slots[kind])
+        with claim_of(request, context.route_slots[kind]) as claim:
+            await take_slot(claim, FAN_OUT_WAIT_S)
+            return await handler(request)
+
+    return limited
 
 
 def reserve_large_read(request: web.Request, size_bytes: int) -> None:

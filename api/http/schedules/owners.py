@@ -21,6 +21,7 @@ from api.http.protocol.long_lists import ListReply
 from api.http.protocol.query import Query
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
+from api.http.routing.overload import limit_fan_out
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.resources import Links, next_path
 from api.http.routing.route import SecondCopy
@@ -80,7 +81,13 @@ class TransferredSchedules(Answer):
     """Null if all schedules were looked at. Otherwise send the request again, with this value."""
 
 
-@route("GET", CLUSTER + "/schedule-owners", "listKraftScheduleOwners", needs=(*DESCRIBE_CLUSTER, *SEE_TOPICS))
+@route(
+    "GET",
+    CLUSTER + "/schedule-owners",
+    "listKraftScheduleOwners",
+    wrapper=limit_fan_out,
+    needs=(*DESCRIBE_CLUSTER, *SEE_TOPICS),
+)
 async def list_owners(request: web.Request, context: Context, query: OwnerQuery) -> ListReply[ScheduleOwnerList]:
     """Count the pending schedules by owner and topic, and say whether each owner may write them."""
     authorizer, rights = context.node.authorizer, client_rights()

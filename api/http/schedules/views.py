@@ -23,6 +23,7 @@ from api.http.protocol.replies import body_reply
 from api.http.reads.record_rendering import FetchedData, FetchedHeader, as_auto
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
+from api.http.routing.overload import limit_fan_out
 from api.http.routing.path_templates import CLUSTER, SCHEDULES
 from api.http.routing.paths import check_partition, path_text
 from api.http.routing.resources import Links, next_path
@@ -136,7 +137,7 @@ async def get_schedule(request: web.Request, topic: Topic) -> ScheduleWithRecord
     )
 
 
-@route("GET", SCHEDULES, "listKraftSchedules", needs=DESCRIBE_TOPIC)
+@route("GET", SCHEDULES, "listKraftSchedules", wrapper=limit_fan_out, needs=DESCRIBE_TOPIC)
 async def list_schedules(request: web.Request, topic: Topic, query: ScheduleQuery) -> ListReply[ScheduleList]:
     """List a topic's pending schedules in pages, the next one first, without their records.
 
@@ -173,7 +174,7 @@ def _fields_of(links: Links, topic: Topic, pending: Pending) -> dict[str, Any]:
     }
 
 
-@route("GET", CLUSTER + "/schedules", "countKraftSchedules", needs=SEE_TOPICS)
+@route("GET", CLUSTER + "/schedules", "countKraftSchedules", wrapper=limit_fan_out, needs=SEE_TOPICS)
 async def count_schedules(request: web.Request, context: Context) -> ListReply[ScheduleCountList]:
     """Count the pending and the overdue schedules of each topic that has any."""
     summaries = await client_of(request).summaries()

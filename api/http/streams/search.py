@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import struct
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
@@ -20,6 +21,7 @@ from api.http.reads.batch_records import RecordRuns, records_in
 from broker.steps import Pace
 from metadata.integers import MAX_INT64
 from runtime.background.client_tasks import pause
+from runtime.background.client_threads import in_thread
 from runtime.background.slots import Slots
 from wire.compression import Compression, decompress_stored
 from wire.errors import RefusedError
@@ -98,7 +100,7 @@ async def select(runs: RecordRuns, wanted: RecordFilter, searches: Searches) -> 
         for some, size_bytes in _portions(records):
             pace = await searches.pause() if pace.is_due else pace
             if size_bytes >= THREAD_RECORD_BYTES_MIN:
-                found += await asyncio.to_thread(list, filter(wanted.matches, some))
+                found += await in_thread(partial(list, filter(wanted.matches, some)))
             else:
                 found += filter(wanted.matches, some)
         selected.append((kind, found))
@@ -159,7 +161,7 @@ async def _may_match(batch: RecordBatch, wanted: RecordFilter) -> bool:
         return wanted.may_match(data)
     if len(data) <= THREAD_BYTES_MIN:
         return _may_match_compressed(codec, bytes(data), wanted)
-    return await asyncio.to_thread(_may_match_compressed, codec, bytes(data), wanted)
+    return await in_thread(partial(_may_match_compressed, codec, bytes(data), wanted))
 
 
 def _may_match_compressed(codec: int, data: bytes, wanted: RecordFilter) -> bool:

@@ -14,6 +14,7 @@ from api.http.protocol.answers import Answer, Listing
 from api.http.protocol.errors import RETRIABLE, ApiError
 from api.http.routing.context import Context
 from api.http.routing.declaration import route
+from api.http.routing.overload import limit_fan_out
 from api.http.routing.path_templates import CLUSTER, PARTITION
 from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
@@ -67,7 +68,13 @@ class AbortedOrphanData(Answer):
     first_offset: int
 
 
-@route("GET", CLUSTER + "/hanging-transactions", "listKraftHangingTransactions", needs=DESCRIBE_CLUSTER)
+@route(
+    "GET",
+    CLUSTER + "/hanging-transactions",
+    "listKraftHangingTransactions",
+    wrapper=limit_fan_out,
+    needs=DESCRIBE_CLUSTER,
+)
 async def list_hanging(request: web.Request, context: Context) -> HangingTransactionDataList:
     """List the hanging transactions, with advice for each.
 

@@ -15,6 +15,7 @@ from api.http.protocol.errors import EXISTS, NOT_FOUND, RETRIABLE, ApiError, Out
 from api.http.protocol.query import Query
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
+from api.http.routing.overload import limit_fan_out
 from api.http.routing.path_templates import CLUSTER
 from api.http.routing.paths import path_text
 from api.http.routing.resources import Links, next_path
@@ -107,6 +108,7 @@ def transaction_errors() -> Iterator[None]:
     "GET",
     CLUSTER + "/transactions",
     "listKraftTransactions",
+    wrapper=limit_fan_out,
     needs=(Need(Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, NamedIn.ANSWER),),
 )
 async def list_transactions(request: web.Request, context: Context, query: TransactionQuery) -> TransactionDataList:

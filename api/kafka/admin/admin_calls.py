@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from typing import Final, NamedTuple, TypeVar
 
+from api.client_changes import admin_for_client
 from api.kafka.context import Caller
 from broker.access.audit import REQUESTER
 from broker.errors import OutcomeUnknownError
@@ -62,7 +63,7 @@ class AdminCall:
         left_s = self.left_s
         if left_s <= 0:
             raise RefusedError(ErrorCode.REQUEST_TIMED_OUT, "the request's timeout was over: nothing was changed")
-        return await self.node.admin(request, timeout_s=left_s)
+        return await admin_for_client(self.node, request, timeout_s=left_s, late_code=ErrorCode.REQUEST_TIMED_OUT)
 
     async def each(self, items: Iterable[Item], do: Callable[[Item], Awaitable[Result]]) -> list[Result | Failure]:
         """Run `do` for every item, several at a time. Return the results or failures in the order of the items."""

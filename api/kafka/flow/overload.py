@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from broker.access.identity import Identity
 from runtime.background.work_queue import PROGRAM_LENGTH_MAX, URGENT_SHARES, Flow
 from wire.connection import RequestHeader
 from wire.messages import API, ApiKey
@@ -12,9 +13,10 @@ URGENT_APIS: Final = frozenset(
 """The APIs that keep a membership or a lock."""
 
 
-def flow_of(header: RequestHeader, address: str) -> Flow:
+def flow_of(header: RequestHeader, client: Identity) -> Flow:
     shares = URGENT_SHARES if header.api_key in URGENT_APIS else 1.0
-    return Flow(API[header.api_key].name, address, (header.client_id or "")[:PROGRAM_LENGTH_MAX], shares)
+    client_id = (header.client_id or "")[:PROGRAM_LENGTH_MAX]
+    return Flow(API[header.api_key].name, client.host, "", shares, client_id, client.principal)
 
 
 def flow_of_login(frame: bytes, address: str, *, has_header: bool) -> Flow:

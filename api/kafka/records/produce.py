@@ -11,7 +11,7 @@ From version 12 on, a request adds its partitions to its transaction by itself (
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, NoReturn
@@ -20,6 +20,7 @@ from msgspec.structs import force_setattr
 
 from api.kafka.context import Caller, is_librdkafka
 from api.kafka.declaration import kafka_api
+from api.kafka.flow.overload import flow_of
 from api.kafka.flow.record_checks import Steps
 from api.kafka.leaders import NO_LEADER, NOT_LEADING, code_by_name, current_leader, node_endpoints
 from api.kafka.lists.in_parts import InParts
@@ -42,6 +43,7 @@ from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import AppendResult
 from metadata.access.acls import Operation, ResourceType
 from metadata.image import Topic
+from runtime.background.client_tasks import ClientRequest, adopt
 from wire.errors import ErrorCode, InvalidRecordsError, RefusedError
 from wire.identifiers import NO_OFFSET
 from wire.messages import ApiKey
@@ -124,7 +126,7 @@ def _scope(caller: Caller, request: ProduceRequest) -> Scope:
 def handle(
     caller: Caller, header: RequestHeader, request: ProduceRequest
 ) -> ProduceResponse | asyncio.Future[ProduceResponse] | None:
-    produce = _Produce(caller, header.api_version, request)
+    produce = _Produce(caller, header, request)
     if request.acks not in (ACKS_NONE, ACKS_LEADER, ACKS_ALL):
         return produce.refuse_all(
             RefusedError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks={request.acks} is none of -1, 0 and 1")
@@ -142,7 +144,7 @@ def refuse(
     caller: Caller, header: RequestHeader, request: ProduceRequest, refused: RefusedError
 ) -> ProduceResponse | asyncio.Future[ProduceResponse] | None:
     """Return an answer that refuses every partition of the request. With acks=0, raise NoAnswerError instead."""
-    produce = _Produce(caller, header.api_version, request)
+    produce = _Produce(caller, header, request)
     produce.refuse_all(refused)
     return produce.conclude()
 
@@ -152,7 +154,7 @@ def refusal(
 ) -> ProduceResponse:
     """Return the answer to a request whose only partition has failed with `error`. With acks=0, raise NoAnswerError."""
     assert isinstance(request, ProduceRequest), request
-    produce = _Produce(caller, header.api_version, request)
+    produce = _Produce(caller, header, request)
     answer = produce.refuse_all(error, topic)
     produce.conclude()
     return answer
@@ -167,13 +169,14 @@ class _Produce:
     """The state of one Produce request: the outcome of each partition, and the appends that wait for the followers."""
 
     __slots__ = (
-        "_caller", "_count", "_is_refused", "_later", "_left", "_read_weight", "_request", "_responses",
+        "_caller", "_count", "_header", "_is_refused", "_later", "_left", "_read_weight", "_request", "_responses",
         "_validated_weight", "_version", "_waiters",
     )  # fmt: skip
 
-    def __init__(self, caller: Caller, version: int, request: ProduceRequest) -> None:
+    def __init__(self, caller: Caller, header: RequestHeader, request: ProduceRequest) -> None:
         self._caller = caller
-        self._version = version
+        self._header = header
+        self._version = header.api_version
         self._request = request
         self._responses: list[TopicProduceResponse] = []
         self._is_refused = False
@@ -276,7 +279,15 @@ class _Produce:
         now_ms = self._caller.listener.context.node.clock.wall_ms()
         if is_quick:
             return check_append(records, config, now_ms=now_ms, reads_all=True)
-        return check_in_thread(records, config, now_ms=now_ms, reads_all=reads_all)
+        return self._start_check(check_in_thread(records, config, now_ms=now_ms, reads_all=reads_all))
+
+    def _start_check(self, check: Coroutine[None, None, CheckedBatches]) -> asyncio.Future[CheckedBatches]:
+        """Run the check as this client's work, so that it does not wait behind all checks of another client (L9)."""
+        queue, flow = (
+            self._caller.listener.context.node.work_queue,
+            partial(flow_of, self._header, self._caller.identity),
+        )
+        return adopt(asyncio.ensure_future(check), ClientRequest(queue, flow))
 
     def _begin_validation(
         self, replica: Replica, records: Buffer, validation: Validation
@@ -294,7 +305,7 @@ class _Produce:
                 return checked
         self._validated_weight = 0
         writers = (self._caller.identity,)
-        return asyncio.ensure_future(
+        return self._start_check(
             check_and_validate(node.schemas, validation, records, config, now_ms=now_ms, writers=writers)
         )
 

@@ -198,6 +198,7 @@ class TestCaps:
             await connection.__aenter__()
         await until(lambda: cluster.listeners[0]._count.total == 4)
         async with RawConnection(port) as fifth:
+            await fifth.send_head("GET", RECORDS)
             head = await fifth.read_head()
             assert (429, 42901) == (head.status, json.loads(await fifth.read_body(head))["error_code"])
             assert await fifth.is_closed()

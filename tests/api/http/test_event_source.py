@@ -1,5 +1,9 @@
 """A browser gives a stream up at any status but 200, so it gets none for what passes."""
 
+import asyncio
+import contextlib
+import socket
+
 import pytest
 
 from api.http.protocol.errors import ApiError
@@ -69,3 +73,17 @@ class TestTooManyConnections:
             async with RawConnection(listener.port) as overflow:
                 await overflow.send_head("GET", STREAM, f"Accept: {accept}")
                 assert answer == (await overflow.reader.read())[:12]
+
+    async def test_browsers_that_are_evicted_before_their_requests_are_read_get_no_429(self, cluster, monkeypatch):
+        listener, loop = cluster.listeners[0], asyncio.get_running_loop()
+        async with RawConnection(listener.port):
+            await until(lambda: listener._count.total)
+            monkeypatch.setattr("api.connection_count.UNIDENTIFIED_MAX", 1)
+            with contextlib.ExitStack() as stack:
+                silent, browser, _ = (
+                    stack.enter_context(socket.create_connection(("127.0.0.1", listener.port))) for _ in range(3)
+                )
+                browser.send(f"GET {STREAM} HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n".encode())
+                for client, expected in ((silent, b""), (browser, b"HTTP/1.1 200")):
+                    client.settimeout(0)
+                    assert expected == await loop.sock_recv(client, 12)

@@ -1,0 +1,31 @@
+"""Sends clients' requests to the controller, only a few at a time (L9).
+
+The controller serves requests in the order of their arrival. Without this limit, a broker's change of in-sync replicas
+would wait behind the requests of any number of clients.
+"""
+
+import asyncio
+
+from broker.access.audit import REQUESTER
+from broker.node import Node
+from metadata.answers import AdminAnswer
+from metadata.requests import AdminRequest
+from runtime.background.slots import Claim
+from runtime.background.work_queue import Admission, Flow
+from wire.errors import ErrorCode, RefusedError
+
+
+async def admin_for_client(
+    node: Node, request: AdminRequest, *, timeout_s: float, late_code: ErrorCode, fail_fast: bool = False
+) -> AdminAnswer:
+    """Call `Node.admin` with a slot. Raise RefusedError(`late_code`) if there is none within half of the timeout."""
+    flow, loop = Flow(type(request).__name__, ""), asyncio.get_running_loop()
+    if (client := REQUESTER.get()) is not None:
+        flow = flow._replace(address=client.host, principal=client.principal)
+    deadline_s = loop.time() + timeout_s
+    with Claim(node.load.admin_slots, flow) as claim:
+        fails_soon = fail_fast and node.is_controller_unreachable  # the client should ask another node (L6)
+        if not fails_soon and await claim.take(timeout_s / 2) is not Admission.BEGIN:
+            reason = f"too many changes wait at node {node.broker_id}, nothing was changed: retry soon"
+            raise RefusedError(late_code, reason)
+        return await node.admin(request, timeout_s=deadline_s - loop.time(), fail_fast=fail_fast)
