@@ -11,6 +11,10 @@ workers: 900 workers, whose long jobs outlast a lock.
 logins: 3,000 clients that connect with TLS and log in, all at once and then again and again.
 consumers: 600 Kafka consumers of a backlog, in 100 groups.
 searches: 200 searches at once.
+atomic: 900 writers of atomic batches.
+compacted: 120 Kafka producers that load a compacted topic with compressed batches.
+devices: 4,500 clients as in `logins`, each from its own loopback address.
+transactions: 600 transactional Kafka producers, on disks whose fsyncs take 20 ms longer. It needs a C compiler.
 """
 
 import os
@@ -21,10 +25,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from scripts.bench.nodes import KRAFT
-from scripts.bench.overload.bystanders import PROBE, SMALL_HTTP, SMALL_KAFKA, TRUE_DIAGNOSES
+from scripts.bench.overload.bystanders import LOOKALIKE_PROBE, PROBE, SMALL_HTTP, SMALL_KAFKA, TRUE_DIAGNOSES
 from scripts.bench.overload.flood import Flood
-from scripts.bench.overload.http_floods import Logins, Readers, Searches, Workers, Writes
-from scripts.bench.overload.kafka_floods import Consumers, DurableProducers, Producers
+from scripts.bench.overload.http_floods import AtomicBatches, Devices, Logins, Readers, Searches, Workers, Writes
+from scripts.bench.overload.kafka_floods import CompactedLoad, Consumers, DurableProducers, Producers, Transactions
 from scripts.bench.overload.trial import Result, Setup, run_trial
 from scripts.bench.report import cell_text, parser, show
 
@@ -38,6 +42,10 @@ FLOODS: Final[dict[str, type[Flood]]] = {
     "logins": Logins,
     "consumers": Consumers,
     "searches": Searches,
+    "atomic": AtomicBatches,
+    "compacted": CompactedLoad,
+    "devices": Devices,
+    "transactions": Transactions,
 }
 
 
@@ -77,11 +85,13 @@ def figures_of(result: Result, seconds: float) -> list[Figure]:
         Figure("elections of the quorum", events.quorum_elections, 0),
         Figure("elections of partition leaders", events.partition_elections, 0),
         Figure("shrinks of in-sync replicas", events.shrinks, 0),
+        Figure("transactions that timed out", events.transaction_timeouts, 0),
         Figure("rebalances", result.rebalances, 0),
         Figure("repeated jobs", result.repeated_jobs, 0),
         Figure("lost acknowledged records", result.lost_records, 0),
         Figure("false diagnoses", len(result.seen.conditions.keys() - TRUE_DIAGNOSES), 0),
         *(Figure(f"longest wait of {kind}, s", waits_s.get(kind), 2) for kind in (SMALL_HTTP, SMALL_KAFKA, PROBE)),
+        Figure(f"longest wait of {LOOKALIKE_PROBE}, s", waits_s.get(LOOKALIKE_PROBE)),
         Figure("back to normal, s", result.seen.recovery_s, 5),
         Figure("peak memory / idle", result.memory_ratio, 3),
     ]

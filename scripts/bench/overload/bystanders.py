@@ -27,6 +27,7 @@ SMALL_TOPIC: Final = "small"
 SMALL_HTTP: Final = "small HTTP client"
 SMALL_KAFKA: Final = "small Kafka client"
 PROBE: Final = "/healthz"
+LOOKALIKE_PROBE: Final = "/healthz with the flood's TLS hello"
 TRUE_DIAGNOSES: Final = frozenset({"node_busy", "node_overloaded"})
 PAUSE_S: Final = 0.5
 NORMAL_WAIT_S: Final = 0.5
@@ -52,8 +53,8 @@ def observe(target: Target, nodes: list[Node], flood_end_s: float) -> Observatio
     """Watch from now until the cluster is back to normal after the flood, or `RECOVERY_S_MAX` has passed."""
 
     async def run() -> Observations:
-        with Network(target, is_other_program=True) as network:
-            return await Bystanders(network, nodes).watch(flood_end_s)
+        with Network(target, is_other_program=True) as network, Network(target) as lookalike:
+            return await Bystanders(network, nodes).watch(flood_end_s, lookalike)
 
     return asyncio.run(run())
 
@@ -71,18 +72,20 @@ class Bystanders:
         self._abnormal_s = 0.0
         """When the cluster was last seen not to be normal."""
 
-    async def watch(self, flood_end_s: float) -> Observations:
+    async def watch(self, flood_end_s: float, lookalike: Network) -> Observations:
         clients = []
         for index, port in enumerate(self._target.http_ports):
             clients += [
                 self._repeat(SMALL_HTTP, partial(self._write_http, HttpLink(self._network, port), index)),
-                self._repeat(PROBE, partial(self._probe, port)),
+                self._repeat(PROBE, partial(self._probe, self._network, port)),
                 self._repeat("health", partial(self._read_health, HttpLink(self._network, port))),
             ]
             if self._target.password is None:  # these links can't log in with SASL
                 await self._leaders.wait_for(len(self._nodes))
                 link = KafkaLink(self._network, self._leaders.ports[index], "small")
                 clients.append(self._repeat(SMALL_KAFKA, partial(self._write_kafka, link, index)))
+            else:
+                clients.append(self._repeat(LOOKALIKE_PROBE, partial(self._probe, lookalike, port)))
         async with running(clients):
             while (now_s := time.monotonic()) < max(flood_end_s, self._abnormal_s) + CALM_S:
                 if now_s - min(self._waiting_since_s.values(), default=now_s) > NORMAL_WAIT_S:
@@ -131,10 +134,10 @@ class Bystanders:
         link.port = self._leaders.ports[partition]
         return False
 
-    async def _probe(self, port: int) -> bool:
+    async def _probe(self, network: Network, port: int) -> bool:
         """Ask on a new connection and without a login, as Kubernetes does."""
         request = self._target._replace(password=None).request("probe", "GET", "/healthz")
-        with HttpLink(self._network, port) as link:
+        with HttpLink(network, port) as link:
             return (await link.ask(request, timeout_s=LONG_TIMEOUT_S)).status == 200
 
     async def _read_health(self, link: HttpLink) -> bool:

@@ -62,10 +62,14 @@ class Flood(ABC):
     """What `Tally.useful` counts."""
     few_clients: ClassVar[tuple[int, ...]] = (48, 192)
     """The crowds that measure the capacity. A larger one can get more done, because nodes then batch their work."""
+    warm_up_s: ClassVar[float] = 1.0
     many_clients: ClassVar[int]
     begins_at_once: ClassVar[bool] = False
     """Whether all clients send their first request at the same moment."""
     is_secure: ClassVar[bool] = False
+    sync_delay_s: ClassVar[float] = 0.0
+    """How much longer each fsync of the nodes takes."""
+    topic_configs: ClassVar[dict[str, str]] = {}
     backlog: ClassVar[int] = 0
     """The records that each partition has at the start."""
     _numbers: ClassVar[Iterator[int]] = itertools.count()
@@ -84,7 +88,7 @@ class Flood(ABC):
 
     def prepare(self, client: Client) -> None:
         """Create what the clients need, before the nodes are limited."""
-        client.create_topic(TOPIC, partitions=PARTITIONS, replicas=3)
+        client.create_topic(TOPIC, partitions=PARTITIONS, replicas=3, configs=self.topic_configs)
         if self.backlog:
             _fill(self.target.http_ports[0], self.backlog)
 
@@ -102,11 +106,11 @@ class Flood(ABC):
         """Be one client, until cancelled."""
 
     async def measure_capacity(self, seconds: float) -> float:
-        """Return the most useful work a second of a few clients that never pause. Each crowd warms up for a second."""
+        """Return the most useful work a second of a few clients that never pause. Each crowd warms up first."""
         rates = []
         for count in self.few_clients:
             async with running(self.run_client(number, Pace(0, 0)) for number in range(count)):
-                await asyncio.sleep(1)
+                await asyncio.sleep(self.warm_up_s)
                 self.tally, began_s = Tally(), time.monotonic()
                 await asyncio.sleep(seconds / len(self.few_clients))
                 rates.append(self.tally.useful / (time.monotonic() - began_s))

@@ -110,6 +110,49 @@ class Logins(Flood):
                     self.tally.useful += 1
 
 
+class Devices(Logins):
+    """4,500 such clients, each with an address of its own."""
+
+    many_clients = 4500
+
+    def _http_link(self, number: int) -> HttpLink:
+        link = super()._http_link(number)
+        link.source = f"127.1.{number // 250}.{1 + number % 250}"
+        return link
+
+
+class AtomicBatches(Flood):
+    """900 writers, whose batches have a record for each of three partitions. A writer retries until it gets 200."""
+
+    unit = "batches"
+    few_clients = (48,)
+    many_clients = 900
+
+    def prepare(self, client: Client) -> None:
+        super().prepare(client)
+        client.api.produce_records_atomically({"atomic": True, "entries": [{"topic_name": TOPIC}]})
+
+    async def run_client(self, number: int, pace: Pace) -> None:
+        with self._http_link(number) as link:
+            while True:
+                await pace.wait()
+                numbers = [next(self._numbers) for _ in range(3)]
+                entries = [
+                    {
+                        "topic_name": TOPIC,
+                        "partition_id": one % PARTITIONS,
+                        "value": {"type": "STRING", "data": (VALUE % one).decode()},
+                    }
+                    for one in numbers
+                ]
+                body = {"atomic": True, "writer": f"writer-{number}", "sequence": numbers[-1], "entries": entries}
+                request = self.target.request(AGENT, "POST", f"{CLUSTER}/records:batch", json.dumps(body).encode())
+                while not await self._attempt(link, request):
+                    pass
+                self.tally.useful += 1
+                self.acknowledged += numbers
+
+
 class Workers(Flood):
     """900 workers of one queue, each with one job at a time. Some jobs take 10 s, with a lock of 6 s.
 

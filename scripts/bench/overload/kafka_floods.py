@@ -5,11 +5,14 @@ import struct
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import cached_property
 from typing import ClassVar, Final
 from uuid import UUID
 
 from crc32c import crc32c
+from msgspec.structs import replace
 
+from scripts.bench.kafka_producer import produce_request
 from scripts.bench.overload.flood import (
     AGENT,
     BACKOFF_S,
@@ -22,15 +25,18 @@ from scripts.bench.overload.flood import (
     running,
 )
 from scripts.bench.overload.links import KafkaLink, Link, Network
+from wire.compression import Compression
 from wire.connection import ClientConnection
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
+from wire.messages.end_txn import EndTxnRequest, EndTxnResponse
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from wire.messages.find_coordinator import GROUP, TRANSACTION, FindCoordinatorRequest, FindCoordinatorResponse
 from wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
+from wire.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from wire.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 from wire.record_batch import ATTRIBUTES_AT, build_batch
 
@@ -41,6 +47,8 @@ IN_FLIGHT: Final = 64
 """The requests in flight of a producer that measures the capacity."""
 TICK_S: Final = 0.05
 """How often a producer of a flood sends the requests that have become due."""
+TRANSACTION_TIMEOUT_MS: Final = 60_000
+"""The default of Kafka's producers."""
 GROUP_SIZE: Final = 6
 SESSION_MS: Final = 10_000
 HEARTBEAT_S: Final = 3.0
@@ -91,6 +99,34 @@ class KafkaFlood(Flood):
     async def connected(self) -> AsyncIterator[None]:
         await self._leaders.wait_for(PARTITIONS)
         yield
+
+    async def _find_coordinator(self, key: str, number: int, key_type: int = GROUP) -> KafkaLink:
+        request, ports = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key]), self.target.kafka_ports
+        with KafkaLink(self.network, ports[number % len(ports)], AGENT) as link:
+            while True:
+                found = await link.ask(
+                    ApiKey.FIND_COORDINATOR, request, FindCoordinatorResponse, timeout_s=LONG_TIMEOUT_S
+                )
+                if not found.coordinators[0].error_code:
+                    return KafkaLink(self.network, found.coordinators[0].port, AGENT)
+                await asyncio.sleep(5 * BACKOFF_S)
+
+    async def _produce(
+        self, link: KafkaLink, partition: int, batch: bytes, transactional_id: str | None = None
+    ) -> None:
+        """Write a batch with `acks=all`. Raise OSError if that fails."""
+        request = produce_request(self._leaders.topic_id, [partition], batch, -1)
+        request = replace(request, transactional_id=transactional_id)
+        while True:
+            response = await link.ask(ApiKey.PRODUCE, request, ProduceResponse, timeout_s=LONG_TIMEOUT_S)
+            if (code := response.responses[0].partition_responses[0].error_code) != ErrorCode.CONCURRENT_TRANSACTIONS:
+                return _check(code)
+            await asyncio.sleep(BACKOFF_S)
+
+
+def _check(error_code: int) -> None:
+    if error_code:
+        raise OSError(ErrorCode(error_code).name)
 
 
 class NumberedProduce:
@@ -172,6 +208,98 @@ class DurableProducers(Producers):
     acks = -1
 
 
+class CompactedLoad(KafkaFlood):
+    """120 producers that load a compacted topic with gzip batches of 5,000 records, which a thread must check."""
+
+    unit = "batches"
+    few_clients = (12,)
+    many_clients = 120
+    topic_configs: ClassVar = {"cleanup.policy": "compact"}
+
+    @cached_property
+    def _batch(self) -> bytes:
+        now_ms = time.time_ns() // 1_000_000
+        records = [(b"user-%d" % n, VALUE % self._chance.getrandbits(32), (), now_ms) for n in range(5000)]
+        return bytes(build_batch(records, compression=Compression.GZIP))
+
+    async def run_client(self, number: int, pace: Pace) -> None:
+        partition = number % PARTITIONS
+        while True:
+            try:
+                with KafkaLink(self.network, self._leaders.ports[partition], AGENT) as link:
+                    while True:
+                        await pace.wait()
+                        self.tally.sent += 1
+                        await self._produce(link, partition, self._batch)
+                        self.tally.useful += 1
+            except OSError as error:
+                await self._fail(error)
+                await self._leaders.refresh()
+
+
+class Transactions(KafkaFlood):
+    """600 producers that commit one record in each transaction (KIP-890), while every fsync takes 20 ms longer."""
+
+    unit = "transactions"
+    few_clients = (192,)
+    warm_up_s = 4.0
+    many_clients = 600
+    sync_delay_s = 0.02
+
+    @asynccontextmanager
+    async def connected(self) -> AsyncIterator[None]:
+        async with super().connected():
+            await asyncio.gather(*map(self._reset, range(self.many_clients)))
+            yield
+        # The producers were stopped anywhere, and their open transactions would hide the later records.
+        await asyncio.gather(*map(self._reset, range(self.many_clients)))
+
+    async def _reset(self, number: int) -> None:
+        """Create the producer's transactional id, or abort its open transaction."""
+        with await self._find_coordinator(name := f"producer-{number}", number, TRANSACTION) as link:
+            await self._initialize(link, name)
+
+    async def run_client(self, number: int, pace: Pace) -> None:
+        while True:
+            try:
+                await self._commit_all(f"producer-{number}", number % PARTITIONS, pace)
+            except OSError as error:
+                await self._fail(error)
+                await self._leaders.refresh()
+
+    async def _initialize(self, link: KafkaLink, name: str) -> tuple[int, int]:
+        request = InitProducerIdRequest(name, TRANSACTION_TIMEOUT_MS)
+        async with asyncio.timeout(LONG_TIMEOUT_S):
+            while True:
+                found = await link.ask(
+                    ApiKey.INIT_PRODUCER_ID, request, InitProducerIdResponse, timeout_s=LONG_TIMEOUT_S
+                )
+                if not found.error_code:
+                    return found.producer_id, found.producer_epoch
+                await asyncio.sleep(BACKOFF_S)
+
+    async def _commit_all(self, name: str, partition: int, pace: Pace) -> None:
+        with (
+            await self._find_coordinator(name, partition, TRANSACTION) as coordinator,
+            KafkaLink(self.network, self._leaders.ports[partition], AGENT) as leader,
+        ):
+            producer_id, epoch = await self._initialize(coordinator, name)
+            while True:
+                await pace.wait()
+                self.tally.sent += 1
+                record = None, VALUE % (number := next(self._numbers)), (), time.time_ns() // 1_000_000
+                batch = build_batch(
+                    [record], producer_id=producer_id, producer_epoch=epoch, base_sequence=0, is_transactional=True
+                )
+                await self._produce(leader, partition, bytes(batch), name)
+                commit = EndTxnRequest(name, producer_id, epoch, committed=True)
+                ended = await coordinator.ask(ApiKey.END_TXN, commit, EndTxnResponse, timeout_s=LONG_TIMEOUT_S)
+                _check(ended.error_code)
+                producer_id, epoch = ended.producer_id, ended.producer_epoch
+                self.tally.useful += 1
+                self.acknowledged.append(number)
+
+
 class Consumers(KafkaFlood):
     """600 consumers in 100 classic groups with sessions of 10 s. Each fetches a backlog, 16 KiB at a time.
 
@@ -233,17 +361,6 @@ class Consumers(KafkaFlood):
                     self._generations.pop(number, None)
                     self._ended_generations.add((group, generation))
             await asyncio.sleep(BACKOFF_S)
-
-    async def _find_coordinator(self, group: str, number: int) -> KafkaLink:
-        request, ports = FindCoordinatorRequest(coordinator_keys=[group]), self.target.kafka_ports
-        with KafkaLink(self.network, ports[number % len(ports)], AGENT) as link:
-            while True:
-                found = await link.ask(
-                    ApiKey.FIND_COORDINATOR, request, FindCoordinatorResponse, timeout_s=LONG_TIMEOUT_S
-                )
-                if not found.coordinators[0].error_code:
-                    return KafkaLink(self.network, found.coordinators[0].port, AGENT)
-                await asyncio.sleep(5 * BACKOFF_S)
 
     async def _join(self, link: KafkaLink, group: str, member_id: str) -> tuple[str, int | None]:
         """Return the member's id, and its generation unless it must join again. The bench assigns the partitions."""

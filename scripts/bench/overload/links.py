@@ -103,6 +103,8 @@ class Link:
 
     def __init__(self, network: Network, port: int) -> None:
         self.port = port
+        self.source: str | None = None
+        """The loopback address from which the link connects, if not the usual one."""
         self._network = network
         self._socket: socket.socket | None = None
         self._waiters: list[asyncio.Future[None]] = []
@@ -153,6 +155,8 @@ class Link:
         """Begin to connect, and with TLS also finish the handshake. A refused connection may only fail the next use."""
         self._socket = plain = socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if self.source is not None:
+            plain.bind((self.source, 0))
         plain.connect_ex((HOST, self.port))
         self._network.register(plain.fileno(), self)
         if self._network.tls is None:

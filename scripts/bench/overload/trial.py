@@ -8,12 +8,15 @@ import re
 import shutil
 import statistics
 import sys
+import tempfile
 import time
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
+from unittest.mock import patch
 
 from kraft_log import Client
 from scripts.bench.nodes import KRAFT, Cluster, Node, cluster
@@ -22,6 +25,7 @@ from scripts.bench.overload.cpu_limits import cpu_limit
 from scripts.bench.overload.flood import Flood, Tally, count_lost_records, running
 from scripts.bench.overload.links import HOST, HttpLink, Network, Target
 from scripts.bench.replication import kafka_port
+from tests.faults.preload import DATA, FailingCalls  # type: ignore[import-untyped]  # mypy skips tests/
 
 SETTINGS: Final = ("max.connections.per.ip=10000",)
 """All clients have one address here, which those of a real flood do not."""
@@ -49,6 +53,7 @@ class Events(NamedTuple):
     quorum_elections: int
     partition_elections: int
     shrinks: int
+    transaction_timeouts: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +82,10 @@ def run_trial(kind: type[Flood], setup: Setup, logs: Path | None = None) -> Resu
     """Start a cluster, flood it and remove it. With `logs`, copy the nodes' logs into that folder first."""
     options = ("--secure", "--host", "localhost") if kind.is_secure else ()
     settings = (*SETTINGS, *setup.settings)
-    with cluster(3, directory=setup.directory, settings=settings, kraft=setup.kraft, options=options) as made:
+    with (
+        _disk(kind.sync_delay_s, setup.directory) as directory,
+        cluster(3, directory=directory, settings=settings, kraft=setup.kraft, options=options) as made,
+    ):
         try:
             return asyncio.run(_flood(kind, made, setup))
         finally:
@@ -87,6 +95,20 @@ def run_trial(kind: type[Flood], setup: Setup, logs: Path | None = None) -> Resu
                 for log in node.directory.glob("kraft.log*") if logs else ():
                     (folder := Path(logs or "", node.directory.name)).mkdir(parents=True, exist_ok=True)
                     shutil.copy(log, folder)
+
+
+@contextmanager
+def _disk(sync_delay_s: float, parent: str | None) -> Iterator[str | None]:
+    """Yield a folder in which each fsync takes so much longer, for the nodes that start during the block."""
+    if not sync_delay_s:
+        yield parent
+        return
+    with tempfile.TemporaryDirectory(dir=parent) as root, closing(FailingCalls(Path(root))) as calls:
+        (folder := Path(root, "data")).mkdir()
+        calls.delay_syncs(DATA, sync_delay_s)
+        with patch.dict(os.environ, calls.environment()):
+            yield str(folder)
+        assert calls.failures, "no fsync was delayed"
 
 
 async def _flood(kind: type[Flood], made: Cluster, setup: Setup) -> Result:
@@ -124,8 +146,8 @@ async def _flood(kind: type[Flood], made: Cluster, setup: Setup) -> Result:
                 tally = await flood.offer(setup.times * capacity_per_s, until_s=end_s)
             client_cores = (time.process_time() - cpu_s) / setup.seconds
             seen = await watching
-        for limit in limits:
-            limit.set(None)
+            for limit in limits:
+                limit.set(None)
         await _wait_until_well(client)
         after = await _count_events(made, client, network)
         return Result(
@@ -187,4 +209,5 @@ async def _count_events(made: Cluster, client: Client, network: Network) -> Even
         quorum_elections=client.api.get_quorum()["term"],
         partition_elections=sum(one["leader_epoch"] for one in client.api.list_all_partitions()["data"]),
         shrinks=shrinks,
+        transaction_timeouts=made.count_log_lines("transaction timed out"),
     )
