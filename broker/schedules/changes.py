@@ -101,11 +101,31 @@ async def store(shard: ScheduleShard, call: StoreSchedules) -> list[Stored]:
         _check_space(shard, added_count, receipts_count=len(new_receipts))
         return records, answers
 
-    loop, holds = shard.node.loop, {call.topic_id: digests, RECEIPTS: [*receipts.values()]}
+    holds = {call.topic_id: digests, RECEIPTS: [*receipts.values()]}
+    return await _store_and_wait(shard, call, holds, decide)
+
+
+async def _store_and_wait(
+    shard: ScheduleShard, call: StoreSchedules, holds: Holds, decide: Decision[list[Stored]]
+) -> list[Stored]:
+    """Store the schedules, and wait for the records of those that are due and have a deduplication id."""
+    loop, digests, ids = shard.node.loop, holds[call.topic_id], set(call.deduplicated_ids)
     deadline_s = loop.time() + ANSWER_S
-    answers = await _change_once(shard, call, holds, decide, list[Stored])
+    try:
+        answers = await _change_once(shard, call, holds, decide, list[Stored])
+    except RefusedError:
+        # A duplicate that has waited in vain for a slow delivery succeeds, as the first request has. Unlike a change,
+        # a delivery does not hold the receipt of the deduplication id.
+        is_held = shard.core.is_any_held
+        is_delivering = is_held(call.topic_id, digests) and not is_held(RECEIPTS, holds[RECEIPTS])
+        entries = [entry for digest in digests if (entry := shard.core.entry(call.topic_id, digest)) is not None]
+        are_duplicates = len(entries) == len(digests) and all(one.schedule_id in ids for one in call.schedules)
+        if not (shard.leads and is_delivering and are_duplicates):
+            raise
+        await shard.confirm()
+        return [Stored(entry.time_ms, is_replacement=False, missed_count=DUPLICATE) for entry in entries]
     stored = zip(digests, call.schedules, answers, strict=True)
-    due_times_ms = {digest: answer.due_ms for digest, schedule, answer in stored if schedule.schedule_id in receipts}
+    due_times_ms = {digest: answer.due_ms for digest, schedule, answer in stored if schedule.schedule_id in ids}
     await _wait_until_written(shard, call.topic_id, due_times_ms, min(deadline_s, loop.time() + WRITE_WAIT_S))
     return answers
 

@@ -40,6 +40,7 @@ MESSAGES: Final = {
     RecordState.REJECTED: "a worker has rejected the record",
     RecordState.EXHAUSTED: "the record has used up its deliveries",
 }
+CANCELLED: Final = "an operator has cancelled the job"
 CANCELLED_BY: Final = "cancelled by User:"
 """The beginning of the reason of a job that an operator has cancelled. The user's name follows."""
 _NUMBERS: Final = ("partition", "offset", "delivery.count")
@@ -103,7 +104,7 @@ def letter_of(record: tuple[int, bytes], origin: Origin, facts: Facts, *, copies
         "offset": offset,
         "group": origin.group_id,
         "delivery.count": delivery_count,
-        "message": "an operator has cancelled the job" if is_cancelled else MESSAGES[state],
+        "message": CANCELLED if is_cancelled else MESSAGES[state],
     }
     optional = {"reason": reason, "worker": worker and worker[:REASON_LENGTH_MAX], "timestamp": failed_at_ms}
     optional["traceback"] = traceback if copies_record else None

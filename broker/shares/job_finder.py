@@ -282,10 +282,16 @@ class JobFinder:
         """
         core, reads_max, budget = self.core, self._begin(wall_ms), Budget(1, 0)
         budget.spans = spans
-        while self.failure is None and self.has_work():
+        while self.failure is None:
+            unread = None if core.order is None else core.next_unread(core.order)
+            if unread is None and not self.has_work():
+                return
             if self.log.read_count >= reads_max or budget.spans <= 0:
                 self.is_behind = core.order is not None
                 return
+            if core.order is not None and unread is not None:  # an operator needs the keys even if no job may run
+                self._read_keys(core.order, unread, budget, wall_ms)
+                continue
             span = core.next_span()
             assert span is not None
             if core.order is None:

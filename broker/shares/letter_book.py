@@ -48,6 +48,7 @@ class LetterBook:
         self.key = stored.seal_key
         """The secret key that signs the seals. It is 0 until the queue writes its first sealed letter."""
         self.cleared_count = stored.cleared_count
+        self.waiting_count = sum(letters.count for letters in stored.waiting_letters)
         self._waiting = list(stored.waiting_letters)
         self._cleared_unsealed = dict.fromkeys(stored.cleared_unsealed_offsets)
         self._next_number: int | None = None
@@ -143,10 +144,6 @@ class LetterBook:
 
     # ---- the letters that wait
 
-    @property
-    def waiting_count(self) -> int:
-        return sum(letters.count for letters in self._waiting)
-
     def add(self, number: int, offset: int) -> None:
         """Note that letter `number`, for the job at `offset`, is committed and waits for an operator."""
         self._forget_reason(offset)
@@ -185,6 +182,9 @@ class LetterBook:
         """Replace the ranges of waiting letters from `index` to below `end_index`, and note that change."""
         removed = [WaitingLetters(letters.first_number) for letters in self._waiting[index:end_index]]
         self._changed_letters.update((letters.first_number, letters) for letters in removed + ranges)
+        self.waiting_count += sum(one.count for one in ranges) - sum(
+            one.count for one in self._waiting[index:end_index]
+        )
         self._waiting[index:end_index] = ranges
 
     def note_cleared_unsealed(self, offset: int, *, is_last: bool) -> None:

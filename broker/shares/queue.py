@@ -406,7 +406,7 @@ class Queue:
                 return
             self._finder.pass_gaps(self._clock.wall_ms(), SPANS_MAX)
             self.store_if_changed()
-            if not self._finder.is_behind:
+            if not (self._finder.is_behind or await wait_for_loads([self._log.loading])):
                 return
 
     def _wait_for(self, load: "Load") -> None:

@@ -50,7 +50,8 @@ def cursor_of_all_letters(client: HttpClient, group: str, request: RetryRequest)
     try:
         return client.ask(call._replace(is_write=False), repeatable=True)["cursor"]
     except RequestFailure as failure:
-        if not _may_be_too_new(failure):
+        has_filters = request.keys() > {"discard", "letters"}  # a cluster that knows filters has these cursors too
+        if has_filters or not _may_be_too_new(failure):
             raise
         return None
 

@@ -118,8 +118,13 @@ def _key_requests(
 def _cancel_key(invocation: Invocation, client: HttpClient, group: str, requests: list[CancelKeyRequest]) -> None:
     invocation.confirm(f"Make this key's waiting and delayed jobs in {printable(group)} dead letters?")
     totals = Counter(cancelled_count=0, running_count=0, unreached_count=0)
-    for request in requests:
-        totals.update(client.api.using(repeatable=True).cancel_share_group_key(group, request))
+    try:
+        for request in requests:
+            totals.update(client.api.using(repeatable=True).cancel_share_group_key(group, request))
+    except Failure:
+        if totals["cancelled_count"]:
+            invocation.notice(f"Cancelled {count(totals['cancelled_count'], 'job')} before this failure.")
+        raise
     lines = [f"Cancelled {count(totals['cancelled_count'], 'job')}."]
     if running_count := totals["running_count"]:
         lines.append(f"Left {count(running_count, 'running job')} alone.")

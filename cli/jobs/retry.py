@@ -157,7 +157,7 @@ def retry(
     cleared_count, kept, last = _send_all(client, name, request)
     done = f"{'Discarded' if discard else 'Retrying'}: {count(cleared_count, 'dead letter')}."
     if resend:
-        kept, resent_count = _resend_gone(client, name, last["topic_name"], kept)
+        kept, resent_count = _resend_gone(client, name, last["topic_name"], kept, done)
         last["dead_count"] -= resent_count
         done += f" Resent: {resent_count}."
     _print_letters(invocation, kept)
@@ -172,7 +172,8 @@ def _confirm(invocation: Invocation, group: str, *, is_all: bool, discard: bool,
     elif resend:
         invocation.confirm(
             f"Retry {letters}, and write those whose records are gone to their topics again? Every group that reads "
-            "these topics gets them, and records that were trimmed on purpose come back too."
+            "these topics gets them, and records that were trimmed on purpose come back too. They run after all "
+            "other jobs of their keys."
         )
     elif is_all:
         # The list may be empty by accident, as in `kraft group retry GROUP $(selection)`. Scripts rely on this form.
@@ -183,13 +184,22 @@ def _confirm(invocation: Invocation, group: str, *, is_all: bool, discard: bool,
             invocation.notice(text)
 
 
-def _resend_gone(client: HttpClient, group: str, topic: str, letters: list[DeadLetter]) -> tuple[list[DeadLetter], int]:
-    """Resend the letters whose records are gone. Return the letters that are still kept, and how many were resent."""
-    for letter in letters:
-        if "is_gone" not in letter:
-            raise Failure("--resend needs release 0.8.0 on all nodes, and `kraft cluster upgrade`")
-        if letter["is_gone"]:
-            letter["problem"] = resend_letter(client, group, topic, letter)
+def _resend_gone(
+    client: HttpClient, group: str, topic: str, letters: list[DeadLetter], done: str
+) -> tuple[list[DeadLetter], int]:
+    """Resend the letters whose records are gone. Return the letters that are still kept, and how many were resent.
+
+    `done` says what the command has done before, which a failure must not hide.
+    """
+    if any("is_gone" not in letter for letter in letters):
+        raise Failure(f"{done} But --resend needs release 0.8.0 on all nodes, and `kraft cluster upgrade`")
+    try:
+        for letter in letters:
+            if letter["is_gone"]:
+                letter["problem"] = resend_letter(client, group, topic, letter)
+    except Failure:
+        current().notice(f"{done} Resent: {sum(letter['problem'] is None for letter in letters)}.")
+        raise
     kept = [letter for letter in letters if letter["problem"] is not None]
     return kept, len(letters) - len(kept)
 

@@ -68,6 +68,7 @@ async def test_deduplicated_job_and_its_duplicate_wait_for_the_record_but_succee
     may_write.clear()
     monkeypatch.setattr(changes, "WRITE_WAIT_S", 0.01)
     assert not (await site.schedule("w", deduplication_id="slow", delay_s=0))["is_duplicate"]
+    assert (await site.schedule("w", deduplication_id="slow", delay_s=0))["is_duplicate"]
     may_write.set()
     await until(lambda: site.replica("t", 0).high_watermark == 2)
 

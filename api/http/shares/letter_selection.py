@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from api.http.protocol.answers import Answer
 from api.http.protocol.errors import bad_request
 from broker.shares.calls import LetterContent
-from broker.shares.dead_letters import REASON_LENGTH_MAX, SHOWN_BYTES_MAX
+from broker.shares.dead_letters import CANCELLED, CANCELLED_BY, REASON_LENGTH_MAX, SHOWN_BYTES_MAX
 
 KIND_LENGTH_MAX: Final = 100
 _VARYING_WORD: Final = re.compile(r"(?<![\w./@%+-])(?=[\w.%+-]*[\d/@])[\w./@%+-]+")
@@ -21,6 +21,8 @@ def kind_of(reason: str) -> str:
 
     A status code stays, because HTTP 503 and HTTP 400 need different remedies. So does a name such as `S3Error`.
     """
+    if reason.startswith(CANCELLED_BY):  # one kind, so that a cancelled key comes back whole, and so in order
+        return CANCELLED
     line = reason.strip().partition("\n")[0]
 
     def masked(word: re.Match[str]) -> str:

@@ -15,6 +15,7 @@ from broker.shares.calls import LetterContent
         ("HTTPError: 502 Server Error for ann@example.com\nbody", "HTTPError: 502 Server Error for #"),
         ("S3Error: upload-1f.pdf got status 403.", "S3Error: # got status 403."),
         ("exit code 65: order 65 has error 12345", "exit code 65: order # has error #"),
+        ("cancelled by User:ann from ::1; its last failure: x", "an operator has cancelled the job"),
         ("KeyError: 17", "KeyError: #"),
         (" \n", "#"),
     ],

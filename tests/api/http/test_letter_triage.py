@@ -150,6 +150,15 @@ async def test_q9_a_cancelled_key_spares_other_jobs_and_comes_back_in_order(node
     assert "share.order=key" in (await group("cancel", queue.name, "--key", "a", "-y"))[1]
 
 
+async def test_a_new_leader_without_a_job_to_deliver_can_cancel_a_key(nodes, group):
+    queue = await HttpQueue(nodes).create(share_order="key", errors_deadletterqueue_copy_record_enable="false")
+    await queue.produce_keyed("a0", "b1")
+    await queue.acknowledge("release", await queue.acquire(**WAIT), delay_ms=3_600_000)
+    queue.at_leader().close_as_follower()
+    assert (0, "Cancelled 1 job.") == await group("cancel", queue.name, "--key", "a", "-y")
+    assert "have no keys" in (await group("retry", queue.name, "--key", "a", "--discard"))[1]
+
+
 async def test_a_new_leader_gives_the_letters_of_a_cancelled_key_a_time_and_blames_no_worker(nodes, group, monkeypatch):
     queue = await HttpQueue(nodes).create(share_order="key")
     await queue.produce_keyed("a0", "a1")

@@ -67,7 +67,7 @@ export function createDeadLetters(group, onChange) {
   }
 
   function letterTable(letters, topic) {
-    const open = (letter) => openLetter(letter, topic);
+    const open = (letter) => openLetter(letter, topic, () => table.setRows((letters = letters.filter((one) => one !== letter))));
     const table = createTable({
       label: "Dead letters",
       onOpen: open,
@@ -85,11 +85,12 @@ export function createDeadLetters(group, onChange) {
     return table.root;
   }
 
-  function openLetter(letter, topic) {
+  /** `onCleared` removes the letter's row, because one letter is not worth another scan. */
+  function openLetter(letter, topic, onCleared) {
     const { partition_id, offset } = letter;
     const link = element("a", { href: recordAddress(topic, partition_id, offset) }, `Dead letter ${offset}`);
     const facts = [`${letter.delivery_count} ${letter.delivery_count === 1 ? "delivery" : "deliveries"}`, letter.failure_timestamp && zonedTime(letter.failure_timestamp), letter.worker];
-    const onDiscard = async ({ target }) => (await discard(letter)) && target.closest("dialog").close();
+    const onDiscard = async ({ target }) => (await discard(letter, onCleared)) && target.closest("dialog").close();
     return openForm({
       title: jobOf(letter),
       fields: [
@@ -103,14 +104,14 @@ export function createDeadLetters(group, onChange) {
       ],
       buttons: element("button", { type: "button", class: "danger", onclick: onDiscard }, "Discard…"),
       action: "Retry",
-      submit: () => send({ letters: [{ partition_id, offset }] }),
+      submit: () => send({ letters: [{ partition_id, offset }] }, onCleared),
       dismissal: "Close",
       isWide: true,
     });
   }
 
   /** Follows the cursor until the end, or until a partition has no space for more jobs. */
-  async function send(body) {
+  async function send(body, onCleared) {
     const kept = [];
     let [clearedCount, answer] = [0, { cursor: null }];
     if (!body.letters) answer = await call("retryKraftShareGroupDeadLetters", { group }, { body: { ...body, dry_run: true }, isRead: true }).catch(orElse(() => answer));
@@ -125,11 +126,12 @@ export function createDeadLetters(group, onChange) {
       kept.length > 0 && notice("warning", `${counted(kept.length, "dead letter")} could not be ${body.discard ? "discarded" : "retried"}. Dead letter ${kept[0].offset}: ${kept[0].problem}.`),
       answer.waits_for_space && notice("warning", "A partition has no space for more jobs. Retry the remaining dead letters when its workers have caught up."),
     );
-    listedFor = null;
+    if (!onCleared) listedFor = null;
+    else if (kept.length === 0) onCleared();
     onChange();
   }
 
-  const discard = ({ partition_id, offset }) =>
+  const discard = ({ partition_id, offset }, onCleared) =>
     confirmDeed({
       title: `Discard dead letter ${offset}`,
       text: "Its job can't be retried after that. The record stays in the dead-letter queue.",
@@ -138,7 +140,7 @@ export function createDeadLetters(group, onChange) {
         const { kept } = await call("retryKraftShareGroupDeadLetters", { group }, { body: { letters: [{ partition_id, offset }], discard: true } });
         if (kept.length > 0) throw new Error(`The dead letter was not discarded: ${kept[0].problem}.`);
         announce(`Discarded dead letter ${offset}.`);
-        listedFor = null;
+        onCleared();
         onChange();
       },
     });
