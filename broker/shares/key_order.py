@@ -85,16 +85,18 @@ class KeyOrder:
 
     def stretches(self, key: int, end: int) -> list[tuple[int, int]]:
         """Return the offsets below `end` in a key's line, as (first, end) of each series of consecutive offsets."""
-        if key not in self._heads:
-            return []
-        line = sorted([self._heads[key], *self._followers.get(key, ())])
+        line = sorted([self._heads[key], *self._followers.get(key, ())]) if key in self._heads else []
         del line[bisect_left(line, end) :]
-        stretches, start = [], 0
-        for index in range(1, len(line) + 1):
-            if index == len(line) or line[index] != line[index - 1] + 1:
-                stretches.append((line[start], line[index - 1] + 1))
-                start = index
-        return stretches
+        if not line:
+            return []
+        stretches: list[tuple[int, int]] = []
+        first = last = line[0]
+        for offset in line:
+            if offset > last + 1:
+                stretches.append((first, last + 1))
+                first = offset
+            last = offset
+        return [*stretches, (first, last + 1)]
 
     def is_inside_stretch(self, offset: int) -> bool:
         """Return whether the end of this job would divide its stretch in two."""

@@ -12,7 +12,7 @@ interruption loses a letter, and no letter is retried twice.
 import hashlib
 import hmac
 from bisect import bisect_right
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -63,8 +63,11 @@ class LetterBook:
 
     # ---- reasons
 
-    def note_reason(self, offsets: Iterable[int], reason: str) -> None:
+    def note_reason(self, offsets: Collection[int], reason: str) -> None:
         """Remember why these jobs have failed. `reason` must not be empty."""
+        if self._stored_bytes + OFFSET_BYTES > STORED_REASONS_BYTES_MAX and self._reasons.keys().isdisjoint(offsets):
+            self._reasons.update(dict.fromkeys(offsets, reason))  # the quick way for the backlog of a cancelled key
+            return
         reason_bytes = len(reason.encode())
         for offset in offsets:
             if offset in self._reasons:

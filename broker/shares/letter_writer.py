@@ -22,7 +22,8 @@ from broker.shares.tracebacks import Delivery
 from wire.errors import RefusedError
 
 COPY_PAUSE_S: Final = 1.0
-LETTERS_MAX: Final = 500
+LETTERS_MAX: Final = 250
+"""The most letters in a batch, which is built without a pause."""
 LETTER_BYTES_MAX: Final = 512 * 1024
 """The size at which a batch of dead letters takes no further letter. Its last letter may take it beyond this size."""
 
@@ -121,7 +122,7 @@ class LetterWriter:
         jobs.failure, self._finder.log.loading, reads_max = None, None, self._finder.log.read_count + READS_MAX
         jobs.count_lost(wall_ms)
         letters: dict[int, Letter] = {}
-        size_bytes = 0
+        size_bytes, now_ms = 0, self._clock.monotonic_ms()
         for first, end, delivery_count, state in dying:
             for offset in range(max(first, self._queue.replica.earliest_offset), end):
                 is_full = len(letters) >= LETTERS_MAX or size_bytes >= LETTER_BYTES_MAX
@@ -132,23 +133,24 @@ class LetterWriter:
                         record = found.batch.record(offset)
                         seal = self._book.new_seal(offset, record[1])
                         reason = self._book.reason(offset)
-                        facts = Facts(offset, delivery_count, state, reason, seal, *self._last_failure(offset))
+                        failure = self._last_failure(offset, now_ms, wall_ms)
+                        facts = Facts(offset, delivery_count, state, reason, seal, *failure)
                         letters[offset] = letter_of(record, origin, facts, copies_record=copies_record)
                         size_bytes += len(letters[offset].fields)
                     except RefusedError as unreadable:
                         jobs.drop(offset, offset + 1, unreadable)
         return letters
 
-    def _last_failure(self, offset: int) -> tuple[str | None, int | None, str | None]:
+    def _last_failure(self, offset: int, now_ms: float, wall_ms: int) -> tuple[str | None, int | None, str | None]:
         """Return the worker, wall time and traceback of a dying job's last failure.
 
         A later leader knows none of them. It gives the present time, so that a selection by time finds the letter.
         """
         if (run := self._core.run_at(offset)) is None or run.past.given_up_ms == NEVER_MS:
-            return None, self._clock.wall_ms(), None
-        age_ms = int(self._clock.monotonic_ms() - run.past.given_up_ms)
+            return None, wall_ms, None
+        age_ms = int(now_ms - run.past.given_up_ms)
         traceback = self._context.tracebacks.get(self._last_delivery(offset))
-        return self._queue.http_workers.holder_text(run.past.last_lock), self._clock.wall_ms() - age_ms, traceback
+        return self._queue.http_workers.holder_text(run.past.last_lock), wall_ms - age_ms, traceback
 
     def _last_delivery(self, offset: int) -> Delivery | None:
         """Name the delivery in which a dying job was given up, if this leader has seen that."""

@@ -160,7 +160,11 @@ def other_jobs_cpu_s(made: Cluster, kraft: kraft_log.Client, name: str) -> float
 def backlog_rows(directory: str | None, blocked_count: int) -> list[Row]:
     """Block one key's backlog and serve other keys. Then replace the leader, cancel the key and count its letters."""
     rows: list[Row] = []
-    with cluster(3, directory=directory) as made, kraft_log.Client(f"127.0.0.1:{made.nodes[1].port}") as kraft:
+    settings = ["offsets.topic.num.partitions=1"]  # so that both queues have the same coordinator
+    with (
+        cluster(3, directory=directory, settings=settings) as made,
+        kraft_log.Client(f"127.0.0.1:{made.nodes[1].port}") as kraft,
+    ):
         for name in "clear", "blocked":
             replicas: Any = [{"partition_id": 0, "broker_ids": [1, 2, 3]}]
             kraft.api.create_topic({"topic_name": name, "replicas_assignments": replicas})
