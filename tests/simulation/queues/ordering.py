@@ -45,7 +45,7 @@ RETRIED: Final = "retried dead letters"
 SEEKS: Final = "seeks"
 KEPT_OPEN: Final = "queues kept in a new epoch"
 LOCKS_MAX: Final = 5
-SMALL_LIMITS: Final = {"LOOK_AHEAD_MAX": 8, "STRETCHES_MAX": 9, "NODE_BLOCKED_MAX": 25}
+SMALL_LIMITS: Final = {"LOOK_AHEAD_MAX": 8, "STRETCHES_MAX": 9, "NODE_BLOCKED_MAX": 12}
 NODE_FULL: Final = "times at the node's limit of blocked jobs"
 PARTITION_FULL: Final = {limit: f"times at the limit {limit.name}" for limit in limits.Limit}
 
