@@ -13,6 +13,7 @@
                     a node; without it, the seed draws a size for each cluster
 --everything        other rounds: all features work on the same topics of three nodes, and the operator does two or
                     three of the manual's recipes. --list names them, and --only gives each round these, in this order
+--round-trip-ms N   with --everything: the delay between the nodes; it needs namespaces and a C compiler
 --keep FOLDER       put the nodes' folders and histories there and leave them; without it they go, unless something
                     was found
 """
@@ -38,6 +39,7 @@ from tests.faults.battlefield import Battlefield, calls_can_fail
 from tests.faults.checker import Violation
 from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.everything import rounds as everything_rounds
+from tests.faults.everything import slow_links
 from tests.faults.fault_kinds import KINDS, NOTHING, STORE, Strike
 from tests.faults.group_members import GroupMembers
 from tests.faults.harness import HEALED_S, Deadline
@@ -262,11 +264,16 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--tiered", action="store_true")
     parser.add_argument("--redo-bytes", type=int)
     parser.add_argument("--everything", action="store_true")
+    parser.add_argument("--round-trip-ms", type=float, default=0.0)
     parser.add_argument("--keep", type=Path, metavar="FOLDER")
     parser.add_argument("--list", action="store_true", help="name the kinds and end")
     options = parser.parse_args()
     if options.everything and (options.tiered or options.network or (options.nodes, options.think_ms) != (3, THINK_MS)):
         parser.error("--everything has its own cluster: leave out --nodes, --network, --think-ms and --tiered")
+    if options.round_trip_ms and not (options.everything and options.round_trip_ms > 0):
+        parser.error("--round-trip-ms needs --everything, and a positive number")
+    if options.round_trip_ms and (reason := slow_links.why_not()):
+        parser.error(f"--round-trip-ms {reason}")
     options.kinds = kinds = everything_rounds.SUMMARIES if options.everything else SUMMARIES
     left_out = operator_rounds.KIND if options.tiered else STORE
     options.names = options.only.split(",") if options.only else [name for name in kinds if name != left_out]
@@ -288,6 +295,7 @@ def main() -> int:
     only = f" --only {options.only}" if options.only else ""
     only += "" if options.redo_bytes is None else f" --redo-bytes {options.redo_bytes}"
     if options.everything:
+        only += f" --round-trip-ms {options.round_trip_ms:g}" if options.round_trip_ms else ""
         say(f"seed {seed} (again: scripts/faults --everything --minutes {options.minutes:g} --seed {seed}{only})")
         return run_in_folder(options.keep, lambda directory: run_everything(options, seed, directory))
     try:
@@ -329,7 +337,8 @@ def run_everything(options: argparse.Namespace, seed: int, directory: Path) -> l
     recipes = options.names if options.only else ()
     campaign = everything_rounds.EverythingCampaign(seed, directory, say, recipes, options.redo_bytes)
     try:
-        campaign.run(options.minutes)
+        with slow_links.far_nodes(options.round_trip_ms) if options.round_trip_ms else contextlib.nullcontext():
+            campaign.run(options.minutes)
     finally:
         show_findings(campaign.counts, campaign.violations)
     return campaign.violations

@@ -191,8 +191,8 @@ class LinkProxy:
 
 
 def inode_of_socket(local_port: int, remote_port: int) -> int:
-    """The inode of the connection from 127.0.0.1:local to 127.0.0.1:remote; 0 if it has ended."""
-    wanted = f" {address(local_port)} {address(remote_port)} "
+    """The inode of the connection from a loopback address and `local_port` to 127.0.0.1:remote; 0 if it has ended."""
+    wanted = f":{local_port:04X} {address(remote_port)} "
     with Path("/proc/net/tcp").open(encoding="ascii") as table:
         for line in table:
             if wanted in line:

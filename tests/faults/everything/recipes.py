@@ -25,6 +25,7 @@ from tests.faults.everything.overload import flood
 from tests.faults.everything.power import lost_redo_log, power_failure
 from tests.faults.everything.proxies import faulty_proxy
 from tests.faults.everything.replicas import compacted_election, compacted_recovery
+from tests.faults.everything.slow_links import slow_link
 from tests.faults.everything.world import AHEAD, AWAKE, GROUPS, PROTOCOLS, World
 from tests.faults.harness import Cluster, Node
 from tests.faults.history import Outcome, Send
@@ -475,7 +476,7 @@ RECIPES: dict[str, Callable[[World], None]] = {
     recipe.__name__.replace("_", "-"): recipe
     for recipe in (
         *(killed, rejecting_link, new_disk, slow_disk, lost_majority, lost_directories, second_quorum),
-        *(frozen_follower, faulty_proxy, power_failure, lost_redo_log, flood),
+        *(frozen_follower, faulty_proxy, power_failure, lost_redo_log, flood, slow_link),
         *(restore_everything, restore_data, restore_metadata, restore_two, moved, drill),
         *(restore_topic, restore_beside_clients, keep_backups, twin, open_transaction),
         *(compacted_recovery, compacted_election),
