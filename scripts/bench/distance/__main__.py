@@ -6,6 +6,9 @@ bulk: the rate of each bulk transfer at 150 ms and 50 Mbit, beside that of confl
 thin: whether each transfer ends at 0.5 Mbit, and how often its data crosses the link.
 wide: the round trips that many partitions or topics add to a small operation.
 near: with `--against`, the same transfers on loopback beside the clients of another checkout, at the same node.
+round-trips: the round trips between nodes of writes, jobs, transactions and failovers.
+moves: a reassignment on a thin and on a fast link, and how long small writes to another topic take meanwhile.
+stability: whether nodes with TLS that are 150 ms apart stay healthy for `--minutes`, and then survive a `kill -9`.
 """
 
 import argparse
@@ -13,7 +16,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
-from scripts.bench.distance import clients
+from scripts.bench.distance import clients, far_replicas, round_trips
 from scripts.bench.nodes import KRAFT
 from scripts.bench.report import parser, show
 from tests.distance.network import why_not
@@ -25,6 +28,9 @@ PARTS: Final[dict[str, Part]] = {
     "bulk": clients.measure_bulk,
     "thin": clients.measure_thin,
     "wide": clients.measure_wide,
+    "round-trips": round_trips.measure,
+    "moves": far_replicas.measure_moves,
+    "stability": far_replicas.measure_stability,
     "near": clients.measure_near,
 }
 
@@ -37,6 +43,7 @@ def main() -> None:
     options.add_argument("--partitions", type=int, nargs="+", default=[1, 6], help="of the topics of `bulk`")
     options.add_argument("--against", metavar="PATH", help="the other checkout of `near`, with its own .venv")
     options.add_argument("--pairs", type=int, default=5, help="how often `near` runs both sides")
+    options.add_argument("--minutes", type=float, default=10.0, help="of `stability`")
     chosen = options.parse_args()
     if why_not():
         sys.exit(f"bench: {why_not()}")
