@@ -25,7 +25,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from cli.client.command_session import CommandSession, failure_of, run_or_fail
-from cli.client.concurrent_requests import AT_ONCE_MAX, ConcurrentRequests
+from cli.client.concurrent_requests import ConcurrentRequests
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.line_runs import RUN_BYTES, RUN_RECORDS, Run, RunScale
 from cli.records.resumption import ResumePoint
@@ -59,6 +59,8 @@ LOOK_UP_SHARE: Final = 0.03
 COUNT_AGE_S: Final = 1.0
 """After this time, the producer asks again how many partitions the topic has, before its next write."""
 FAR_RUN_BYTES_MIN: Final = 128 * 1024
+BATCH_BYTES_MIN: Final = 16 * 1024
+"""A run does not shrink below this size for each partition, because the requests themselves would fill the link."""
 FAR_RUN_BYTES_MAX: Final = 16 << 20
 GATHERING_S: Final = 1.0
 """How long an enlarged run waits for its input."""
@@ -202,8 +204,7 @@ class Producer:
         """Adapt the next run to the size and the duration of the last one."""
         self._run_size.note(size_bytes, seconds, min(RUN_TARGET_S, self._session.timeout_s / 8))
         scale = self._options.run_scale
-        # With very many partitions, the round trips make a run slow, and a smaller run would take just as long.
-        scale.factor = max(self._run_size.bytes / RUN_BYTES, 1 if self._partitions_count > AT_ONCE_MAX else 0)
+        scale.factor = max(self._run_size.bytes, min(RUN_BYTES, self._partitions_count * BATCH_BYTES_MIN)) / RUN_BYTES
         scale.due_s = time.monotonic() + GATHERING_S if scale.factor > 1 else math.inf
 
     def resume_point(self, *, with_doubtful: bool = False) -> ResumePoint:

@@ -6,6 +6,9 @@ import time
 
 import pytest
 
+from cli.records.line_runs import RunScale
+from cli.records.line_source import LineFormat, runs
+
 
 def await_each_other(cluster, pattern, count):
     """Let the requests that match wait until `count` of them are under way."""
@@ -26,6 +29,29 @@ def test_topics_are_described_side_by_side_and_printed_in_order(kraft, cluster):
     cluster.rules.clear()
     ended = kraft("topic", "describe", "a", "b", "missing", "c")
     assert (3, [*"ab"]) == (ended.code, re.findall(r"^Topic: (\w)", ended.out, re.MULTILINE))
+
+
+def test_a_trim_that_fails_in_one_partition_names_those_that_were_trimmed_beside_it(kraft, cluster):
+    cluster.add_topic("a", 3)
+    await_each_other(cluster, "/records:trim", 3)
+
+    def trim(_, target):
+        if not (found := re.search(r"/(\d)/records:trim", target)):
+            return None
+        trimmed = {"topic_name": "a", "partition_id": int(found[1]), "log_start_offset": 0}
+        return (400, {"error_code": 400, "message": "no"}) if found[1] == "0" else (200, trimmed)
+
+    cluster.rules.append(trim)
+    ended = kraft("topic", "trim", "a", "-o", "end", "--format", "json")
+    assert (1, ["1", "2"]) == (ended.code, re.findall(r'"partition_id": ?(\d)', ended.out))
+
+
+@pytest.mark.parametrize(("due_s", "lengths"), [(float("inf"), [4]), (0, [2, 2])])
+def test_an_enlarged_run_ends_in_time_although_its_input_never_pauses(tmp_path, monkeypatch, due_s, lengths):
+    monkeypatch.setattr("cli.records.line_source.READ_BYTES", 4)
+    (tmp_path / "lines").write_text("a\nb\nc\nd\n")
+    with (tmp_path / "lines").open() as file:
+        assert lengths == [len(run) for run in runs(file.fileno(), LineFormat(), scale=RunScale(8, due_s))]
 
 
 def test_the_offsets_of_a_time_are_asked_side_by_side(kraft, cluster):

@@ -3,6 +3,8 @@
 import pytest
 
 from cli.mirroring.source_connection import Address
+from kraft_log.core.calls import Answer
+from kraft_log.core.requester import Requester
 from tests.cli.copying.sites import records
 from tests.distance.slow_proxy import SlowProxy
 
@@ -31,7 +33,7 @@ def slow_link(port):
 
 
 async def test_only_a_given_timeout_ends_a_slow_restore(source, target, kraft, tmp_path):
-    await kraft(source, "backup", tmp_path / "backup")
+    await kraft(source, "backup", tmp_path / "backup", "--timeout", 30)
     with slow_link(target.cluster.nodes[0].http.port) as link:
         await kraft(link, "restore", tmp_path / "backup")
         assert link.passed_bytes < 1.3 * SIZE_BYTES
@@ -40,6 +42,23 @@ async def test_only_a_given_timeout_ends_a_slow_restore(source, target, kraft, t
         assert (
             "kB/s) of a request of 400 kB" in (await kraft(link, "restore", tmp_path / "backup", *limited, code=5)).err
         )
+
+
+async def test_a_restore_sends_less_at_once_to_a_node_that_does_not_wait(source, target, kraft, tmp_path, monkeypatch):
+    send, refusals = Requester._send, []
+
+    async def send_if_small(requester, attempt):
+        if len(attempt.call.body or b"") < 1.5 * SIZE_BYTES:
+            return await send(requester, attempt)
+        refusals.append(Answer(408, {}, b'{"error_code": 408, "message": "too slow"}'))
+        return refusals[-1]
+
+    await source.write(records(b"y" * SIZE_BYTES))
+    await kraft(source, "backup", tmp_path / "backup", "--timeout", 30)
+    monkeypatch.setattr(Requester, "_send", send_if_small)
+    await kraft(target, "restore", tmp_path / "backup", "--timeout", 30)
+    assert 1 == len(refusals)
+    assert await source.read() == await target.read()
 
 
 @pytest.mark.usefixtures("mirror")
