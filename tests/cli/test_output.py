@@ -56,7 +56,7 @@ def test_describing_many_topics_ends_when_the_reader_leaves(without_reader, clus
     for number in range(50):
         cluster.add_topic(f"topic-{number}", 1)
     assert 0 == without_reader("topic", "describe")
-    assert 1 == sum(target.endswith("/configs") for _, target in cluster.requests)
+    assert 1 <= sum(target.endswith("/configs") for _, target in cluster.requests) <= 16  # those that began together
 
 
 @pytest.mark.long
