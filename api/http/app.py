@@ -164,6 +164,7 @@ async def _handle(request: web.Request, handler: Handler) -> web.StreamResponse:
         has_password = request.headers.get("Authorization", "").lower().startswith("basic ")
         error = doubt_absence(node, route, _as_api_error(request, failure))
         error = doubt_login(node, route, error, has_password=has_password)
+    error.__traceback__ = None  # it has this frame, so each refusal would leave its request to the garbage collector
     if request.rel_url.raw_path.endswith("/webhook"):
         from api.http.writes.webhook import note_refusal  # noqa: PLC0415 - an idle node does not need it
 

@@ -14,15 +14,15 @@ from api.http.protocol.replies import error_reply
 from api.http.routing.overload import overloaded
 from api.http.streams.events import HEADERS, try_again_event
 
-_WEBHOOK: Final = re.compile(rb"POST [^ ?]*/webhook/?[ ?]")
+_NEVER_LATE: Final = re.compile(rb"POST [^ ?]*/(webhook|records:acknowledge|offsets|release)/?[ ?]")
 _ACCEPTS_EVENTS: Final = re.compile(rb"(?i)\r\naccept:[ \t]*text/event-stream")
 _ORIGIN: Final = re.compile(rb"(?i)\r\norigin:[ \t]*([!-~]+)\r")
 _LAST_EVENT_ID: Final = re.compile(rb"(?i)\r\nlast-event-id:[ \t]*([0-9a-z,]+)\r")
 
 
 def is_exempt(received: bytes) -> bool:
-    """Whether the request is a webhook, or says that another node has forwarded it. Neither is ever late."""
-    return _WEBHOOK.match(received) is not None or f"\r\n{FORWARDED}:".encode() in received
+    """Whether the request is a webhook, keeps a lock or a membership, or says that another node has forwarded it."""
+    return _NEVER_LATE.match(received) is not None or f"\r\n{FORWARDED}:".encode() in received
 
 
 def encode_refusal(error: ApiError, received: bytes) -> bytes:

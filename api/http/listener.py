@@ -99,6 +99,7 @@ class GuardedConnection(PinnedConnection):
         self._head_arrived()
         self._count.remove(self._slot)
         super().connection_lost(exc)
+        self._payload = None  # it refers to this connection, and a frozen cycle stays for minutes
         if self._unsent is not None:
             self._unsent.release()
             self._unsent = None
@@ -193,6 +194,7 @@ class GuardedConnection(PinnedConnection):
         """
         if isinstance(exc, ConnectionError):
             _log.debug("client disconnected before its answer", remote=request.remote)
+            exc.__traceback__ = None  # the body keeps this error, whose frames keep the body and the whole request
             self.force_close()
             return web.Response(status=503)
         if status >= 500 or request.writer.output_size > 0:

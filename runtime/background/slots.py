@@ -20,6 +20,8 @@ GAVE_UP_S: Final = 60.0
 
 In a flood of atomic batches with short timeouts, each batch would otherwise begin just before its client leaves.
 """
+STUCK_S: Final = 5.0
+"""After this long, `Slots.adapt` lets a request continue without its slot. A batch of `atomic` needs about a second."""
 GROWTH_MAX: Final = 8
 """How many times their usual number the slots may become in `Slots.adapt`."""
 
@@ -85,13 +87,16 @@ class Slots:
     def adapt(self, *, has_spare_cpu: bool) -> None:
         """Double the slots if requests wait although no core is full, and otherwise return towards the usual number.
 
-        The holders then only wait, such as for a far node, an offline partition or a slow client.
+        The holders then only wait, such as for a far node, an offline partition or a slow client. A holder that is
+        stuck makes way on a busy node too.
         """
+        stuck_s = asyncio.get_running_loop().time() - STUCK_S
+        self._holders = {claim: since_s for claim, since_s in self._holders.items() if since_s > stuck_s}
         if has_spare_cpu and self._waiting:
             self.count = min(2 * self.count, GROWTH_MAX * self._usual_count)
-            self._grant()
         elif not has_spare_cpu or 2 * len(self._holders) < self.count:
             self.count = max(self.count // 2, self._usual_count)
+        self._grant()
 
     def _grant(self) -> None:
         while self._waiting and len(self._holders) < self.count:

@@ -13,7 +13,7 @@ import asyncio
 import socket
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Collection
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -111,8 +111,9 @@ class Acceptor:
         loop = asyncio.get_running_loop()
         server = await loop.create_server(new_protocol, host, port, backlog=backlog, **tls)
         connect = partial(loop.connect_accepted_socket, new_protocol, **tls)
+        hello_timeout_s = (tls.get("ssl_handshake_timeout") or HANDSHAKE_WAIT_S) if tls.get("ssl") else None
         for listening in server.sockets:
-            _Port(self, server, listening.fileno(), connect, refusals, has_tls=bool(tls.get("ssl"))).watch()
+            _Port(self, server, listening.fileno(), connect, refusals, hello_timeout_s=hello_timeout_s).watch()
         return server
 
     def group_of(self, port: "_Port", address: str, first_bytes: str, *, is_broker: bool) -> _Group:
@@ -198,8 +199,10 @@ class _Port:
         connect: Callable[[socket.socket], Awaitable[object]],
         refusals: Refusals | None,
         *,
-        has_tls: bool,
+        hello_timeout_s: float | None,
     ) -> None:
+        """`hello_timeout_s` is None if the port has no TLS."""
+        self._hello_timeout_s, has_tls = hello_timeout_s, hello_timeout_s is not None
         self.kind = f"new connections at port {server.sockets[0].getsockname()[1]}"
         self.cost_s = TLS_COST_S if has_tls else PLAIN_COST_S
         self.refusals = None if has_tls else refusals
@@ -236,8 +239,7 @@ class _Port:
                     self.open(sock)
                 else:
                     brokers = brokers or self._acceptor.broker_addresses()
-                    group = self._acceptor.group_of(self, peer[0], _first_bytes(sock), is_broker=peer[0] in brokers)
-                    self._acceptor.add(sock, peer[0], group)
+                    self._add(sock, peer[0], brokers)
         except (BlockingIOError, ConnectionAbortedError):
             self.watch()
         except OSError as error:
@@ -249,10 +251,34 @@ class _Port:
             listening.detach()
 
     def open(self, sock: socket.socket) -> None:
-        if self._server.is_serving():
-            self._acceptor.tasks.start(self._give_transport(sock), "new connection")
-        else:
+        if not self._server.is_serving():
             self.refuse(sock)
+        elif self._hello_timeout_s is not None and not _peek(sock, 1):
+            self._acceptor.tasks.start(self._add_after_hello(sock), "new connection")
+        else:
+            self._acceptor.tasks.start(self._give_transport(sock), "new connection")
+
+    async def _add_after_hello(self, sock: socket.socket) -> None:
+        """Let the socket wait again once its TLS hello has come, because the handshake would not pass the queue.
+
+        A proxy opens hundreds of connections before it sends their hellos, and all handshakes would then run at once.
+        """
+        is_readable = asyncio.Event()
+        with ExitStack() as unless_added, suppress(OSError):
+            unless_added.enter_context(sock)
+            self._loop.add_reader(sock.fileno(), is_readable.set)
+            try:
+                async with asyncio.timeout(self._hello_timeout_s):
+                    await is_readable.wait()
+            finally:
+                self._loop.remove_reader(sock.fileno())
+            if _peek(sock, 1):
+                self._add(sock, sock.getpeername()[0], self._acceptor.broker_addresses())
+                unless_added.pop_all()
+
+    def _add(self, sock: socket.socket, address: str, brokers: Collection[str]) -> None:
+        group = self._acceptor.group_of(self, address, _first_bytes(sock), is_broker=address in brokers)
+        self._acceptor.add(sock, address, group)
 
     async def _give_transport(self, sock: socket.socket) -> None:
         with suppress(OSError):  # the client has left, or its handshake has failed; asyncio closes the socket

@@ -16,6 +16,7 @@ from runtime.background.work_queue import ITERATION_S, WorkQueue
 from runtime.sockets import acceptor
 from runtime.sockets.acceptor import Acceptor, Refusals
 from runtime.sockets.closing_ports import close_port
+from tests.api.slow_reader import client_tls, server_tls
 from tests.runtime.held_queue import held
 from tests.waiting import until
 
@@ -89,7 +90,7 @@ class Port:
         self.acceptor = Acceptor(self.queue, self.tasks, room=lambda: self.room, broker_addresses=lambda: {BROKER})
         self.served, self.clients = [], []
 
-    async def listen(self):
+    async def listen(self, **tls):
         served = self.served
 
         class Serves(asyncio.Protocol):
@@ -100,7 +101,7 @@ class Port:
                 served.append(data)
                 self.transport.close()
 
-        return await self.acceptor.create_server(Serves, "127.0.0.1", 0, backlog=500, refusals=REFUSALS)
+        return await self.acceptor.create_server(Serves, "127.0.0.1", 0, backlog=500, refusals=REFUSALS, **tls)
 
     def connect(self, server, request):
         """Connect and send without letting the loop run."""
@@ -216,3 +217,23 @@ async def test_late_webhooks_are_served_although_the_room_has_shrunk_meanwhile(p
         hold.pass_time(acceptor.REQUEST_WAIT_S + 1)
         await hold.serve_all()
     await until(lambda: len(port.served) == 50)
+
+
+async def test_the_handshake_of_a_late_tls_hello_waits_in_the_queue(port, tmp_path):
+    server = await port.listen(ssl=server_tls(tmp_path))
+    with held(port.queue, is_crowded=False) as hold:
+        client = port.connect(server, b"")
+        await until(lambda: port.tasks.count)
+        opening = asyncio.create_task(asyncio.to_thread(client_tls().wrap_socket, client, server_hostname="127.0.0.1"))
+        await until(lambda: hold.waiting_count)
+    with await opening as secure:
+        secure.send(b"GET /")
+        await until(lambda: port.served)
+        await asyncio.to_thread(secure.unwrap)
+    close_port(server)
+
+
+async def test_a_tls_client_that_sends_no_hello_is_disconnected(port, tmp_path):
+    server = await port.listen(ssl=server_tls(tmp_path), ssl_handshake_timeout=0.01)
+    assert b"" == await asyncio.to_thread(port.connect(server, b"").recv, 1)
+    close_port(server)

@@ -56,6 +56,17 @@ async def test_stuck_requests_on_an_idle_node_get_more_slots_up_to_a_bound_and_a
     assert 0 == queue.take_usage().wait_s_max
 
 
+async def test_a_stuck_request_makes_way_on_a_busy_node(monkeypatch):
+    monkeypatch.setattr("runtime.background.slots.STUCK_S", 0)
+    slots = Slots(WorkQueue(), 1, "batches")
+    async with slots.hold():
+        waiting = asyncio.create_task(Claim(slots, SMALL).take(60))
+        await asyncio.sleep(0)
+        slots.adapt(has_spare_cpu=False)
+        assert Admission.BEGIN is await waiting
+    assert Admission.LATE is await Claim(slots, FLOOD).take(0)
+
+
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from([FLOOD, SMALL]), st.sampled_from([None, 0]), st.integers(0, 9)), max_size=20))
 def test_no_timeout_or_cancellation_loses_or_adds_a_slot(requests):

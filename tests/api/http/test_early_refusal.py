@@ -37,7 +37,8 @@ def test_any_other_request_gets_429(received):
     assert {b"HTTP/1.1 429 Too Many Requests", b"Retry-After: 1"} <= set(lines)
 
 
-def test_only_webhooks_and_forwarded_requests_are_never_late():
+def test_only_webhooks_and_urgent_or_forwarded_requests_are_never_late():
+    assert is_exempt(b"POST /v3/clusters/-/share-groups/q/records:acknowledge HTTP/1.1\r\n")
     assert is_exempt(b"POST /v3/clusters/-/topics/t/webhook?key=a HTTP/1.1\r\n")
     assert is_exempt(f"GET / HTTP/1.1\r\n{FORWARDED}: 2\r\n".encode())
     assert not is_exempt(b"POST /v3/clusters/-/topics/webhook/records HTTP/1.1\r\n")
