@@ -41,7 +41,9 @@ STORM: Final = "a storm of new connections"
 PLAIN_COST_S: Final = 0.0005
 TLS_COST_S: Final = 0.0015
 """The CPU time of a new connection of `http-writes` and `logins`. It comes in later, unmeasured iterations."""
-SLOWED_FACTOR: Final = 32
+STORM_SHARES: Final = 0.5
+"""The share of a storm. In `http-writes`, each connection that opens brings a request."""
+SLOWED_FACTOR: Final = 16
 """While HTTP requests queue up, a storm's connections open this many times more slowly: they would only bring more.
 
 Without that, `http-writes` does half as much useful work.
@@ -158,7 +160,8 @@ class Acceptor:
     def _queue_next(self, group: _Group, since_s: float) -> None:
         flow, cost_s = group.flow, group.port.cost_s
         if len(self._waiting[group]) > STORM_COUNT and group.has_deadline:
-            flow, cost_s = flow._replace(kind=STORM), cost_s * (SLOWED_FACTOR if self.queue.is_backlogged else 1)
+            flow = flow._replace(kind=STORM, shares=STORM_SHARES)
+            cost_s *= SLOWED_FACTOR if self.queue.is_backlogged else 1
         self.queue.add(flow, partial(self._on_admission, group), cost_s_min=cost_s, since_s=since_s)
 
     def _on_admission(self, group: _Group, _admission: Admission) -> None:
