@@ -47,7 +47,7 @@ from kraft_log.core.handlers import (
     log,
     signature_of,
 )
-from kraft_log.core.queues.delivery_log import JsonFormatter, application_prints_json, log_delivery
+from kraft_log.core.queues.delivery_log import JsonFormatter, application_prints_json, delivery_line, log_delivery
 from kraft_log.core.queues.task_declaration import Declaration
 from kraft_log.records import Job
 
@@ -109,6 +109,8 @@ class Unusable(Message):
 class JobEnded(Message):
     number: int
     verdict: JobOutcome
+    line: str = ""
+    """A line about the delivery for the command to print. A log record for each would halve the rate of short tasks."""
 
 
 class Signalled(Message):
@@ -164,7 +166,13 @@ class _Host:
     """Runs the jobs that arrive on the socket, and sends their verdicts."""
 
     def __init__(
-        self, function: Callable[[Job], object], link: socket.socket, runner: asyncio.Runner, options: HostOptions
+        self,
+        function: Callable[[Job], object],
+        link: socket.socket,
+        runner: asyncio.Runner,
+        options: HostOptions,
+        *,
+        sends_lines: bool,
     ) -> None:
         self._function = function
         self._is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
@@ -174,6 +182,7 @@ class _Host:
         self._loop = runner.get_loop()
         self._uses_threads = options.slots_count > 1
         self._accepts_late = options.accepts_late
+        self._sends_lines = sends_lines
         self._is_stopping = False
         self._needs_loop = False
         self._is_closed = False
@@ -310,13 +319,15 @@ class _Host:
 
     def _end(self, running: _RunningJob, verdict: JobOutcome) -> None:
         is_too_late = running.job.is_overdue and not (self._accepts_late and verdict.name == "accept")
-        log_delivery(running.job, "release" if is_too_late else verdict.name, monotonic() - running.started_s)
+        delivery = running.job, "release" if is_too_late else verdict.name, monotonic() - running.started_s
+        log_delivery(*delivery)
+        has_line = self._sends_lines and not jobs_log.isEnabledFor(logging.INFO)  # a task may have set up logging
         # What the job has printed would be lost if the process is killed later because of another job.
         with contextlib.suppress(Exception):
             sys.stdout.flush()
         del self._jobs[running.number]
         # Verdicts are not gathered, because the next job may block the loop or crash the process.
-        self._send(JobEnded(running.number, verdict))
+        self._send(JobEnded(running.number, verdict, f"kraft: {delivery_line(*delivery)}\n" if has_line else ""))
 
     def _send(self, message: Message) -> None:
         # `_read_all` notices if the command has died, and a late signal may find the socket closed.
@@ -422,17 +433,22 @@ def _may_use_other_cluster(client: Any) -> bool:
     return client is not None and client._names_cluster and not is_chosen  # noqa: SLF001 - as above
 
 
-def _print_log(options: HostOptions, *, as_json: bool) -> None:
-    """Print the worker's log to standard error, unless the application has chosen where it goes."""
+def _set_up_log(options: HostOptions, *, as_json: bool) -> bool:
+    """Print the worker's log to standard error, unless the application has chosen where it goes.
+
+    Return whether the command is to print a line for each delivery.
+    """
     enable_log()
     if log.hasHandlers():
-        return
+        return False
     log.addHandler(handler := logging.NullHandler() if options.is_quiet else logging.StreamHandler())
     handler.setFormatter(JsonFormatter() if as_json else logging.Formatter("kraft: %(message)s"))
     if jobs_log.handlers:
         handler.addFilter(lambda record: record.name != jobs_log.name)
-    elif options.runs_tasks and not (options.is_quiet or jobs_log.level or log.level):
+    shows_deliveries = options.runs_tasks and not (options.is_quiet or jobs_log.handlers or jobs_log.level or log.level)
+    if shows_deliveries and as_json:
         jobs_log.setLevel(logging.INFO)
+    return shows_deliveries and not as_json
 
 
 def main() -> None:
@@ -452,7 +468,7 @@ def main() -> None:
         function, declaration = loaded
         os.register_at_fork(after_in_child=link.close)  # only this process may report the end of a job
         ready = Ready(options.prints_json or application_prints_json(), declaration)
-        _print_log(options, as_json=ready.prints_json)
+        sends_lines = _set_up_log(options, as_json=ready.prints_json)
         if options.runs_tasks and _may_use_other_cluster(client := found._given_client):  # noqa: SLF001 - as above
             log.warning(
                 "the queue enqueues with %r, but this worker uses the default cluster: name the same cluster with -b "
@@ -461,7 +477,7 @@ def main() -> None:
             )
         # With a factory, the loop does not become the thread's current loop, which a blocking function might close.
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-            _Host(function, link, runner, options).serve(ready)
+            _Host(function, link, runner, options, sends_lines=sends_lines).serve(ready)
 
 
 if __name__ == "__main__":

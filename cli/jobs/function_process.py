@@ -285,6 +285,9 @@ class FunctionProcess:
         for messages in function_host.read_messages(self._link):
             for message in messages:
                 self._on_message(message)
+            if lines := "".join([message.line for message in messages if isinstance(message, JobEnded)]):
+                with contextlib.suppress(OSError):  # a closed output must not stop the verdicts
+                    click.echo(lines, err=True, nl=False)
         with self._lock:
             was_wanted, self._is_ending = self._is_ending or self._pool.processes.is_aborted, True
         if self._jobs or not was_wanted:

@@ -20,18 +20,35 @@ class _TaskName(msgspec.Struct):
     id: str | None = None
 
 
+_decode_name: Final = msgspec.json.Decoder(_TaskName).decode
+_LINE: Final = "%s: %s after %.3f s"
+
+
+def _task_and_id(job: Job) -> tuple[str | None, str | None]:
+    try:
+        named = _decode_name(job.value or b"")
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return None, None
+    return (named.task[:FIELD_LENGTH_MAX], named.id and named.id[:FIELD_LENGTH_MAX]) if named.task else (None, None)
+
+
+def _delivery_name(job: Job, task: str | None) -> str:
+    return job_name(job) if task is None else f"{task if task.isprintable() else escaped(task)} ({job_name(job)})"
+
+
+def delivery_line(job: Job, outcome: str, duration_s: float) -> str:
+    """Return the message that `log_delivery` would log."""
+    return _LINE % (_delivery_name(job, _task_and_id(job)[0]), outcome, duration_s)
+
+
 def log_delivery(job: Job, outcome: str, duration_s: float) -> None:
     """Log how a delivery has ended, with the facts in the record's attribute `job`. They never include arguments."""
     if not jobs_log.isEnabledFor(logging.INFO):
         return
-    try:
-        named = job.json(_TaskName)
-    except (ValueError, RecursionError):
-        named = _TaskName()
-    task = named.task and named.task[:FIELD_LENGTH_MAX]
+    task, job_id = _task_and_id(job)
     facts = {
         "task": task,
-        "id": task and named.id and named.id[:FIELD_LENGTH_MAX],
+        "id": job_id,
         "topic": job.topic,
         "partition": job.partition,
         "offset": job.offset,
@@ -41,9 +58,8 @@ def log_delivery(job: Job, outcome: str, duration_s: float) -> None:
         "outcome": outcome,
         "duration_s": round(duration_s, 6),
     }
-    name = f"{escaped(task)} ({job_name(job)})" if task else job_name(job)
     with contextlib.suppress(Exception):  # the job needs its verdict, whatever the application's handlers do
-        jobs_log.info("%s: %s after %.3f s", name, outcome, duration_s, extra={"job": facts})
+        jobs_log.info(_LINE, _delivery_name(job, task), outcome, duration_s, extra={"job": facts})
 
 
 class JsonFormatter(logging.Formatter):
