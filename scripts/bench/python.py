@@ -1,4 +1,4 @@
-"""The Python client's writes beside aiokafka on the same node, its worker beside Celery with Redis, and its import.
+"""The Python client's writes beside aiokafka on the same node, its tasks beside Celery with Redis, and its import.
 
 The client's reads are in `python -m scripts.bench.http --rows client-reads`.
 
@@ -20,11 +20,12 @@ from typing import Final
 
 from aiokafka import AIOKafkaProducer
 
-from kraft_log import AsyncClient, Client, Job
+from kraft_log import AsyncClient
 from scripts.bench.nodes import cluster
 from scripts.bench.peers.processes import running, wait_for_port
 from scripts.bench.replication import kafka_port
 from scripts.bench.report import bound, parser, show
+from scripts.bench.workers import Kind, Workers
 
 VALUE: Final = b"x" * 100
 SENDERS: Final = 64
@@ -81,16 +82,10 @@ async def one_round(address: str, kafka: str, number: int) -> dict[str, float]:
 
 
 def jobs_a_second(address: str) -> float:
-    began: list[float] = []
-
-    def nothing(_: Job) -> None:
-        began.append(time.perf_counter())
-
-    with Client(address) as kraft:
-        kraft.create_topic("jobs", partitions=1)
-        kraft.send_many("jobs", [VALUE] * JOBS)
-        kraft.work("jobs", nothing, group="workers", concurrency=SLOTS, drain=True)
-    return len(began) / (began[-1] - began[0])
+    """Return the rate of empty tasks. Like Celery's worker here, this one does not log each job."""
+    kind = Kind("tasks", ("--tasks", "tasks:blocking", "--quiet"), {SLOTS: JOBS})
+    with tempfile.TemporaryDirectory() as folder:
+        return Workers(address, folder).rate(Path(sys.executable).parent, kind, SLOTS)
 
 
 def celery_jobs_a_second(python: str | None) -> float | None:
@@ -139,7 +134,7 @@ def main() -> None:
         for what, ours, theirs, least in (
             (f"send from {SENDERS} coroutines, to aiokafka", rates["send"], rates["their send"], 0.8),
             ("send_many, to the same", rates["send_many"], rates["their send"], 2),
-            (f"jobs, {SLOTS} at a time, to Celery with Redis", jobs, celery_jobs_a_second(chosen.celery), 3),
+            (f"tasks, {SLOTS} at a time, to Celery with Redis", jobs, celery_jobs_a_second(chosen.celery), 3),
         )
     ]
     show("the Python client", rows, as_json=chosen.json)

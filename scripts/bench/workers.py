@@ -2,6 +2,7 @@
 
     python -m scripts.bench.workers --against PATH    # the checkout PATH, with its own .venv, runs the same jobs
     python -m scripts.bench.workers --processes
+    python -m scripts.bench.workers --tasks           # empty tasks beside the functions of --call
     python -m scripts.bench.workers --against PATH --idle
 
 All workers use one node of this checkout, one at a time and in rotation. A job notes the time and does nothing else,
@@ -12,6 +13,7 @@ figure is the CPU time that a worker adds to these nodes.
 """
 
 import itertools
+import os
 import statistics
 import subprocess
 import sys
@@ -28,6 +30,7 @@ from scripts.bench.report import bound, parser, show
 NOISE: Final = 0.95
 """The lowest ratio that counts as "no slower", because two runs of the same code differ by this much."""
 TWO_PROCESSES_MIN: Final = 1.6
+TASKS_MIN: Final = 0.8
 COMPUTING_JOBS: Final = 150
 IDLE_WORKERS: Final = 200
 IDLE_S: Final = 60
@@ -67,6 +70,19 @@ if __name__ == "__main__":
     else:
         asyncio.run(work_async(address, topic, **how))
 """
+TASKS: Final = """
+import os, time
+from jobs import times
+from kraft_log.tasks import Queue
+blocking, awaited = Queue(os.environ["QUEUE"]), Queue(os.environ["QUEUE"])
+@blocking.task
+def nothing(value: str):
+    times.append(time.time())
+@awaited.task(name="nothing")
+async def await_nothing(value: str):
+    times.append(time.time())
+"""
+JOB: Final = {"task": "nothing", "kwargs": {"value": "x" * 100}, "id": "0" * 32}
 
 
 class Kind(NamedTuple):
@@ -91,18 +107,31 @@ class Workers:
     def __init__(self, address: str, folder: str) -> None:
         self._address, self._folder, self._numbers = address, folder, itertools.count()
         Path(folder, "jobs.py").write_text(APPLICATION, encoding="utf-8")
+        Path(folder, "tasks.py").write_text(TASKS, encoding="utf-8")
 
     def rate(self, programs: Path, kind: Kind, slots: int) -> float:
         """Jobs a second of one worker, which comes from the folder `programs` of an environment."""
         topic, count = f"jobs-{next(self._numbers)}", kind.jobs_by_slots[slots]
         with Client(self._address) as kraft:
             kraft.create_topic(topic, partitions=1)
-            kraft.send_many(topic, [b"x" * 100] * count)
+            kraft.send_many(topic, [JOB] * count)
         command: tuple[object, ...] = (programs / "python", "jobs.py", kind.name, self._address, topic, slots)
         if kind.options is not None:
-            usual = ("work", topic, "-g", topic, "-b", self._address, "-j", slots, "--drain")
+            queue = () if "--tasks" in kind.options else (topic, "-g", topic)
+            usual = ("work", *queue, "-b", self._address, "-j", slots, "--drain")
             command = (programs / "kraft", *usual, *kind.options)
-        ended = subprocess.run([*map(str, command)], cwd=self._folder, stdout=subprocess.PIPE, check=True, timeout=120)
+        log, environment = Path(self._folder, "log"), os.environ | {"QUEUE": topic}
+        with log.open("w") as errors:
+            ended = subprocess.run(
+                [*map(str, command)],
+                cwd=self._folder,
+                env=environment,
+                stdout=subprocess.PIPE,
+                stderr=errors,
+                check=False,
+                timeout=120,
+            )
+        assert ended.returncode == 0, log.read_text(encoding="utf-8")[-2000:]
         times = sorted(map(float, ended.stdout.split()))
         assert count == len(times), (kind.name, count, len(times))
         return (count - 1) / (times[-1] - times[0])
@@ -146,12 +175,26 @@ def compared(what: str, pairs: list[tuple[float, float]], at_least: float) -> di
     return {"what": what, "a second": ours, "other": other, "ratio": ratio, "bound": bound(ratio, at_least=at_least)}
 
 
+def task_rows(workers: Workers, name: str, slots: int, rounds: range) -> list[dict[str, object]]:
+    """Compare the tasks of one queue with the function of that name, which logs no deliveries."""
+    options = ("--call", f"jobs:{name}"), ("--tasks", f"tasks:{name}", "--quiet"), ("--tasks", f"tasks:{name}")
+    kinds = [Kind(name, one, {1: 250, 32: 5000}) for one in options]
+    rates = [[workers.rate(Path(sys.executable).parent, kind, slots) for kind in kinds] for _ in rounds]
+    return [
+        compared(f"{name} tasks with --quiet, to --call", [(quiet, call) for call, quiet, _ in rates], TASKS_MIN),
+        compared(f"{name} tasks with their log, to --call", [(logged, call) for call, _, logged in rates], TASKS_MIN),
+    ]
+
+
 def main() -> None:
     options = parser(__doc__ or "")
     which = options.add_mutually_exclusive_group(required=True)
     which.add_argument("--against", metavar="PATH", type=Path, help="another checkout, such as the last release")
     which.add_argument("--processes", action="store_true", help="compare two processes with one")
-    options.add_argument("--slots", type=int, choices=(1, 32), default=32, help="jobs at a time, with --against")
+    which.add_argument("--tasks", action="store_true", help="compare tasks with --call")
+    options.add_argument(
+        "--slots", type=int, choices=(1, 32), default=32, help="jobs at a time, with --against or --tasks"
+    )
     options.add_argument("--rounds", type=int, default=5)
     options.add_argument("--idle", action="store_true", help="with --against, compare the cost of idle workers")
     chosen = options.parse_args()
@@ -172,7 +215,9 @@ def main() -> None:
             )
             pairs = [(workers.rate(ours, two, 1), workers.rate(ours, one, 1)) for _ in rounds]
             rows.append(compared("jobs that compute: two processes, to one", pairs, TWO_PROCESSES_MIN))
-        for kind in () if chosen.processes else KINDS:
+        if chosen.tasks:
+            rows += [row for name in ("blocking", "awaited") for row in task_rows(workers, name, chosen.slots, rounds)]
+        for kind in KINDS if chosen.against else ():
             theirs = chosen.against.resolve() / ".venv/bin"
             pairs = [(workers.rate(ours, kind, chosen.slots), workers.rate(theirs, kind, chosen.slots)) for _ in rounds]
             rows.append(compared(f"{kind.name}, {chosen.slots} at a time", pairs, NOISE))
