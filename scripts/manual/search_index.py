@@ -44,3 +44,10 @@ def rank(index_file: Path, *, left_out: Collection[str]) -> None:
                 {**section, "title": page_title, "path": [], "text": f"<p>{section['title']}</p> {section['text']}"}
             )
     index_file.write_text(json.dumps({**index, "items": guides + reference + others}), encoding="utf-8")
+
+
+def add_fallback(site: Path) -> None:
+    """Let the built site repeat a search that finds nothing with fewer words."""
+    (worker,) = site.glob("assets/javascripts/workers/search*.js")
+    scripts = (file.read_text(encoding="utf-8") for file in (worker, Path(__file__).with_name("search_fallback.js")))
+    worker.write_text("\n".join(scripts), encoding="utf-8")

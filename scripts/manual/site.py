@@ -117,6 +117,7 @@ def build(folder: Path) -> Path:
         raise SiteError("\n".join(["check the blank lines and the indentation of these pages:", *problems]))
     listings = {f"{_address_of(source)}/" for source in pages if source.is_file() and source.suffix in LISTED_SUFFIXES}
     search_index.rank(site / "search.json", left_out=listings)
+    search_index.add_fallback(site)
     return site
 
 
