@@ -24,10 +24,14 @@ class ConcurrentRequests:
     link more connections only starve each other.
     """
 
-    def __init__(self, client: HttpClient, *, first: int = AT_ONCE_FIRST, most: int = AT_ONCE_MAX) -> None:
+    def __init__(
+        self, client: HttpClient, *, first: int = AT_ONCE_FIRST, most: int = AT_ONCE_MAX, slow_s: float = TARGET_S
+    ) -> None:
+        """A call that takes longer than `slow_s` lowers the number of threads."""
         self._client = client
         self._first = self._at_once = first
         self._most = most
+        self._slow_s = slow_s
 
     def map(self, function: Callable[[Item], Result], items: Collection[Item]) -> Iterator[Result]:
         """Yield the results in the order of the items. An exception is raised in its turn, and begins no more calls.
@@ -53,7 +57,9 @@ class ConcurrentRequests:
 
     def _adapt(self, result: Result, seconds: float) -> Result:
         most = self._most if self._client.is_far else self._first
-        self._at_once = max(self._first, min(most, self._at_once + (1 if seconds < TARGET_S else -1)))
+        self._at_once = max(
+            min(self._first, AT_ONCE_FIRST), min(most, self._at_once + (1 if seconds < self._slow_s else -1))
+        )
         return result
 
 

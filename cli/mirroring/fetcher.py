@@ -25,6 +25,8 @@ from wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, Fet
 from wire.messages.list_offsets import EARLIEST_TIMESTAMP, LATEST_TIMESTAMP
 
 FETCH_BYTES: Final = 4 << 20
+FAR_FETCH_S: Final = (0.3, 4.0)
+"""A fetch of a backlog that takes this long shows a long but fast link. The next one is twice as large as usual."""
 QUEUED_BYTES_MAX: Final = 24 << 20
 """The limit on the bytes that are fetched but not yet written.
 
@@ -91,6 +93,7 @@ class Fetcher:
         """The feeds of the partitions that this broker of the source leads."""
         self._context = context
         self._broker_id = broker_id
+        self._fetch_bytes = FETCH_BYTES
         self._rounds = itertools.count(1)
         self._loop = asyncio.get_running_loop()
 
@@ -146,8 +149,10 @@ class Fetcher:
             return None
         connection = self._context.source.connection(self._broker_id, for_fetches=True)
         began_s = self._loop.time()
-        answer: FetchResponse = await connection.ask(ApiKey.FETCH, _request(asked, wait_ms), timeout_s=ANSWER_S)
-        has_timed_out = self._loop.time() - began_s >= 0.9 * wait_ms / 1000  # the source's timer may be a little early
+        request = _request(asked, wait_ms, self._fetch_bytes)
+        answer: FetchResponse = await connection.ask(ApiKey.FETCH, request, timeout_s=ANSWER_S)
+        seconds = self._loop.time() - began_s
+        has_timed_out = seconds >= 0.9 * wait_ms / 1000  # the source's timer may be a little early
         if answer.error_code:
             raise refusal(answer.error_code, needs="Read on the topic")
         is_by_id = connection.version(ApiKey.FETCH) >= IDS_SINCE
@@ -161,6 +166,7 @@ class Fetcher:
         if not is_by_id:
             answered = await self._of_same_topics(answered)
         is_behind = self._take(answered)
+        self._fetch_bytes = FETCH_BYTES * (2 if is_behind and FAR_FETCH_S[0] < seconds < FAR_FETCH_S[1] else 1)
         _adjust_waits(answered, wait_ms, has_timed_out=has_timed_out)
         if unbounded := [one for one, _ in answered if one.mirror.needs_bounds and not one.feed.is_stopped]:
             await self._find_bounds([one._replace(offset=one.mirror.fetch_offset) for one in unbounded])
@@ -271,18 +277,16 @@ def _full_leaders(feeds: Iterable[PartitionFeed]) -> set[int | None]:
     return {leader_id for leader_id, size_bytes in queued.items() if size_bytes * len(queued) > QUEUED_BYTES_MAX}
 
 
-def _request(asked: Iterable[_Asked], wait_ms: int) -> FetchRequest:
+def _request(asked: Iterable[_Asked], wait_ms: int, size_bytes: int) -> FetchRequest:
     topics: dict[str, FetchTopic] = {}
     for feed, mirror, leader, offset in asked:
         if (topic := topics.get(feed.topic)) is None:
             topic = topics[feed.topic] = FetchTopic(feed.topic, feed.topic_id, [])
-        topic.partitions.append(
-            FetchPartition(feed.partition, leader.epoch, offset, mirror.last_epoch, -1, FETCH_BYTES)
-        )
+        topic.partitions.append(FetchPartition(feed.partition, leader.epoch, offset, mirror.last_epoch, -1, size_bytes))
     return FetchRequest(
         max_wait_ms=wait_ms,
         min_bytes=1,
-        max_bytes=FETCH_BYTES,
+        max_bytes=size_bytes,
         isolation_level=READ_COMMITTED,
         topics=list(topics.values()),
     )

@@ -25,7 +25,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from cli.client.command_session import CommandSession, failure_of, run_or_fail
-from cli.client.concurrent_requests import ConcurrentRequests
+from cli.client.concurrent_requests import AT_ONCE_FIRST, AT_ONCE_MAX, ConcurrentRequests
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.line_runs import RUN_BYTES, RUN_RECORDS, Run, RunScale
 from cli.records.resumption import ResumePoint
@@ -151,7 +151,9 @@ class Producer:
         self._acknowledged: list[Run] = []  # the parts of the unfinished run
         self._identities = self._get_identities()
         self._sequencers: dict[int, Sequencer] = {}
-        self._concurrent = ConcurrentRequests(client)
+        self._concurrent = ConcurrentRequests(
+            client, first=AT_ONCE_MAX if client.is_far else AT_ONCE_FIRST, slow_s=RUN_TARGET_S
+        )
         self._run_size = TransferSize(least=FAR_RUN_BYTES_MIN, first=RUN_BYTES, most=FAR_RUN_BYTES_MAX)
         self._uploads_ahead = False
         self._refusals: list[_RecordRefusal] = []

@@ -98,7 +98,9 @@ class Attempts:
         self._timeout_s = options.get("timeout_s", timeout_s)
         self._deadline_s = now_s + self._timeout_s
         self._began_s = self._attempt_began_s = now_s
-        self._limits_whole_call = options.get("_limits_whole_call", not call.counts_only_silence)
+        limits_whole_call = options.get("_limits_whole_call", not call.counts_only_silence)
+        self._extra_s = options.get("_extra_moving_s", 0.0) if limits_whole_call else math.inf
+        """How far beyond the deadline bytes may still move."""
         self._has_overrun = False
         self.is_in_doubt = False
         """Whether an attempt may have changed something, so that any error must be `OutcomeUnknown`."""
@@ -137,8 +139,7 @@ class Attempts:
 
     def total_s(self, now_s: float) -> float:
         """Return how long the next attempt may take even while its bytes move."""
-        extra_s = self._call.wait_s + self._options.get("_extra_moving_s", 0.0)
-        return self._deadline_s + extra_s - now_s if self._limits_whole_call else math.inf
+        return self._deadline_s + self._call.wait_s + self._extra_s - now_s
 
     def _discount_overrun(self, now_s: float, *, is_sent: bool = True) -> None:
         """Postpone the deadline by the time that the failed attempt has taken beyond its limit for silence.
@@ -146,9 +147,10 @@ class Attempts:
         Without a connection that happens only once, because a name server that hangs looks like a frozen process.
         """
         began_s, self._attempt_began_s = self._attempt_began_s, now_s
-        overrun_s = now_s - began_s - max(self.connect_s(began_s), self.answer_s(began_s))
-        if overrun_s > OVERRUN_S_MIN and not self._limits_whole_call and (is_sent or not self._has_overrun):
+        overrun_s = min(self._extra_s, now_s - began_s - max(self.connect_s(began_s), self.answer_s(began_s)))
+        if overrun_s > OVERRUN_S_MIN and (is_sent or not self._has_overrun):
             self._has_overrun = True
+            self._extra_s -= overrun_s
             self._began_s += overrun_s
             self._deadline_s += overrun_s
             if (on_overrun := self._options.get("_on_overrun")) is not None:

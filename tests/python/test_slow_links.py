@@ -207,6 +207,15 @@ def test_a_read_whose_downloads_always_stall_still_ends():
         attempts.on_silence(timed_out(), 300)
 
 
+def test_a_batch_of_a_grown_run_is_retried_within_its_extra_time():
+    write, options = Call("POST", "/", is_write=True), {"attempt_s": 10, "_extra_moving_s": 60}
+    attempts = Attempts(write, options, servers_count=1, timeout_s=30, now_s=0)
+    attempts.on_silence(timed_out(), 45)
+    assert 45 == attempts.total_s(45)
+    with pytest.raises(OutcomeUnknown):
+        attempts.on_silence(timed_out(), 90)
+
+
 def test_a_write_that_was_frozen_has_used_up_its_timeout():
     attempts = Attempts(Call("POST", "/", is_write=True), {}, servers_count=1, timeout_s=30, now_s=0)
     with pytest.raises(OutcomeUnknown):

@@ -21,8 +21,10 @@ Tables = Iterator[tuple[str, Sequence[Mapping[str, object]]]]
 LONG: Final = Link(round_trip_ms=150, mbit=50)
 THIN: Final = Link(round_trip_ms=150, mbit=0.5, queue_ms=300)
 BULK_RECORDS: Final = 50_000
-BULK_AT_ONCE: Final = 3
+BULK_AT_ONCE: Final = 4
 """How many bulk transfers run side by side. Each has its own link, and mostly waits."""
+NEAR_RECORDS: Final = 30_000
+"""Concurrent sends of more records would pass the 32 MiB that a client lets wait."""
 THIN_RECORDS: Final = 3_000
 JOBS: Final = 6
 WIDE: Final = 50
@@ -165,7 +167,7 @@ def measure_near(options: argparse.Namespace) -> Tables:
     other_path, partitions, rows = shlex.quote(str(Path(options.against, ".venv/bin").absolute())), 6, []
 
     def seconds(transfer: Transfer, *, is_other: bool) -> float:
-        before, line, after = _lines_of(site, partitions, BULK_RECORDS, transfer)
+        before, line, after = _lines_of(site, partitions, NEAR_RECORDS, transfer)
         site.prepare(before)
         began_s = time.monotonic()
         site.prepare(f"PATH={other_path}:$PATH; {line}" if is_other else line)
@@ -174,7 +176,7 @@ def measure_near(options: argparse.Namespace) -> Tables:
         return ended_s - began_s
 
     with client_site(options, 1) as site:
-        _fill(site, partitions, BULK_RECORDS)
+        _fill(site, partitions, NEAR_RECORDS)
         site.prepare(f"kraft topic create jobs; program send_jobs jobs {JOBS}")
         for transfer in _chosen(options):
             orders = [(number % 2 == 0, number % 2 == 1) for number in range(options.pairs)]
