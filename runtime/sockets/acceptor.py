@@ -173,11 +173,9 @@ class Acceptor:
             if since_s > late_s and not (len(waiting) > STORM_COUNT and _has_closed(sock)):
                 break
             self._take(group, newest=False)
-            if (
-                port.refusals is not None
-                and not _has_closed(sock)
-                and port.refusals.is_exempt(_peek(sock, REQUEST_BYTES))
-            ):
+            if _has_closed(sock):
+                sock.close()  # a response would cost several times as much
+            elif port.refusals is not None and port.refusals.is_exempt(_peek(sock, REQUEST_BYTES)):
                 self._put(_Group(port, Flow(port.kind, ""), has_deadline=False), oldest)
             else:
                 self.queue.count_refusal(group.flow)
