@@ -10,6 +10,7 @@ NODE_PACKAGES = ("api", "archive", "broker", "kraft", "runtime")
 STARTERS = {"create_task", "ensure_future", "run_coroutine_threadsafe", "Task"}
 
 AWAITED_BY_THEIR_CALLER = {
+    "api/http/atomic/atomic_write.py": {"_running"},
     "api/http/routing/context.py": {"poll"},
     "api/http/forwarding/coordinating.py": {"while_connected"},
     "api/http/shares/acquire.py": {"_ask"},

@@ -30,6 +30,7 @@ from api.http.routing.paths import check_partition
 from broker.appends.in_transaction import append_all, check_writable, wait_until_stable, wait_until_writable
 from broker.appends.retries import Retries
 from broker.appends.transaction_calls import TRANSACTION_TIMEOUT_MS, Placement
+from broker.errors import OutcomeUnknownError
 from broker.producer import Producer
 from broker.transactions.calls import AddPartitions, EndTransaction
 from metadata.image import METADATA_V10
@@ -233,13 +234,14 @@ class AtomicWrite:
 
 @contextmanager
 def _running(work: Coroutine[Any, Any, T]) -> Iterator[asyncio.Task[T]]:
-    """Run `work` beside the block, and cancel it at the block's end. Only the block may care for its outcome."""
+    """Run `work` beside the block, and cancel it at the block's end. A bug in it is raised there at the latest."""
     task = asyncio.ensure_future(work)
     try:
         yield task
     finally:
         if not task.cancel() and not task.cancelled():
-            task.exception()  # or asyncio would log it
+            with suppress(ApiError, RefusedError, OutcomeUnknownError, TimeoutError):
+                task.result()
 
 
 def _overtaken_error() -> ApiError:
