@@ -15,6 +15,7 @@ from cli.client.cluster_partitions import (
     state_of,
 )
 from cli.client.completion import complete_topics
+from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient
 from cli.terminal.invocation import command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -86,13 +87,17 @@ def list_all(*, topics: tuple[str, ...], broker_id: int | None, internal: bool, 
     chosen = [name for name in STATES if states[name]]
     shows_all = internal or topics or broker_id is not None or chosen
     rows: dict[tuple[str, int], PartitionData] = {}
-    for topic in topics or (None,):
-        for state in (*chosen,) or (None,):
-            found = list_partitions(
-                client, topic=topic, state=cast("State | None", state and state.replace("_", "-")), broker_id=broker_id
-            )
-            hidden = () if shows_all else internal_among(client, (row["topic_name"] for row in found))
-            rows |= {key_of(row): row for row in found if row["topic_name"] not in hidden}
+
+    def ask(selection: tuple[str | None, str | None]) -> list[PartitionData]:
+        topic, state = selection
+        return list_partitions(
+            client, topic=topic, state=cast("State | None", state and state.replace("_", "-")), broker_id=broker_id
+        )
+
+    selections = [(topic, state) for topic in topics or (None,) for state in (*chosen,) or (None,)]
+    for found in ask_each(client, ask, selections):
+        hidden = () if shows_all else internal_among(client, (row["topic_name"] for row in found))
+        rows |= {key_of(row): row for row in found if row["topic_name"] not in hidden}
     if not rows and not invocation.is_machine_readable:
         is_any = not chosen and broker_id is None
         invocation.notice(
