@@ -68,13 +68,16 @@ async def test_a_full_node_that_restarts_and_has_refused_nothing_yet_gets_no_lea
 @pytest.mark.ci
 @scenario
 async def test_full_replicas_free_what_was_trimmed_and_health_names_what_does_not_fit(one: Partition):
-    one.trim(20)
-    await one.cluster.run_for(1)
     size_bytes = one.replica(one.first).log.size_bytes
+    one.trim(10)  # this uses up the daily erasure (E1), so only a full disk frees the next trim
+    logs = [one.replica(node_id).log for node_id in one.state.replicas]
+    await one.cluster.until(lambda: all(log.segments[0].base_offset == 10 for log in logs), "erased", 15)
+    one.trim(20)
+    await one.cluster.until(lambda: all(log.log_start_offset == 20 for log in logs), "trimmed", 15)
     one.fill(one.second)
     one.fill(one.third, free=1 << 20)
     await one.cluster.run_for(3)
-    assert [0, 20, 0] == [one.replica(node_id).log.segments[0].base_offset for node_id in one.state.replicas]
+    assert [10, 20, 10] == [one.replica(node_id).log.segments[0].base_offset for node_id in one.state.replicas]
     assert one.replica(one.second).log.size_bytes < size_bytes / 2
     assert f"node {one.third} can't free 0.0 MiB of " in one.reasons(one.first)
     assert f"node {one.second} can't free" not in one.reasons(one.first)
