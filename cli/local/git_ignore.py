@@ -39,9 +39,8 @@ def is_ignored(directory: Path) -> bool:
 
 
 def remove_if_unused(directory: Path) -> None:
-    """Delete the folder if it is empty, or has only the `.gitignore` that Kraft has written."""
-    path = directory / ".gitignore"
-    if list(directory.iterdir()) == [path] and is_ignored(directory):
-        path.unlink()
+    """Delete Kraft's `.gitignore` if no file of a cluster is left, and then the folder if it is empty."""
+    if is_ignored(directory) and not any(_OWN_NAME.fullmatch(path.name) for path in directory.iterdir()):
+        (directory / ".gitignore").unlink()
     if not any(directory.iterdir()):
         directory.rmdir()
