@@ -186,7 +186,7 @@ class WorkQueue:
         """The `used_s` of the kind that was served last. A kind that had nothing to do starts from here."""
         self._allowance_s = ALLOWANCE_S_MAX
         self._slice_deadline_s = self._backlogged_until_s = -math.inf
-        self._served_s = self._measured_cpu_s = 0.0
+        self._served_s = self._first_cpu_s = self._measured_cpu_s = 0.0
         self._numbers = count()
         self._usage, self._taken_cpu_s = QueueUsage(), cpu_s()
         self._logged_in: Flow | None = None
@@ -235,10 +235,15 @@ class WorkQueue:
 
     async def wait_as_paused(self, flow: Flow, rank: int) -> None:
         """Wait until a request that has begun may do its next step."""
-        admitted: asyncio.Future[Admission] = asyncio.get_running_loop().create_future()
-        work = _Work(flow, _resolver(admitted), self.now_s())
-        heapq.heappush(self._activate(self._kind_of(flow)).paused, (rank, next(self._numbers), work))
-        await admitted
+        since_s = self.now_s()
+        while True:
+            admitted: asyncio.Future[Admission] = asyncio.get_running_loop().create_future()
+            work = _Work(flow, _resolver(admitted), since_s)
+            heapq.heappush(self._activate(self._kind_of(flow)).paused, (rank, next(self._numbers), work))
+            await admitted
+            # The cheap first steps of `readers` make the estimate far too low, so check what this iteration has cost.
+            if self._measured_cpu_s - self._first_cpu_s <= 2 * ALLOWANCE_S_MAX:
+                return
 
     def paused_count(self, flow: Flow) -> int:
         """Return how many requests of this flow's kind have paused, and wait in the queue."""
@@ -305,7 +310,7 @@ class WorkQueue:
         now_s, call_soon = self.now_s(), asyncio.get_running_loop().call_soon
         was_long, self._served_s = now_s - self._served_s > ITERATION_S, now_s
         left_s = min(max(self._allowance_s * (0.7 if was_long else 1.1), ALLOWANCE_S_MIN), ALLOWANCE_S_MAX)
-        self._allowance_s = left_s
+        self._allowance_s, self._first_cpu_s = left_s, math.inf
         last: tuple[_Kind, Flow] | None = None
         while self._waiting and left_s > 0:
             kind, work = self._take(now_s)
@@ -352,7 +357,9 @@ class WorkQueue:
     def _measure(self, last: tuple[_Kind, Flow] | None, next_slice_s: float) -> None:
         """Note what the last piece of work has cost, and set the deadline of the next piece."""
         cpu_s = self._cpu_s()
-        if last is not None:
+        if self._first_cpu_s == math.inf:
+            self._first_cpu_s = cpu_s
+        elif last is not None:
             (kind, flow), cost_s = last, cpu_s - self._measured_cpu_s
             kind.cost_s += 0.25 * (cost_s - kind.cost_s)
             self._usage.add(self._logged_in or flow, cost_s)
