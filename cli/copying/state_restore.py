@@ -175,7 +175,8 @@ async def restore_settings(
             try:
                 own.ask(configs_call(group_id, changes))
             except RequestFailure as failure:
-                own.ask(configs_call(group_id, without_declaration(changes, failure)))
+                if rest := without_declaration(changes, failure):
+                    own.ask(configs_call(group_id, rest))
 
     await in_threads(client, [group_id for group_id in group_settings if group_id not in existing], configure)
     if unknown := sorted(checkpoint.sections.keys() - KNOWN_SECTIONS):

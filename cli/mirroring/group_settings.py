@@ -111,7 +111,8 @@ class GroupSettingsFollower:
                 try:
                     await self._target.change(configs_call(group_id, rows))
                 except Failure as failure:
-                    await self._target.change(configs_call(group_id, without_declaration(rows, failure)))
+                    if rest := without_declaration(rows, failure):
+                        await self._target.change(configs_call(group_id, rest))
             self._followed[group_id] = wanted.values
 
     def _changes(self, group_id: str, wanted: FollowedSettings, values_here: dict[str, _ValueHere]) -> dict[str, str]:
