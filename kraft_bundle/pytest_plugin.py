@@ -79,6 +79,9 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         stash[_END_CHOICE]()
         del stash[_END_CHOICE]
     stash[_WANTED], stash[_TEST] = wanted, item
+    if "kraft_log.tasks" in sys.modules:
+        # The cluster is set up first, because an earlier fixture would declare or enqueue in the developer's cluster.
+        getattr(item, "fixturenames", []).sort(key=lambda name: name != "kraft_cluster")
 
 
 @pytest.hookimpl(wrapper=True)

@@ -255,6 +255,10 @@ early, early_async, named = Client(), AsyncClient(), Client(REAL)
 task = Queue(TOPIC).task(name="note")(lambda text: None)
 task.enqueue("at the import")
 
+@pytest.fixture(scope="session", autouse=True)
+def application():
+    task.enqueue("redirected")
+
 async def send_async():
     async with early_async:
         await early_async.send(TOPIC, task.message("redirected"))
@@ -265,7 +269,7 @@ def test_with_the_variable(kraft_cluster, kraft_client, monkeypatch):
     early.send(TOPIC, task.message("redirected"))
     asyncio.run(send_async())
     named.send(TOPIC, task.message("named"))
-    assert 3 == len(list(kraft_client.read(TOPIC)))
+    assert 4 == len(list(kraft_client.read(TOPIC)))
 
 def test_without_the_fixture():
     task.enqueue("without the fixture")
