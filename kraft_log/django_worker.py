@@ -6,6 +6,7 @@ A record can run nothing but a function that `@task` has declared. It can't even
 module runs that module's code.
 """
 
+import functools
 import logging
 import os
 import socket
@@ -26,10 +27,12 @@ from django.utils.module_loading import autodiscover_modules
 
 from kraft_log._django_modules import application_modules, declares_tasks
 from kraft_log.core.handlers import enable_log, escape_traceback, escaped, job_name, log, signature_of
-from kraft_log.core.queues.task_calls import bind_arguments, call_task, resolve_call
+from kraft_log.core.queues.task_calls import SHOWN_LENGTH_MAX, bind_arguments, call_task, resolve_call
 from kraft_log.django_tasks import TaskCall, configured_imports, declared_task
 from kraft_log.errors import Reject, Retry
 from kraft_log.records import Job
+
+REPORTED_JOBS_MAX = 10_000
 
 _django_log = logging.getLogger("django.tasks")
 _django_log.addFilter(escape_traceback)  # with the setting DEBUG, Django prints this log
@@ -42,7 +45,9 @@ def run(job: Job) -> None:
     timezone.deactivate()
     try:
         running = _running_result(job, *resolve_call(job, TaskCall, _find_task))
-    except Retry:
+    except Retry as retry:
+        if job.is_last_delivery:
+            _report_last_delivery(job_name(job), escaped(str(retry)[:SHOWN_LENGTH_MAX]))
         raise
     except Exception as error:
         # Django logs the failures of a task at its signal, which needs the task. Its errors are mailed to the admins.
@@ -56,6 +61,15 @@ def run(job: Job) -> None:
         call_task(job, lambda: _attempt(running, is_last=job.is_last_delivery))
     finally:
         close_old_connections()
+
+
+@functools.lru_cache(REPORTED_JOBS_MAX)
+def _report_last_delivery(delivery: str, problem: str) -> None:
+    """Log an error, because the job becomes a dead letter before metadata version 10.
+
+    From that version on, the same delivery returns every few seconds. The cache then prevents a mail for each time.
+    """
+    _django_log.error("Task may be given up: %s (%s)", problem, delivery)
 
 
 def _find_task(call: TaskCall) -> tuple[TaskCall, Task]:

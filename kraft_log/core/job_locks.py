@@ -267,7 +267,11 @@ class JobLocks:
         if snoozed := set(request.get("snooze", ())):
             # The next job tries the verdict again, so that it takes effect as soon as the cluster is upgraded.
             for held in self.held_jobs():
-                if held.receipt in snoozed and held.verdict is not None:
+                if held.receipt not in snoozed or held.verdict is None:
+                    continue
+                if held.verdict.delay_ms == 0 and self.can_give_back:
+                    held.verdict = GIVE_BACK  # without a delay, this older verdict does the same
+                else:
                     delay_ms = None if held.verdict.awaits_deployment else held.verdict.delay_ms
                     held.verdict = JobOutcome("release", held.verdict.reason, delay_ms, is_ordinary_failure=True)
                     log.warning(

@@ -328,3 +328,18 @@ def decorated(user): print(user)
     write(tmp_path, {"shop/tasks.py": tasks.replace(", a)", ", a, b)") + "@task\ndef added(): print('added')"})
     kraft_cluster.move_time(timedelta(seconds=10))
     assert ["added", "changed 1", "2 0 0"] == project("-c", drain).stdout.splitlines()
+
+
+def test_an_unknown_task_at_its_last_delivery_is_reported_once(project):
+    """Before metadata version 10, that delivery makes a dead letter. From then on, it returns many times."""
+    program = """
+import contextlib, logging, sys, time
+from kraft_log import Job, Retry
+from kraft_log.django_worker import run
+logging.getLogger("django.tasks").addHandler(logging.StreamHandler(sys.stdout))
+for offset, is_last in [(1, False), (2, True), (2, True)]:
+    with contextlib.suppress(Retry):
+        run(Job(value=b'{"task": "shop.new"}', offset=offset, timestamp=time.time() * 1000, is_last_delivery=is_last))
+"""
+    (error,) = project("-c", program).stdout.splitlines()
+    assert error.startswith("Task may be given up: this worker has no task 'shop.new'")

@@ -113,7 +113,7 @@ async def _send(session: Session, group: str, declaration: QueueDeclaration) -> 
     declared = await _send(session, group, {**declaration, "overwrite": False})
     log.warning(
         "the settings of queue %s do not follow changes in the code, because that needs metadata version 10. Upgrade "
-        "all nodes to 0.8.0, and run kraft cluster upgrade.",
+        "all nodes to 0.8.0, run kraft cluster upgrade, and restart a worker before you change a setting.",
         group,
     )
     return declared

@@ -51,3 +51,22 @@ async def test_an_older_cluster_retries_unknown_tasks_by_its_delays_and_cancels_
     async with group_cluster(tmp_path, size=1) as api:
         with Client(f"127.0.0.1:{api.cluster.nodes[0].http.port}") as client:
             await asyncio.to_thread(roll_back, client)
+
+
+async def test_a_job_that_saves_its_progress_keeps_its_delivery_in_an_older_cluster(tmp_path, monkeypatch):
+    steps = ["first half", "second half"]
+
+    def export():
+        steps.pop(0)
+        if steps:
+            raise Retry(delay_s=0, uses_delivery=False)
+
+    def work(client):
+        queue = Queue("q", max_deliveries=1, client=client)
+        queue.task(export).enqueue()
+        return queue.drain().accepted
+
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V9)
+    async with group_cluster(tmp_path, size=1) as api:
+        with Client(f"127.0.0.1:{api.cluster.nodes[0].http.port}") as client:
+            assert 1 == await asyncio.to_thread(work, client)
