@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, Self, TypeVa
 import msgspec
 from msgspec import Struct, structs
 
+from kraft_log._durations import in_seconds
 from kraft_log.client import Client, _OpenClient
 from kraft_log.core.access import redirection
 from kraft_log.core.blocking_runtime import run
@@ -118,7 +119,7 @@ class Queue:
 
         def register(function: Callable[P, R]) -> Task[P, R]:
             task = Task(self, function, name, timing)
-            if (known := self._tasks.get(task.name)) is not None and not _is_reloaded(known._function, function):
+            if (known := self._tasks.get(task.name)) is not None and not _is_reloaded(known, task):
                 raise ValueError(
                     f"the queue {self._wanted.name} has a task {task.name} already, from {known.__module__}: rename "
                     "one of the functions, or pass name="
@@ -211,6 +212,8 @@ class Task(Generic[P, R]):
         """The name by which jobs find this task."""
         self._queue = queue
         self._function = function
+        self._module_spec = getattr(inspect.unwrap(function), "__globals__", {}).get("__spec__")
+        """Each reload gives the function's module a new spec. A script and a notebook have none."""
         self._parameters = Parameters(name, function)
         self._timing = timing
         self._options = _Options()
@@ -336,14 +339,15 @@ class Enqueued(Struct, frozen=True):
 
 
 def current_job() -> Job | None:
-    """Return the job of the running task, or None if the task was called directly.
+    """Return the running job, or None outside a job, as when a unit test calls the task directly.
 
         @mails.task
         def send_reminder(to: str) -> None:
             if (job := current_job()) and job.is_last_delivery:
                 raise Reject("it is too late for a reminder")
 
-    It also works in Django's tasks, but not in a thread that a task starts.
+    A function that a task calls gets that task's job, even if it is a task itself. This also works in Django's tasks,
+    but not in a thread that a task starts.
     """
     return running_job.get()
 
@@ -365,7 +369,7 @@ class _Options(Struct, frozen=True):
 
     @property
     def needs_schedule(self) -> bool:
-        return self.delay_s not in (None, 0) or self.at is not None or self.deduplication_id is not None
+        return in_seconds(self.delay_s) not in (None, 0) or self.at is not None or self.deduplication_id is not None
 
 
 @functools.cache
@@ -374,9 +378,13 @@ def _default_client(test_servers: str | None) -> Client:
     return Client() if test_servers is None else _OpenClient(test_servers)
 
 
-def _is_reloaded(former: Callable[..., object], present: Callable[..., object]) -> bool:
+def _is_reloaded(former: Task[..., Any], present: Task[..., Any]) -> bool:
     """Return whether `present` is the same definition as `former`, in a module that has run a second time."""
     old, new = inspect.unwrap(former), inspect.unwrap(present)
     if not inspect.isfunction(old) or not inspect.isfunction(new) or "<" in new.__qualname__:
         return False  # each call of a factory defines another function with the same name
-    return old is not new and (old.__module__, old.__qualname__) == (new.__module__, new.__qualname__)
+    if old.__code__ is new.__code__ or (
+        former._module_spec is not None and former._module_spec is present._module_spec
+    ):
+        return False  # one run of the module has defined both, in a loop or by mistake
+    return (old.__module__, old.__qualname__) == (new.__module__, new.__qualname__)

@@ -214,9 +214,9 @@ def _check_command(arguments: list[str], processes_count: int | None, jobs_max: 
     if not arguments:
         raise click.UsageError("Name the command after --, as in: kraft work mails -g senders -- ./send-mail")
     if processes_count is not None:
-        raise click.UsageError("--processes needs --call. Each run of a command is a process already: use -j.")
+        raise click.UsageError("--processes needs --tasks or --call. Each run of a command is a process: use -j.")
     if jobs_max is not None:
-        raise click.UsageError("--max-jobs needs --call. Each run of a command is a new process already.")
+        raise click.UsageError("--max-jobs needs --tasks or --call. Each run of a command is a new process already.")
 
 
 def _check_queue(queue: str, *, is_alone: bool) -> None:

@@ -1,10 +1,13 @@
 """A task's arguments arrive as they were sent, or `enqueue` refuses them. Mistakes in a definition show at once."""
 
 import enum
+import functools
+import importlib
 import json
 import sys
+from collections import OrderedDict
 from dataclasses import dataclass
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -75,6 +78,7 @@ def arrival_of(annotation, value):
         (dict[UUID, set[int]], {ORDER.id: {1}}),
         (tuple[bytes, timedelta, Colour], (b"\xff", timedelta(days=1), Colour.RED)),
         (Point, Point(1, DAY)),
+        (time, time(9, 30)),
         (Buyer | None, Buyer(bornOn=DAY)),
         (Buyer | None, None),
         (object, {"a": [1.5]}),
@@ -85,8 +89,8 @@ def test_an_argument_arrives_with_its_types(annotation, value):
 
 
 def test_a_time_in_the_repeated_hour_keeps_its_offset():
-    time = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
-    assert "2026-10-25T02:30:00+01:00" == arrival_of(datetime, time).isoformat()
+    moment = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
+    assert "2026-10-25T02:30:00+01:00" == arrival_of(datetime, moment).isoformat()
 
 
 @pytest.mark.parametrize(
@@ -105,6 +109,7 @@ def test_a_time_in_the_repeated_hour_keeps_its_offset():
         (str, "\ud800", "surrogates"),
         (Order, GiftOrder(ORDER.id, ORDER.total, "hi"), "a GiftOrder would arrive as"),
         (Buyer, Buyer(bornOn=DAY, secret=SecretStr("s")), "a SecretStr would arrive changed"),
+        (time, time(9, tzinfo=ZoneInfo("Europe/Berlin")), "a time would arrive changed"),
         (Path, Path(), "can't be stored as JSON"),
         (Order | GiftOrder, ORDER, "can't use the annotation of value"),
         ("Missing", 1, "not under TYPE_CHECKING"),
@@ -127,6 +132,18 @@ def test_any_json_passes_without_a_type(value):
 def test_a_damaged_record_never_reaches_the_function(field, value):
     with pytest.raises((Reject, LookupError, TypeError)):
         echo_of(Order)._queue._run(Job(value=json.dumps({"task": "echo", field: value}).encode()))
+
+
+def test_an_ordered_dict_never_arrives_in_another_order():
+    steps = OrderedDict(a=1, b=2)
+    assert ["a", "b"] == list(arrival_of(dict[str, int], steps))
+    steps.move_to_end("a")
+    with pytest.raises(TypeError, match="convert it"):
+        arrival_of(dict[str, int], steps)
+
+
+def test_a_delay_of_zero_needs_no_schedule_and_so_keeps_the_order():
+    assert "k" == echo_of(int).using(key="k", delay_s=timedelta(0)).message(5).key
 
 
 def test_a_record_begins_with_the_name_and_has_no_defaults():
@@ -159,6 +176,7 @@ def test_a_lazy_annotation_may_name_a_later_class():
         (lambda queue, task: queue.task(cron="@daily"), "both cron and timezone"),
         (lambda queue, task: queue.task(name="a", cron="@daily", timezone="UTC")(lambda day: 1), "needs a default"),
         (lambda queue, task: queue.task(queue.task(echo_of)), "has a task echo_of already"),
+        (lambda queue, task: queue.task(functools.wraps(echo_of)(lambda *args: 1)), "let its wrapper take"),
         (lambda queue, task: task.message(1), "too many positional"),
         (lambda queue, task: task.using(key="k").using(urgent=True), "beside the other jobs of its key"),
         (lambda queue, task: task.using(delay_s=5).message(), "only key and headers"),
@@ -173,8 +191,28 @@ def test_a_mistake_gets_an_error_that_says_what_to_do(mistake, words):
         mistake(queue, task)
 
 
-def test_a_reloaded_module_replaces_its_tasks():
+def test_a_notebook_replaces_a_task_that_it_defines_again():
     module = {"__name__": "shop", "queue": Queue("reloaded")}
     for version in (1, 2):
         exec(f"@queue.task\ndef job(): return {version}", module)
     assert 2 == module["queue"]._run(Job(value=b'{"task": "job"}'))
+
+
+def test_a_loop_does_not_replace_its_earlier_tasks():
+    with pytest.raises(ValueError, match="has a task job already"):
+        exec("for zone in 'ab':\n @queue.task\n def job(zone=zone): pass", {"queue": Queue("looped")})
+
+
+def test_a_module_replaces_its_task_only_when_it_is_reloaded(tmp_path, monkeypatch):
+    definition, file = "@queue.task\ndef job(): return {}\n".format, tmp_path / "reloaded_tasks.py"
+    file.write_text("from kraft_log.tasks import Queue\nqueue = Queue('reloaded')\n" + definition(1))
+    monkeypatch.syspath_prepend(tmp_path)
+    module = importlib.import_module(file.stem)
+    try:
+        file.write_text(definition(2))
+        assert 2 == importlib.reload(module).queue._run(Job(value=b'{"task": "job"}'))
+        file.write_text(definition(3) + definition(4))
+        with pytest.raises(ValueError, match="has a task job already"):
+            importlib.reload(module)
+    finally:
+        del sys.modules[file.stem]

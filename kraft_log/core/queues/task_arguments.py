@@ -3,9 +3,11 @@
 Invariant: a worker with the same code gets arguments that equal those of the caller, or else `to_json` raises.
 """
 
+import contextlib
 import dataclasses
 import datetime as dt
 import inspect
+from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
 from functools import cached_property
@@ -35,6 +37,14 @@ class Parameters:
                     f"the task {task_name} can't have the {one.kind.description} parameter {one.name}, because "
                     "arguments are stored by name: use ordinary parameters, and functools.wraps in a decorator"
                 )
+        try:
+            with contextlib.suppress(ValueError):  # a wrapper that is written in C has no signature
+                signature_of(function, follow_wrapped=False).bind(**self.signature.parameters)
+        except TypeError as error:
+            raise TypeError(
+                f"a decorator of the task {task_name} can't take its arguments by name ({error}): let its wrapper take "
+                "*args and **kwargs"
+            ) from None
 
     @cached_property
     def decoders(self) -> dict[str, Callable[[Any], Any]]:
@@ -115,13 +125,16 @@ def _check_equal(given: Any, arrived: Any) -> None:
     kind, is_equal = type(given), type(given) is type(arrived)
     if isinstance(given, dt.datetime):
         is_equal = is_equal and given.isoformat() == arrived.isoformat()
+    elif isinstance(given, dt.time):  # without a date, a named zone has no offset that could be stored
+        is_equal = given == arrived and (given.tzinfo is None) == (arrived.tzinfo is None)
     elif isinstance(given, Enum):  # a member may equal its plain value, which lacks the member's attributes
         is_equal = given is arrived
     elif isinstance(given, str | int | float) or (parts := _parts_of(given)) is None:
         is_equal = given == arrived
     elif is_equal := is_equal or (isinstance(given, dict) and isinstance(arrived, dict)):
         arrived_parts = _parts_of(arrived) or {}
-        if is_equal := parts.keys() == arrived_parts.keys():
+        has_lost_order = isinstance(given, OrderedDict) and list(parts) != list(arrived_parts)
+        if is_equal := parts.keys() == arrived_parts.keys() and not has_lost_order:
             arrived_keys = {key: key for key in arrived_parts}
             for key, part in parts.items():
                 if isinstance(key, Enum):
