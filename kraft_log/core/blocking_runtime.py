@@ -15,6 +15,7 @@ import socket
 import sys
 import threading
 import time
+import weakref
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kraft_log._clock import monotonic_with_sleep
@@ -154,6 +155,8 @@ class BlockingRuntime:
         self._idle_threads: list[queue.SimpleQueue[Coroutine[Any, Any, None] | None]] = []
         self._closings_count = 0
         """The number of calls of `release`. A connection or thread that was busy during such a call is not reused."""
+        # Background work, such as the look-up of an interrupted send, may connect after the last `release`.
+        weakref.finalize(self, _close_idle, self._idle).atexit = False
 
     # ---- HTTP
 
@@ -304,8 +307,7 @@ class BlockingRuntime:
         with contextlib.suppress(KeyError):
             while True:
                 self._unclaimed.pop().close()
-        for idle in list(self._idle.values()):
-            _close_all(idle)
+        _close_idle(self._idle)
         with contextlib.suppress(IndexError):
             while True:
                 self._idle_threads.pop().put(None)
@@ -351,6 +353,11 @@ class JobThreads(BlockingRuntime):
         for _ in range(self._threads_count):
             self._inbox.put(None)
         self.release()
+
+
+def _close_idle(connections: dict[tuple[int, str, int], list[Connection]]) -> None:
+    for idle in list(connections.values()):
+        _close_all(idle)
 
 
 def _close_all(idle: list[Connection]) -> None:

@@ -1,6 +1,7 @@
 """Cancellation, a fork, a killed leader and a cluster that is away break nothing."""
 
 import asyncio
+import gc
 import itertools
 import subprocess
 import sys
@@ -220,3 +221,14 @@ def test_a_killed_leader_or_coordinator_is_not_the_callers_business(connect, kra
             kraft.work(source, lambda job: jobs.add(job.text), group=target, drain=True)
             kraft_cluster.start(node)
     assert list("012345") == values(kraft.read(source)) == values(kraft.read(target)) == sorted(jobs)
+
+
+def test_background_work_that_outlasts_its_client_leaves_no_open_socket(kraft_cluster, topic):
+    """An interrupted send leaves its look-up running, which may connect after `close`."""
+    with Client(kraft_cluster.http_servers) as kraft:
+        session = kraft._parts.session
+    run(session.size(topic))
+    sockets = [connection.sock for idle in session.runtime._idle.values() for connection in idle]
+    del session
+    gc.collect()
+    assert {-1} == {one.fileno() for one in sockets}
