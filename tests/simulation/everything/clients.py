@@ -2,7 +2,8 @@
 
 import asyncio
 from collections import Counter
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from broker.groups.host import OFFSETS_TOPIC
@@ -53,6 +54,23 @@ class Producer(Unhurried, IdempotentProducer):
 class Pipeline(Application):
     """Transactions whose producer is started again whenever it gives up, as a supervisor would do."""
 
+    def __init__(self, cluster: WholeCluster, outcomes: Counter[str]) -> None:
+        super().__init__(cluster, cluster.ledger.history, cluster.seed // 4, outcomes)
+        self._started: list[TransactionalProducer] = []
+
+    def start(self, transactional_id: str | None = None) -> None:
+        super().start(transactional_id)
+        self._started.append(self._current)
+
+    @contextmanager
+    def stopped(self) -> Iterator[None]:
+        """End all instances, and start a new one after the block."""
+        transactional_id, self._current = self._current.instance.transactional_id, None
+        while self._started:
+            self._started.pop().die()
+        yield
+        self.start(transactional_id)
+
     async def _work(self, producer: TransactionalProducer) -> None:
         try:
             await super()._work(producer)
@@ -85,7 +103,7 @@ class Clients:
         self.historian = Historian(cluster, next(self._numbers))
         self.historian.has_rack = False  # it needs the partitions' ends, and those of a follower may be stale
         self._browser = Historian(cluster, next(self._numbers))
-        self._pipeline = Pipeline(cluster, ledger.history, cluster.seed // 4, self.outcomes)
+        self.pipeline = Pipeline(cluster, self.outcomes)
 
     def start(self) -> None:
         self.prober.run(self._find_coordinators(), "coordinators")
@@ -95,7 +113,7 @@ class Clients:
         for worker in self.workers:
             worker.run(worker.work(), "worker")
         self._browser.run(self._browser.browse(), "historian")
-        self._pipeline.start()
+        self.pipeline.start()
         self.start_groups()
 
     async def _find_coordinators(self) -> None:
@@ -114,7 +132,7 @@ class Clients:
         await self.prober.write_to(self.prober._targets() * count)
 
     def stop(self) -> None:
-        self._cluster.sends_are_over = self._pipeline.is_calm = True
+        self._cluster.sends_are_over = self.pipeline.is_calm = True
         self.stop_groups()
 
     def start_groups(self) -> None:

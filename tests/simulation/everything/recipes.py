@@ -283,12 +283,14 @@ class Recipes:
     async def _restore_everything(self) -> None:
         """Applications may write for a while before the operator gets to the take-over.
 
-        Nothing in the cluster knows of the time after the copy, so the manual asks to restart the consumers.
+        Nothing in the cluster knows of the time after the copy, so the manual asks to restart the consumers and the
+        transactional producers (T4).
         """
         cluster = self._cluster
         await self._write_checkpoint()
         self._clients.stop_groups()
-        await self._restore(cluster.node_ids, cluster.node_ids, data=True, metadata=True)
+        with self._clients.pipeline.stopped():
+            await self._restore(cluster.node_ids, cluster.node_ids, data=True, metadata=True)
         if self.rng.random() < 0.5:
             self._clients.start_groups()
         await cluster.run_for(self.rng.choice((0.0, 5.0)))
