@@ -47,7 +47,7 @@ FIELDS_OF_A_PROTOCOL = frozenset(
 )
 """Spelled as the wire or the HTTP body spells them; everything that is ours to name is written whole."""
 IMPURE_CALLS = {"open", "print", "input", "uuid1", "uuid4", "now", "utcnow", "today", "fromtimestamp"}
-CITED_INVARIANT = re.compile(r"(?<![\w\\%-])[DSTLGMQCVRH][1-9]\d?(?![\w:]\d|\w)")
+CITED_INVARIANT = re.compile(r"(?<![\w\\%-])[DSTLGMQCVRHPE][1-9]\d?(?![\w:]\d|\w)")
 POSTPONED = re.compile(r"\b(" + "|".join(("TO" + "DO", "FIX" + "ME", "X" + "XX", "HA" + "CK")) + r")\b")
 
 
@@ -418,7 +418,7 @@ def test_no_further_route_answers_differently_when_a_node_asks():
 
 
 def test_a_cited_invariant_is_defined():
-    defined = re.findall(r"^### ([DSTLGMQCVRH]\d+): ", text_of(Path("docs/internals/invariants.md")), re.MULTILINE)
+    defined = re.findall(r"^### ([DSTLGMQCVRHPE]\d+): ", text_of(Path("docs/internals/invariants.md")), re.MULTILINE)
     assert len(defined) == len(set(defined)), "docs/internals/invariants.md defines a number twice"
 
     def undefined() -> Iterator[str]:
