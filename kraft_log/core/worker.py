@@ -65,6 +65,8 @@ ASK_AGAIN_S: Final = 0.25
 """How often a busy worker asks for other jobs while a job that must run alone waits. A node then answers at once."""
 NO_BACKLOG_S: Final = 1.0
 """How long a worker stops acquiring ahead after it has found no job in that way."""
+RENEWAL_WAIT_S: Final = 0.02
+"""How long free slots wait for the first renewal of short jobs. If it takes longer, the CPU is not the limit anyway."""
 GATHER_S_MAX: Final = 0.01
 """The longest wait for the end of one more short job, before the worker asks for new jobs."""
 QUIET_S: Final = 5.0
@@ -348,6 +350,7 @@ class Worker:
         locks, short_s = self._locks, 2 * self._request_s
         if not locks.expects_jobs or self._last_run_s > short_s:
             return
+        await self._wait_for_first_renewals()
         since_s = monotonic() - short_s
         young = [held for held in locks.held_jobs() if held.renewal_due_s and (held.started_s or math.inf) > since_s]
         while young:
@@ -358,6 +361,18 @@ class Worker:
             running = [held for held in young if held.verdict is None]
             young = running if len(running) < len(young) or locks.slot_freed.is_set() else []
         self._gathered_job = None
+
+    async def _wait_for_first_renewals(self) -> None:
+        """Wait until the jobs that have just arrived can start, so that one request replaces them with the others.
+
+        Slots that were once filled by two requests, as after a worker's first job, would otherwise always need two.
+        """
+        locks, deadline_s = self._locks, monotonic() + RENEWAL_WAIT_S
+        while (left_s := deadline_s - monotonic()) > 0:
+            locks.slot_freed.clear()
+            if all(held.renewal_due_s or held.is_troubled or held.verdict for held in locks.held_jobs()):
+                return
+            await locks.slot_freed.wait(left_s)
 
     async def _acquire(self, count: int, *, is_busy: bool, waits: bool) -> _Acquired | None:
         """Ask for jobs once, and return the answer, or None after a temporary failure.
