@@ -1,5 +1,6 @@
 """`kraft group jobs`: list the running and delayed jobs of a queue, or show the state of one record."""
 
+import base64
 import shlex
 from http import HTTPStatus
 from itertools import groupby
@@ -15,6 +16,7 @@ from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, age, count, print_rows
 from kraft_log.api_types import FetchedData, JobData, JobList
+from kraft_log.core.queues.task_names import task_name_of
 
 LIMIT_MAX: Final = 10_000
 NAMED_MAX: Final = 5
@@ -26,6 +28,8 @@ FETCHED_OFFSETS: Final = 200
 class _Job(JobData):
     key: FetchedData | None
     """None if the record has no key, or if it can't be read."""
+    task: str | None
+    """The name of the job's task, be it Kraft's or Celery's."""
 
 
 @command(only_prints=True)
@@ -59,7 +63,7 @@ def jobs(
 
     The job that has run longest comes first, and jobs that wait for their key come last. The list omits new jobs, which
     kraft group describe counts, and dead letters, which kraft group retry --dry-run lists. With -o, it finds those too,
-    and prints a dead letter's traceback. Keys are shown if you may read the topic.
+    and prints a dead letter's traceback. Keys and tasks are shown if you may read the topic.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     client = HttpClient.of(invocation)
@@ -76,9 +80,9 @@ def jobs(
 
 
 def _with_keys(client: HttpClient, listed: list[JobData]) -> list[_Job]:
-    """Read the jobs' keys from their topics, because a leader keeps only hashes of them."""
+    """Read the jobs' keys and tasks from their topics, because a leader keeps only hashes of the keys."""
     rows: dict[tuple[str, int, int], _Job] = {
-        (job["topic_name"], job["partition_id"], job["offset"]): {**job, "key": None} for job in listed
+        (job["topic_name"], job["partition_id"], job["offset"]): {**job, "key": None, "task": None} for job in listed
     }
     unreadable = set[str]()
     for (topic, partition, _), block in groupby(sorted(rows), lambda at: (at[0], at[1], at[2] // FETCHED_OFFSETS)):
@@ -100,9 +104,15 @@ def _with_keys(client: HttpClient, listed: list[JobData]) -> list[_Job]:
                 break
             for record in records:
                 if (row := rows.get((topic, partition, record["offset"]))) is not None:
-                    row["key"] = record["key"]
+                    row["key"], row["task"] = record["key"], _task_name(record["value"])
             offsets = [offset for offset in offsets if records and offset > records[-1]["offset"]]
     return list(rows.values())
+
+
+def _task_name(value: FetchedData | None) -> str | None:
+    if value is None:
+        return None
+    return task_name_of(value["data"].encode() if value["type"] == "STRING" else base64.b64decode(value["data"]))
 
 
 def _print_traceback(answer: JobList) -> None:
@@ -125,6 +135,7 @@ def _columns(rows: list[_Job], limit: int) -> Columns[_Job]:
         Column("TOPIC", lambda job: job["topic_name"]),
         Column("PARTITION", lambda job: job["partition_id"]),
         Column("OFFSET", lambda job: job["offset"]),
+        Column("TASK", lambda job: job["task"]),
         Column("KEY", lambda job: content_text(job["key"])),
         Column("STATE", lambda job: job["state"]),
         Column("DELIVERIES", lambda job: None if (used := job["delivery_count"]) is None else f"{used} of {limit}"),
