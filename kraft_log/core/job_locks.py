@@ -94,8 +94,12 @@ class JobLocks:
         *,
         start_jobs: Callable[[list[HeldJob]], None],
         on_failure: Callable[[BaseException], None],
+        outlasts_outages: bool = False,
     ) -> None:
-        """`start_jobs` is called before each request, with the jobs that have neither been started nor a verdict."""
+        """`start_jobs` is called before each request, with the jobs that have neither been started nor a verdict.
+
+        With `outlasts_outages`, a lock is lost only when the cluster says so, however long no node has responded.
+        """
         self.slot_freed = session.runtime.signal()
         """A signal that is set when the worker may have a free slot again."""
         self.answered_s = monotonic()
@@ -112,6 +116,7 @@ class JobLocks:
         self._group = group
         self._start_jobs = start_jobs
         self._on_failure = on_failure
+        self._outlasts_outages = outlasts_outages
         self._mutex = threading.Lock()
         self._jobs: dict[str, HeldJob] = {}
         self._has_news = session.runtime.signal()
@@ -259,7 +264,7 @@ class JobLocks:
         extra_s = SLOW_ANSWER_S if getattr(error.__cause__, "is_sent", True) else 0.0
         for held in jobs:
             held.is_troubled = True
-            if is_final or monotonic() > self.answered_s + held.lock_s + extra_s:
+            if is_final or (monotonic() > self.answered_s + held.lock_s + extra_s and not self._outlasts_outages):
                 self._lose(held, str(error))
 
     def _adapt_to_older_cluster(self, request: AcknowledgeRequest) -> bool:

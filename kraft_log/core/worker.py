@@ -89,6 +89,11 @@ class WorkOrder(Struct, frozen=True):
     schema: bool = False
     time_limit_s: float | None = None
     accept_late: bool = False
+    lock_s: float | None = None
+    """How long a lock lasts, in place of the group's setting."""
+    outlasts_outages: bool = False
+    """Whether verdicts are still sent after an outage that was longer than the lock, for jobs that run on anyway."""
+    logs_deliveries: bool = True
 
     def __post_init__(self) -> None:
         if not self.topics or not self.group:
@@ -190,7 +195,13 @@ class Worker:
         self._stop = stop
         self._on_ready = on_ready
         self._slots_count = slots_count or (lambda: order.concurrency)
-        self._locks = JobLocks(session, order.group, start_jobs=self._start_jobs, on_failure=self._fail)
+        self._locks = JobLocks(
+            session,
+            order.group,
+            start_jobs=self._start_jobs,
+            on_failure=self._fail,
+            outlasts_outages=order.outlasts_outages,
+        )
         self._long_polls = session.runtime.for_long_polls()
         self._acquire_size = AcquireSize()
         self._drops_answer_s = math.inf
@@ -231,6 +242,10 @@ class Worker:
     def running_count(self) -> int:
         """The number of jobs that are running."""
         return sum(held.is_running for held in self._locks.held_jobs())
+
+    def recount_slots(self) -> None:
+        """Make the worker call `slots_count` again at once."""
+        self._locks.slot_freed.set()
 
     def cancel(self) -> None:
         """Stop the worker and interrupt its jobs. Each job is given back when it has ended, unless it has succeeded."""
@@ -383,6 +398,8 @@ class Worker:
         waits &= not self._doubts_login
         wait_ms = 0 if not waits else DRAIN_WAIT_MS if order.drain else WAIT_MS
         request: AcquireRequest = {"topics": self._topics, "max_records": count, "timeout": wait_ms, "is_busy": is_busy}
+        if order.lock_s is not None:
+            request["lock_ms"] = round(order.lock_s * 1000)
         if monotonic() >= self._locks.sends_hints_from_s:
             request["renews_first"] = True
         call = CALLS.acquire_share_group_records(order.group, request, format="schema" if order.schema else None)
@@ -520,7 +537,8 @@ class Worker:
             verdict = structs.replace(verdict, reason=reason, traceback=traceback)
         if verdict.name == "release" and verdict.delay_ms is None and not held.job.is_last_delivery:
             self._explain_delay(held.job)
-        log_delivery(held.job, verdict.name, run_s)
+        if self._order.logs_deliveries:
+            log_delivery(held.job, verdict.name, run_s)
         self._locks.settle(held, verdict, now_s)
         if verdict is ACCEPT and self._locks.expects_jobs and self._gathered_job in (None, held):
             self._locks.slot_freed.set()
