@@ -67,8 +67,8 @@ def cpu_limit(pid: int) -> Iterator[CpuLimit]:
             folder.rmdir()
 
 
-def find_cgroups(mounts: str, memberships: str) -> tuple[Path, list[Path]]:
-    """Return this process's cgroup, and the cgroups whose children can have a CPU limit, the nearest first.
+def find_cgroups(mounts: str, memberships: str, wanted: str = "cpu") -> tuple[Path, list[Path]]:
+    """Return this process's cgroup, and the cgroups whose children get the `wanted` controller, nearest first.
 
     The arguments are the texts of /proc/self/mounts and /proc/self/cgroup. In version 2, only the root can both hold
     processes and limit children, so the parent is usually an ancestor of the process's own cgroup.
@@ -77,13 +77,13 @@ def find_cgroups(mounts: str, memberships: str) -> tuple[Path, list[Path]]:
     entries = [line.split(":", 2) for line in memberships.splitlines()]
     paths = {controller: path.lstrip("/") for _, controllers, path in entries for controller in controllers.split(",")}
     for _, root, kind, options, *_ in mounted:
-        if kind == "cgroup" and "cpu" in options.split(","):
-            own = Path(root, paths["cpu"])
+        if kind == "cgroup" and wanted in options.split(","):
+            own = Path(root, paths[wanted])
             own = own if own.exists() else Path(root)  # a container has its own cgroup mounted as the root
             return own, [own]
     for _, root, kind, *_ in mounted:
         if kind == "cgroup2":
             own = Path(root, paths[""])
             controls = [folder / "cgroup.subtree_control" for folder in (own, *own.parents)]
-            return own, [file.parent for file in controls if file.exists() and "cpu" in file.read_text().split()]
+            return own, [file.parent for file in controls if file.exists() and wanted in file.read_text().split()]
     return Path(), []

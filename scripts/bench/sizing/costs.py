@@ -13,9 +13,8 @@ from typing import Final
 
 from kraft_log import Client
 from scripts.bench.kafka_producer import METADATA_VERSION, KafkaConnection
-from scripts.bench.nodes import Cluster, Node, cluster
+from scripts.bench.nodes import Cluster, Node
 from scripts.bench.raw_http import RECORD_BATCH, encode_request, expect, partition_records
-from scripts.bench.report import parser, show
 from scripts.bench.startup import settled
 from wire.messages import ApiKey
 from wire.messages.metadata import MetadataRequest
@@ -133,17 +132,4 @@ def schemas(made: Cluster) -> Iterator[Figure]:
     yield "MiB of a process that has checked a small schema", worker_bytes / MIB
 
 
-def main() -> None:
-    parts = {part.__name__: part for part in (partitions, records, connections, rush, schemas)}
-    options = parser(__doc__)
-    options.add_argument("--only", choices=list(parts), action="append", help="run only this part; may be repeated")
-    chosen = options.parse_args()
-    rows: list[dict[str, object]] = []
-    for name in chosen.only or parts:
-        with cluster(3 if name == "partitions" else 1, directory=chosen.directory) as made:
-            rows += [{"figure": figure, "value": value} for figure, value in parts[name](made)]
-    show("sizing", rows, as_json=chosen.json)
-
-
-if __name__ == "__main__":
-    main()
+PARTS: Final = (partitions, records, connections, rush, schemas)
