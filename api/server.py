@@ -37,6 +37,7 @@ from broker.access.first_user import create_first_user
 from broker.configuration import descriptors
 from broker.configuration.config import load_config
 from broker.configuration.config_values import ConfigError
+from broker.configuration.memory_budgets import fit_to_memory
 from broker.configuration.meta_properties import (
     Formation,
     MetaProperties,
@@ -57,6 +58,7 @@ from runtime.background.node_loop import NodeLoop
 from runtime.sockets.acceptor import Acceptor
 from runtime.sockets.host_names import known_addresses
 from runtime.system.allocator import keep_free_memory, release_memory_when_idle
+from runtime.system.limits import usable_memory_bytes
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -108,6 +110,7 @@ def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, com
     try:
         config, warnings = load_config(options.config, os.environ, _overrides(options))
         config = descriptors.fit_to_limit(config, descriptors.raise_limit(), warnings)
+        config = fit_to_memory(config, usable_memory_bytes())
         tls = read_node_tls(config, warnings)
         event_log.configure(
             node_id=config.node_id, level=config.log_level, log_format=config.log_format, stream=sys.stderr
@@ -464,10 +467,13 @@ def _kafka_settings(config: NodeConfig) -> KafkaSettings:
 def _http_settings(config: NodeConfig, tls: NodeTls) -> "HttpSettings":
     from api.http.settings import HttpSettings  # noqa: PLC0415 - see `ServedNode.start`
 
+    unshrunk_bytes = HttpSettings().in_flight_bytes_max
+    is_shrunk = "queued.max.request.bytes" not in config.stated and config.queued_max_request_bytes < unshrunk_bytes
     return HttpSettings(
         header_deadline_s=config.http_header_timeout_ms / 1000,
         body_deadline_s=config.http_body_timeout_ms / 1000,
         body_bytes_max=config.http_body_max_bytes,
+        alone_bytes_max=unshrunk_bytes if is_shrunk else 0,
         in_flight_bytes_max=config.queued_max_request_bytes,
         connections_per_address_max=config.max_connections_per_ip,
         connections_max=config.max_connections,

@@ -44,6 +44,8 @@ class HttpSettings:
 
     The default is enough for 10,000 JSON records of 1 KiB.
     """
+    alone_bytes_max: int = 0
+    """The limit for a request that is alone, if `in_flight_bytes_max` has shrunk with the node's memory."""
     in_flight_bytes_max: int = default_of("queued.max.request.bytes")
     """The limit on all bodies and answers that the node holds at one time. Requests beyond it get 429.
 

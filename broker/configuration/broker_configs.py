@@ -40,6 +40,9 @@ _DERIVED_FIELDS: Final = {
     "broker.session.timeout.ms": "broker_session_timeout_ms",
     "socket.request.max.bytes": "socket_request_max_bytes",
     "http.body.max.bytes": "http_body_max_bytes",
+    "node.memory.bytes": "memory_bytes",
+    "queued.max.request.bytes": "queued_max_request_bytes",
+    "log.cleaner.dedupe.buffer.size": "cleaning.buffer_bytes",
     "log.remote.storage.enable": "remote.stores_new_topics",
 }
 """Settings whose default depends on other settings, with the field of `NodeConfig` that has the result."""

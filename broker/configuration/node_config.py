@@ -189,10 +189,17 @@ class NodeConfig:
         "socket.request.max.bytes", Integer(1024, MAX_INT32), 100 * 2**20,
         "Largest Kafka request. The node logs a larger request and closes its connection.",
     )
+    memory_bytes: int = setting(  # `memory_budgets.py` fills in the default when the node's process starts
+        "node.memory.bytes", Integer(128 * 2**20, MAX_INT64), MAX_INT64,
+        "The memory from which the node derives its budgets and its limits for stored state. Set it if the node shares "
+        "a machine without a limit of its own. The kernel does not enforce it.",
+        default_text="the limit of the node's container or cgroup, or else the machine's memory",
+    )
     queued_max_request_bytes: int = setting(
         "queued.max.request.bytes", Integer(1024, MAX_INT64), 256 * 2**20,
         "Memory for the requests and unread responses of HTTP clients, who get 429 when it is used up. Kafka clients "
-        "get the same amount again, and wait when it is used up.",
+        "get the same amount again, and wait when it is used up. The default shrinks in proportion if "
+        "`node.memory.bytes` is below 2 GiB.",
     )
     fetch_max_bytes: int = setting(  # Kafka: 55 MiB; as above
         "fetch.max.bytes", Integer(1024, MAX_INT32), 8 * 2**20,

@@ -19,6 +19,7 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from archive.schedules import Schedule
+from broker.configuration.memory_budgets import shrunk
 from broker.coordination.effects import LogRecord
 from broker.coordination.shard import not_coordinator
 from broker.errors import OutcomeUnknownError
@@ -45,6 +46,7 @@ from broker.schedules.records import (
 from broker.schedules.shard import ScheduleShard, present_at
 from broker.schedules.timing import declared_time
 from broker.steps import Pace
+from metadata.image import METADATA_V11
 from wire.errors import ErrorCode, RefusedError
 
 RECEIPT_MS: Final = 600_000
@@ -188,7 +190,7 @@ async def restore(shard: ScheduleShard, call: RestoreSchedules) -> int:
             for digest, schedule in by_digest.items()
             if shard.core.entry(call.topic_id, digest) is None
         )
-        _check_space(shard, len(records))
+        _check_space(shard, len(records), is_restore=True)
         if not records:
             await shard.confirm()
         return records, len(records)
@@ -217,19 +219,20 @@ async def transfer(shard: ScheduleShard, call: TransferSchedules) -> int:
     return await _change(shard, holds, decide)
 
 
-def _check_space(shard: ScheduleShard, added_count: int, *, receipts_count: int = 0) -> None:
-    if added_count and shard.core.count + added_count > core.SCHEDULES_MAX:
-        reason = (
-            f"{shard.replica.name} has reached its limit of {core.SCHEDULES_MAX:,} pending schedules: "
-            "cancel some, or wait until they are due"
-        )
-        raise RefusedError(ErrorCode.POLICY_VIOLATION, reason)
-    if receipts_count and len(shard.core.timetable(RECEIPTS)) + receipts_count > core.SCHEDULES_MAX:
-        reason = (
-            f"{shard.replica.name} has reached its limit of {core.SCHEDULES_MAX:,} deduplication ids and requests "
-            "in ten minutes: wait until the oldest have expired"
-        )
-        raise RefusedError(ErrorCode.POLICY_VIOLATION, reason)
+def _check_space(shard: ScheduleShard, added_count: int, *, receipts_count: int = 0, is_restore: bool = False) -> None:
+    """Refuse what exceeds the partition's limits. They shrink with the node's memory, but not for a restore."""
+    is_fixed = is_restore or shard.node.image.cluster_metadata_version < METADATA_V11
+    count_max = core.SCHEDULES_MAX if is_fixed else shrunk(core.SCHEDULES_MAX, shard.node.config)
+    if added_count and shard.core.count + added_count > count_max:
+        reason = "pending schedules: cancel some, or wait until they are due"
+    elif receipts_count and len(shard.core.timetable(RECEIPTS)) + receipts_count > count_max:
+        reason = "deduplication ids and requests in ten minutes: wait until the oldest have expired"
+    else:
+        return
+    if count_max < core.SCHEDULES_MAX:
+        reason += "; more memory raises the limit (node.memory.bytes)"
+    reason = f"{shard.replica.name} has reached its limit of {count_max:,} {reason}"
+    raise RefusedError(ErrorCode.POLICY_VIOLATION, reason)
 
 
 async def _change_once(

@@ -17,7 +17,7 @@ from broker.schedules.timetable import Entry, Timetable
 from wire.errors import ErrorCode
 
 SCHEDULES_MAX: Final = 1_000_000
-"""The most pending schedules in one partition of the internal topic."""
+"""The most pending schedules in one partition of the internal topic, on a node with 2 GiB or more."""
 
 
 class ScheduleCore:

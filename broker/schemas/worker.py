@@ -32,7 +32,7 @@ from broker.schemas.jobs import (
     Mismatch,
     Normalise,
 )
-from broker.schemas.worker_memory import worker_memory_bytes
+from broker.schemas.worker_memory import MEMORY_BYTES_MAX
 from schemas.errors import Code, MismatchError, RegistryError, invalid_schema, shorten
 from schemas.formats.parsed import ParsedSchema
 from schemas.model import Definition
@@ -60,7 +60,8 @@ class ParsedSchemas:
     def __init__(self) -> None:
         self._kept: dict[Definition, ParsedSchema] = {}
         self._kept_bytes = 0
-        self._kept_bytes_max = worker_memory_bytes() // KEPT_SHARE
+        limit_bytes = resource.getrlimit(resource.RLIMIT_DATA)[0]  # `main` sets it, where the system allows that
+        self._kept_bytes_max = (limit_bytes if 0 < limit_bytes < MEMORY_BYTES_MAX else MEMORY_BYTES_MAX) // KEPT_SHARE
 
     def __getitem__(self, definition: Definition) -> ParsedSchema:
         if (parsed := self._kept.pop(definition, None)) is None:
@@ -178,7 +179,7 @@ def main() -> None:
     sys.setrecursionlimit(RECURSION_MAX)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with suppress(ValueError, OSError):  # the limit is lower already, or the system has none
-        resource.setrlimit(resource.RLIMIT_DATA, (worker_memory_bytes(),) * 2)
+        resource.setrlimit(resource.RLIMIT_DATA, (int(sys.argv[2]),) * 2)
     signal.signal(signal.SIGPROF, signal.SIG_DFL)
     # If the node is killed during a job, writing the answer ends this process without a traceback in the node's log.
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)

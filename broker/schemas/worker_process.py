@@ -14,6 +14,7 @@ from msgspec import msgpack
 from broker.event_log import logger
 from broker.schemas.fair_lock import FairLock
 from broker.schemas.jobs import CPU_S_MAX, LENGTH_BYTES, Conversion, Convert, Job, JobAnswer, Result
+from broker.schemas.worker_memory import MEMORY_BYTES_MAX
 from runtime.background.client_threads import counted_wait
 from runtime.background.tasks import Tasks
 from schemas.errors import Code, RegistryError
@@ -42,10 +43,11 @@ class TooCostlyError(RegistryError):
 class WorkerProcess:
     """Runs jobs in one child process, one at a time and fairly between users. Call its methods on the node's loop."""
 
-    def __init__(self, name: str, tasks: Tasks) -> None:
+    def __init__(self, name: str, tasks: Tasks, memory_bytes: int = MEMORY_BYTES_MAX) -> None:
         self.ended_count = 0
         """How often the process has died of a job that was too costly."""
         self._name = name
+        self._memory_bytes = memory_bytes
         self._process: asyncio.subprocess.Process | None = None
         self._fair_lock = FairLock()
         self._tasks = tasks.child()
@@ -126,7 +128,7 @@ class WorkerProcess:
         if self._process is None or self._process.returncode is not None or self._is_ending(self._process):
             await self._end(kills=True)
             self._process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-P", "-c", _PROGRAM, _PACKAGES_FOLDER),
+                *(sys.executable, "-P", "-c", _PROGRAM, _PACKAGES_FOLDER, str(self._memory_bytes)),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 limit=BYTES_AT_ONCE,

@@ -5,12 +5,13 @@ from collections import defaultdict
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import Answer, BrokerCall
+from broker.configuration.memory_budgets import shrunk
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
 from broker.node_context import NodeContext
 from broker.shares import limits
 from broker.shares.deliveries import DeliveryTotals
-from broker.shares.tracebacks import Tracebacks
+from broker.shares.tracebacks import KEPT_MAX, Tracebacks
 from metadata.image import (
     METADATA_V5,
     METADATA_V7,
@@ -32,7 +33,7 @@ class ShareContext:
         self.groups = groups
         self.calls = calls
         self.tasks = node.tasks.child()
-        self.tracebacks = Tracebacks()
+        self.tracebacks = Tracebacks(shrunk(KEPT_MAX, node.config))
         self.delivery_totals = defaultdict[tuple[str, str], DeliveryTotals](DeliveryTotals)
         """The deliveries that have ended at this broker, by group and topic."""
         self.blocked_count = 0
@@ -67,9 +68,13 @@ class ShareContext:
         return self.node.image.cluster_metadata_version >= METADATA_V10
 
     @property
+    def blocked_max(self) -> int:
+        return shrunk(limits.NODE_BLOCKED_MAX, self.node.config)
+
+    @property
     def look_ahead_max(self) -> int:
         """How many blocked jobs of a partition do not count now. Release 0.7.0 could not restore a state with them."""
-        return limits.LOOK_AHEAD_MAX if self.has_version_10 and self.blocked_count < limits.NODE_BLOCKED_MAX else 0
+        return limits.LOOK_AHEAD_MAX if self.has_version_10 and self.blocked_count < self.blocked_max else 0
 
     def settings_of_group(self, group_id: str, presets: Presets | None) -> ShareSettings:
         """Return the settings in force. The thousands of queues of a large group ask in a row, and share one result."""

@@ -12,6 +12,8 @@ from bisect import bisect_left, bisect_right
 from operator import attrgetter, itemgetter
 from typing import Final
 
+from broker.configuration.memory_budgets import shrunk
+from broker.configuration.node_config import NodeConfig
 from broker.replication.fetched import Fetched, Load, visible_batches
 from broker.replication.replica import Replica
 from broker.shares.job_batch import JobBatch
@@ -23,7 +25,7 @@ READ_BYTES: Final = 128 * 1024
 KEPT_READS: Final = 4
 """How many reads each `JobLog` caches. It needs several, because new and retried records lie at different offsets."""
 KEPT_BYTES_MAX: Final = 64 * 2**20
-"""The limit on the memory of the cached reads of all queues on a broker."""
+"""The limit on the memory of the cached reads of all queues on a broker with 2 GiB or more."""
 BATCH_BYTES: Final = 400
 """The estimated memory of the Python objects for one cached batch, without its data."""
 RECORD_BYTES: Final = 80
@@ -56,7 +58,8 @@ class KeptReads:
     At the limit it drops the oldest large batches, and then empties the cache of the log that read longest ago.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, config: NodeConfig) -> None:
+        self.bytes_max = shrunk(KEPT_BYTES_MAX, config)
         self._sizes: dict[JobLog, int] = {}
         self._large: dict[JobBatch, tuple[JobLog, int]] = {}
         """The log and the size of each large batch, the oldest first."""
@@ -65,9 +68,9 @@ class KeptReads:
     def count(self, log: "JobLog", size_bytes: int) -> None:
         """Note that `log` caches `size_bytes` of recent reads, and free other memory while the limit is exceeded."""
         self._size_bytes += size_bytes - self._sizes.pop(log, 0)
-        while self._size_bytes > KEPT_BYTES_MAX and self._large:
+        while self._size_bytes > self.bytes_max and self._large:
             self.drop_large(next(iter(self._large)))
-        while size_bytes and self._size_bytes > KEPT_BYTES_MAX and self._sizes:
+        while size_bytes and self._size_bytes > self.bytes_max and self._sizes:
             next(iter(self._sizes)).forget()
         if size_bytes:
             self._sizes[log] = size_bytes

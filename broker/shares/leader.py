@@ -122,7 +122,7 @@ class ShareLeader:
         """The queues that the last sweep has found to be full of blocked jobs, with one finding for each group."""
         self._context = context
         self._groups: dict[str, _Group] = {}
-        self._kept = KeptReads()
+        self._kept = KeptReads(context.node.config)
         context.tasks.start(self._sweep_regularly(), "sweep of queues")
 
     def queue(self, group_id: str, partition: SharedPartition) -> Queue:

@@ -32,7 +32,7 @@ from broker.shares.job_finder import KEYS_AT_ONCE, Acquired, JobFinder
 from broker.shares.job_log import JobLog, KeptReads
 from broker.shares.letter_book import LetterBook
 from broker.shares.letter_writer import LetterWriter
-from broker.shares.limits import NODE_BLOCKED_MAX, STRETCHES_MAX, Limit, Limits
+from broker.shares.limits import STRETCHES_MAX, Limit, Limits
 from broker.shares.next_write import NextWrite
 from broker.shares.opening import find_shared_end, find_start_offset
 from broker.shares.partition import (
@@ -617,7 +617,8 @@ class Queue:
         if limits.look_ahead_max or not backlog.blocked_count:
             return text
         if self._context.has_version_10:
-            return f"{text} (jobs that wait for their key count while their node has {NODE_BLOCKED_MAX:,} of them)"
+            blocked_max = self._context.blocked_max
+            return f"{text} (jobs that wait for their key count while their node has {blocked_max:,} of them)"
         return f"{text} (jobs that wait for their key count until `kraft cluster upgrade`)"
 
     def current_http_workers(self) -> list[HttpWorker]:

@@ -1,6 +1,7 @@
-"""How many cores and open files this process may use, and how many files and how much memory it does use."""
+"""The cores, memory and open files that this process may use, and how many files and how much memory it does use."""
 
 import os
+import re
 import resource
 from pathlib import Path
 from typing import Final
@@ -8,6 +9,8 @@ from typing import Final
 from runtime.system import IS_LINUX, IS_MACOS
 
 CPU_MAX: Final = Path("/sys/fs/cgroup/cpu.max")
+CGROUPS: Final = Path("/sys/fs/cgroup")
+OWN_CGROUPS: Final = Path("/proc/self/cgroup")
 UNLIMITED: Final = 2**62
 MACOS_OPEN_MAX: Final = 10_240
 """The limit of open files that getrlimit(2) of macOS advises instead of an infinite one."""
@@ -24,6 +27,28 @@ def usable_cores(cpu_max: Path = CPU_MAX) -> int:
     except OSError:
         return cores  # no container, or one without a limit
     return cores if quota == "max" else max(1, min(cores, int(quota) // int(period)))
+
+
+def usable_memory_bytes(cgroups: Path = CGROUPS, own_cgroups: Path = OWN_CGROUPS) -> int:
+    """Return the lowest of the machine's memory and the limits of this process's cgroup and that cgroup's parents.
+
+    A container may have its own cgroup mounted as the root, so folders that do not exist are skipped. Version 1 also
+    reports the limits of parents that the container can't see, in `memory.stat`.
+    """
+    limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    for controllers, path in re.findall(r"^\d+:(memory|):/(.*)$", _text_of(own_cgroups), re.MULTILINE):
+        for folder in (Path(path), *Path(path).parents):
+            for name in ("memory.limit_in_bytes", "memory.stat") if controllers else ("memory.max",):
+                text = _text_of(cgroups / controllers / folder / name)
+                limits += map(int, re.findall(r"^(?:hierarchical_memory_limit )?(\d+)$", text, re.MULTILINE))
+    return min(limits)
+
+
+def _text_of(file: Path) -> str:
+    try:
+        return os.fsdecode(file.read_bytes())
+    except OSError:
+        return ""
 
 
 def open_files_max() -> int:

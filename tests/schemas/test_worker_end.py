@@ -16,7 +16,9 @@ FRAME = len(JOB).to_bytes(LENGTH_BYTES) + JOB
 @pytest.mark.parametrize("sent", [FRAME, FRAME[:-1], FRAME[:1]], ids=["a whole job", "half a job", "half a length"])
 def test_a_worker_prints_nothing_when_its_node_dies(sent):
     pipe = subprocess.PIPE
-    with subprocess.Popen([sys.executable, "-c", PROGRAM], stdin=pipe, stdout=pipe, stderr=pipe) as worker:
+    with subprocess.Popen(
+        [sys.executable, "-c", PROGRAM, "", str(2**30)], stdin=pipe, stdout=pipe, stderr=pipe
+    ) as worker:
         worker.stdout.close()
         worker.stdin.write(sent)
         worker.stdin.close()

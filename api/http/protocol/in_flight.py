@@ -25,9 +25,10 @@ FETCH_PARTS: Final = 8
 class InFlightBytes:
     """The count of all bytes of requests and answers that one node holds, and the limits of that count."""
 
-    __slots__ = ("answer_bytes", "answer_bytes_max", "bytes_max", "held_bytes")
+    __slots__ = ("_alone_bytes_max", "answer_bytes", "answer_bytes_max", "bytes_max", "held_bytes")
 
-    def __init__(self, bytes_max: int) -> None:
+    def __init__(self, bytes_max: int, *, alone_bytes_max: int = 0) -> None:
+        self._alone_bytes_max = alone_bytes_max
         self.bytes_max = bytes_max
         self.held_bytes = 0
         self.answer_bytes_max = bytes_max // 2
@@ -44,17 +45,23 @@ class InFlightBytes:
         """Whether answers use over three quarters of their limit, so that unread answers will soon block readers."""
         return 4 * self.answer_bytes > 3 * self.answer_bytes_max
 
-    def check(self, count: int, held_bytes: int, bytes_max: int) -> None:
+    def check(self, count: int, held_bytes: int, bytes_max: int, own_bytes: int = 0) -> None:
         """Raise ApiError (429) if `count` more bytes would exceed a limit. This does not count the bytes.
 
-        `held_bytes + count` must fit `bytes_max`, and the node's total must also fit the node's own limit.
+        `held_bytes + count` must fit `bytes_max`, and the node's total must also fit the node's own limit. `own_bytes`
+        is what the request holds already.
         """
-        if held_bytes + count > bytes_max or self.held_bytes + count > self.bytes_max:
+        is_above = held_bytes + count > bytes_max or self.held_bytes + count > self.bytes_max
+        if is_above and not self._passes_alone(count, own_bytes):
             raise ApiError(429, THROTTLED, _above_limit(held_bytes, bytes_max))
+
+    def _passes_alone(self, count: int, own_bytes: int) -> bool:
+        """Whether a request may exceed a shrunk limit. Others may hold an eighth of it, as a node is seldom idle."""
+        return 8 * (self.held_bytes - own_bytes) <= self.bytes_max and self.held_bytes + count <= self._alone_bytes_max
 
     def reserve(self, count: int) -> None:
         """Count the bytes of records that another broker has sent. Raises RefusedError if they exceed the limit."""
-        if self.held_bytes + count > self.bytes_max:
+        if self.held_bytes + count > self.bytes_max and not self._passes_alone(count, 0):
             raise RefusedError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, _above_limit(self.held_bytes, self.bytes_max))
         self.held_bytes += count
 
@@ -98,7 +105,7 @@ class RequestBytes:
     def reserve_body(self, count: int) -> None:
         """Count `count` more bytes of the body. Raises ApiError (429) if they exceed the node's limit."""
         account = self._account
-        account.check(count, account.held_bytes, account.bytes_max)
+        account.check(count, account.held_bytes, account.bytes_max, self.body_bytes + self.answer_bytes)
         account.held_bytes += count
         self.body_bytes += count
 
@@ -118,7 +125,7 @@ class RequestBytes:
     def reserve_answer(self, count: int) -> None:
         """Count `count` more bytes of the answer. Raises ApiError (429) if they exceed a limit."""
         account = self._account
-        account.check(count, account.answer_bytes, account.answer_bytes_max)
+        account.check(count, account.answer_bytes, account.answer_bytes_max, self.body_bytes + self.answer_bytes)
         account.held_bytes += count
         account.answer_bytes += count
         self.answer_bytes += count

@@ -7,7 +7,7 @@ import pytest_asyncio
 from structlog.testing import capture_logs
 
 from broker.health.conditions import Condition
-from broker.shares import job_log, limits
+from broker.shares import limits
 from broker.shares.admin import queue_health
 from broker.shares.context import ShareContext
 from cli.jobs import job_actions as commands
@@ -186,8 +186,9 @@ async def test_the_largest_state_is_restored_but_not_before_metadata_version_10(
 @pytest.mark.ci
 @pytest.mark.parametrize("has_memory", [True, False])
 async def test_each_keys_large_batch_is_cached_within_the_memory_of_the_node(nodes, monkeypatch, has_memory):
-    monkeypatch.setattr(job_log, "KEPT_BYTES_MAX", bytes_max := 2**26 if has_memory else 400_000)
     queue = await HttpQueue(nodes).create(share_order="key")
+    bytes_max = 2**26 if has_memory else 400_000
+    monkeypatch.setattr(nodes.cluster.leader(queue.topic).node.shares.leader._kept, "bytes_max", bytes_max)
     for key in "abcdefghijkl":
         await queue.produce_keyed(*[f"{key}{number:<4000}" for number in range(8)])
     read_counts = []

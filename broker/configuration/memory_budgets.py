@@ -1,0 +1,31 @@
+"""Fits the defaults of a node's budgets to the memory that the node has. Pure.
+
+The budgets shrink only after `load_config` has derived and checked the limits of single requests. So a configuration is
+valid with any memory, and a request that is larger than a shrunk budget passes alone. The budget for idempotent
+producers never shrinks, because S13 depends on it.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from broker.configuration.node_config import NodeConfig
+
+FULL_BUDGETS_BYTES: Final = 2 * 2**30
+"""The memory for which the defaults of the budgets are chosen."""
+
+
+def shrunk(budget: int, config: NodeConfig) -> int:
+    """Return the part of a default budget, in any unit, that a node with this configuration has memory for."""
+    return min(budget, budget * config.memory_bytes // FULL_BUDGETS_BYTES)
+
+
+def fit_to_memory(config: NodeConfig, usable_bytes: int) -> NodeConfig:
+    """Return the configuration with the node's memory and the budgets that follow from it. Stated values stay."""
+    if "node.memory.bytes" not in config.stated:
+        config = replace(config, memory_bytes=usable_bytes)
+    if "queued.max.request.bytes" not in config.stated:
+        config = replace(config, queued_max_request_bytes=shrunk(config.queued_max_request_bytes, config))
+    if "log.cleaner.dedupe.buffer.size" not in config.stated:
+        cleaning = replace(config.cleaning, buffer_bytes=shrunk(config.cleaning.buffer_bytes, config))
+        config = replace(config, cleaning=cleaning)
+    return config
