@@ -15,6 +15,7 @@ from cli.mirroring.source_login import SourceLogin
 from cli.terminal.failure import ExitCode, Failure
 from metadata.access.credentials import ScramMechanism
 from metadata.access.scram import ScramClient, ScramError
+from runtime.sockets.dead_peers import watch_for_dead_peer
 from wire.connection import ReceiveBuffers
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
@@ -25,6 +26,8 @@ from wire.messages.sasl_handshake import SaslHandshakeRequest
 CLIENT_ID: Final = "kraft-mirror"
 CONNECT_S: Final = 5.0
 REQUEST_S: Final = 15.0
+DEAD_SOURCE_MS: Final = 10_000
+"""How long the source's host may acknowledge nothing. A full link can exceed the three seconds that nodes allow."""
 _OLDEST_VERSIONS: Final = {ApiKey.METADATA: 10, ApiKey.FETCH: 12}
 """The lowest versions that the mirror accepts. They are Kafka 2.8's, with topic ids and checked leader epochs."""
 _NEWEST_VERSIONS: Final = {ApiKey.OFFSET_FETCH: 9}
@@ -49,9 +52,10 @@ class _DistantConnection(LeaderConnection):
     """A connection whose timeouts count only silence (P6), because the source may be behind a slow link."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Leave out the kernel's check for a dead peer, whose three seconds a full link can exceed."""
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
+        if (sock := transport.get_extra_info("socket")) is not None:
+            watch_for_dead_peer(sock, DEAD_SOURCE_MS)
 
     def buffer_updated(self, nbytes: int) -> None:
         self._sent_s = self._loop.time()
