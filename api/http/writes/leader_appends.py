@@ -152,7 +152,7 @@ async def build_batches(
         await pace.pause_if_due()
         batch = await in_thread_if(_is_long(size_bytes, packing), partial(build_batch, run, **packing))
         if len(batch) > limit_bytes:
-            raise _record_too_large_error(topic, batch, limit_bytes)
+            raise record_too_large_error(topic, batch, limit_bytes)
         batches += batch
     await pace.pause_if_due()
     return batches
@@ -176,7 +176,7 @@ async def build_idempotent_batch(
     if len(batch) <= limit_bytes:
         return batch
     if len(records) == 1:
-        raise _record_too_large_error(topic, batch, limit_bytes)
+        raise record_too_large_error(topic, batch, limit_bytes)
     raise bad_request(
         f"with {PRODUCER_SEQ} the records must fit into one batch, but they make {len(batch)} bytes, above "
         f"max.message.bytes={limit_bytes}: send fewer at once"
@@ -203,7 +203,8 @@ def _packing(context: Context, topic: Topic) -> _Packing:
     return _Packing(compression=codec, compression_level=level)
 
 
-def _record_too_large_error(topic: Topic, batch: bytearray, limit_bytes: int) -> ApiError:
+def record_too_large_error(topic: Topic, batch: bytearray, limit_bytes: int) -> ApiError:
+    """Return the 413 for a batch of one record, which its client can't divide."""
     return too_large_error(
         f"the record (a batch of {len(batch)} bytes)",
         limit_bytes=limit_bytes,

@@ -33,7 +33,12 @@ from api.http.routing.paths import (
 )
 from api.http.routing.route import SecondCopy
 from api.http.writes.idempotence import ABOUT_HEADERS, PRODUCER_SEQ, not_as_stream
-from api.http.writes.leader_appends import RECORD_OVERHEAD_BYTES, append_batches
+from api.http.writes.leader_appends import (
+    RECORD_OVERHEAD_BYTES,
+    append_batches,
+    message_bytes_max,
+    record_too_large_error,
+)
 from api.http.writes.one_record import named_partition, write_fields, write_one
 from api.http.writes.record_stream import error_if_no_record, post_stream, receipts_of, split_documents
 from api.http.writes.records_v2 import (
@@ -290,6 +295,9 @@ async def _post_batches(produce: Produce, partition: int | None) -> web.Response
     batches = await _batches_in(produce, body)
     if len(batches) > 1 and any(batch.producer_id >= 0 for batch in batches):
         raise bad_request(f"a batch with a producer_id must be sent alone: the body has {len(batches)} batches")
+    is_one_record = len(batches) == 1 and batches[0].record_count == 1
+    if is_one_record and len(body) > (limit_bytes := message_bytes_max(context, topic)):
+        raise record_too_large_error(topic, body, limit_bytes)
     sent_ms = produce.request.headers.get(SENT_MS, "")
     if is_forwarded(produce.request) and sent_ms.isdecimal():
         correct_timestamps(body, batches, sent_ms=int(sent_ms), now_ms=produce.context.node.clock.wall_ms())
