@@ -261,6 +261,8 @@ class HttpClient:
             if isinstance(silence := error.__cause__, NoAnswerError):
                 is_repeatable = options.get("repeatable", call.is_repeatable)
                 raise self._silence_failure(error, silence, is_repeatable=is_repeatable) from error
+            if error.status is None:  # the command has given the request up
+                raise Failure(str(error)) from error
             failure, cause = RequestFailure(error), error
         if failure.status == HTTPStatus.UNAUTHORIZED:
             login = self.server.access.login

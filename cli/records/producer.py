@@ -333,7 +333,9 @@ class Producer:
         if self._identities is None:
             return await self._session.request(build(lines, None, None)[0])
         if partition not in self._sequencers:
-            self._sequencers[partition] = Sequencer(self._session, self._identities.after, topic, partition)
+            self._sequencers[partition] = Sequencer(
+                self._session, self._identities.after, topic, partition, lambda: self._is_abandoned
+            )
         deadline_s = time.monotonic() + self._session.timeout_s
         return await self._sequencers[partition].write(
             lines, build, deadline_s, following=following, run_scale=self._options.run_scale.factor

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log._clock import monotonic, monotonic_with_sleep
 from kraft_log.core.calls import Answer
-from kraft_log.core.links.transfer import IDLE_CONNECTION_S, Transfer, unacknowledged_bytes
+from kraft_log.core.links.transfer import IDLE_CONNECTION_S, Transfer, discard_at_close, unacknowledged_bytes
 from kraft_log.core.retries import ANSWER_S_MAX, NoAnswerError
 from kraft_log.core.runtime import Attempt, T, WaitEndedError, no_answer
 
@@ -107,18 +107,35 @@ class _Watch:
     response: aiohttp.ClientResponse | None = None
     timeout: TimeoutError | None = None
     _timer: asyncio.TimerHandle | None = None
+    _upload: tuple[asyncio.Transport, Any] | None = None
+    """The transport and the socket of a write that has no response yet."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, attempt: Attempt) -> None:
         # The limit for connecting is the shorter limit, so that a timeout shows whether the request was sent.
         self.transfer = Transfer(attempt, max(attempt.answer_s, attempt.connect_s + 0.05))
         self.limit = asyncio.Timeout(None)
         self._loop = loop
+        self._is_write = not attempt.call.counts_only_silence
 
     def start(self) -> None:
         self._timer = self._loop.call_later(self.transfer.interval_s, self._check)
 
+    def on_connection(self, connection: aiohttp.connector.Connection) -> None:
+        self.connection, transport = connection, connection.transport
+        if self._is_write and transport is not None and (connected := transport.get_extra_info("socket")) is not None:
+            self._upload = _beneath_tls(transport) or transport, connected
+            discard_at_close(connected, discards=True)
+
+    def on_response(self, response: aiohttp.ClientResponse) -> None:
+        if self._upload is not None:
+            discard_at_close(self._upload[1], discards=False)
+        self.response, self._upload = response, None
+
     def stop(self) -> None:
-        self.connection = self.response = None
+        if self._upload is not None and self._upload[1].fileno() >= 0:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                self._upload[0].abort()  # aiohttp only calls `close`, which sends the rest
+        self.connection = self.response = self._upload = None
         if self._timer is not None:
             self._timer.cancel()
 
@@ -134,10 +151,14 @@ class _Watch:
         transport = None if self.connection is None else self.connection.transport
         if transport is None or transport.is_closing():
             return 0
-        # With TLS, the encrypted bytes wait in a second transport, which asyncio does not show.
-        beneath = getattr(getattr(transport, "_ssl_protocol", None), "_transport", None)
+        beneath = _beneath_tls(transport)
         buffered_bytes = sum(layer.get_write_buffer_size() for layer in (transport, beneath) if layer is not None)
         return buffered_bytes + unacknowledged_bytes(transport.get_extra_info("socket"))
+
+
+def _beneath_tls(transport: asyncio.Transport) -> asyncio.Transport | None:
+    """Return the second transport in which the encrypted bytes wait, and which asyncio does not show."""
+    return getattr(getattr(transport, "_ssl_protocol", None), "_transport", None)
 
 
 _current_watch: Final[ContextVar[_Watch]] = ContextVar("kraft_log.watch")
@@ -250,7 +271,8 @@ class AsyncRuntime:
                     allow_redirects=False,
                 ) as response,
             ):
-                watch.response, began_s = response, monotonic()
+                watch.on_response(response)
+                began_s = monotonic()
                 headers = {name.lower(): text for name, text in response.headers.items()}
                 return Answer(response.status, headers, await response.read(), monotonic() - began_s)
         except _BrokenConnectionError as broken:
@@ -353,7 +375,8 @@ class _NotingConnector(aiohttp.TCPConnector):
     """Gives each request's connection to its `_Watch`. aiohttp otherwise shows it only with the answer."""
 
     async def connect(self, *arguments: Any, **keywords: Any) -> aiohttp.connector.Connection:
-        connection = _current_watch.get().connection = await super().connect(*arguments, **keywords)
+        connection = await super().connect(*arguments, **keywords)
+        _current_watch.get().on_connection(connection)
         return connection
 
 

@@ -106,6 +106,8 @@ class CommonOptions(TypedDict, total=False):
     """Called with the seconds that do not count against the timeout, for a caller that has a deadline of its own."""
     _exchange: Any
     """The value of `Attempt.exchange`."""
+    _is_given_up: Callable[[], bool] | None
+    """The value of `Attempt.is_given_up`. No attempt begins once it returns True."""
 
 
 class GivenOptions(CommonOptions, total=False):

@@ -81,7 +81,7 @@ class PendingWrite(Struct, eq=False):
     needs_schema: bool
     ended: Signal
     is_withdrawn: bool = False
-    """Whether the caller was cancelled. The write is then not sent, unless its request has already begun."""
+    """Whether the caller was cancelled. The write then stops, unless it shares a request that others wait for."""
     run_scale: int = 1
     """How many usual requests' worth of records the caller has given to all writers together."""
     uploads_ahead: bool = False
@@ -121,8 +121,14 @@ class PartitionWriter:
         """The number of the latest sender. An interrupted `add` may have left an earlier one, which must not send."""
         self._slow_request: str | None = None
         """The size and the rate of the last slow request that has succeeded since the writer was idle."""
+        self._sending = sending = list[PendingWrite]()
+        """The writes that the sender has taken last."""
         self._sequencer = Sequencer(
-            session, lambda spent, by_s: session.before_write(topic, identities.after(spent, by_s)), topic, partition
+            session,
+            lambda spent, by_s: session.before_write(topic, identities.after(spent, by_s)),
+            topic,
+            partition,
+            lambda: all(write.is_withdrawn for write in sending),
         )
 
     def add(self, write: PendingWrite) -> None:
@@ -185,6 +191,7 @@ class PartitionWriter:
                 else:
                     writes.append(write)
                     size, count = size + write.size, count + len(write.rows)
+            self._sending[:] = writes
             self.stalls_s = now_s + STALLED_S if writes else math.inf
             if not writes:
                 self._last = self._slow_request = None
@@ -249,8 +256,6 @@ class PartitionWriter:
 
     async def _send_part(self, write: PendingWrite, rows: list[Row], following: list[Row] | None) -> None:
         """Send the next records of a write, and count them as written or doubtful. Raises KraftError."""
-        if write.is_withdrawn and write.written_count:
-            raise self._unsent_error()
         try:
             offset = await self._post(
                 rows, write.deadline_s, following if write.uploads_ahead else None, write.run_scale

@@ -37,7 +37,7 @@ from kraft_log.core.retries import (
 )
 from kraft_log.core.routes import Routes
 from kraft_log.core.runtime import Address, Attempt, jitter_s
-from kraft_log.errors import KraftError, Refused
+from kraft_log.errors import KraftError, OutcomeUnknown, Refused
 
 if TYPE_CHECKING:
     import ssl
@@ -122,6 +122,8 @@ class Requester(Generic[S]):
         attempts = Attempts(call, options, servers_count=count, timeout_s=self.timeout_s, now_s=monotonic())
         server = preferred or self.servers[0]
         while True:
+            if (is_given_up := options.get("_is_given_up")) is not None and is_given_up():
+                raise OutcomeUnknown("the caller has given the request up")
             try:
                 answer = None
                 if server.guesses_port:
@@ -380,9 +382,8 @@ class Requester(Generic[S]):
         now_s = monotonic()
         runtime = options.get("_long_polls") if call.wait_s else None
         limits_s = attempts.connect_s(now_s), attempts.answer_s(now_s)
-        return Attempt(
-            server, tls, call, headers, *limits_s, runtime, attempts.total_s(now_s), options.get("_exchange")
-        )
+        total_s, exchange, is_given_up = attempts.total_s(now_s), options.get("_exchange"), options.get("_is_given_up")
+        return Attempt(server, tls, call, headers, *limits_s, runtime, total_s, exchange, is_given_up=is_given_up)
 
 
 def _has_secret(attempt: Attempt) -> bool:

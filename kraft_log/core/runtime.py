@@ -54,6 +54,8 @@ class Attempt(NamedTuple):
     """A function that the requester calls in place of the runtime's `exchange`."""
     before_last_byte: Callable[[], Awaitable[None]] | None = None
     """The runtime awaits this before it sends the body's last byte. An OSError from it ends the attempt."""
+    is_given_up: Callable[[], bool] | None = None
+    """Says whether nobody waits for the response any more. The attempt then ends at its next check."""
 
     @property
     def target(self) -> str:

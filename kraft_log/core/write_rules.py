@@ -122,8 +122,13 @@ class Sequencer:
         identity_after: Callable[[Identity | None, float], Awaitable[Identity]],
         topic: str,
         partition: int,
+        is_given_up: Callable[[], bool],
     ) -> None:
-        """`identity_after` is `Identities.after`, or a function that calls it."""
+        """`identity_after` is `Identities.after`, or a function that calls it.
+
+        `is_given_up` says whether nobody waits for the present batch any more. Its upload and its retries then stop.
+        """
+        self._is_given_up = is_given_up
         self._sender = sender
         self._identity_after = identity_after
         self._key = topic, partition
@@ -175,7 +180,7 @@ class Sequencer:
             next_stamp = Stamp(*self._identity, next_sequence)
             self._uploads.following = build(following, next_stamp, timeout_ms)
             self._ahead = _Request(following, next_stamp, *self._uploads.following)
-        options["headers"] = request.headers
+        options["headers"], options["_is_given_up"] = request.headers, self._is_given_up
         try:
             answer = await self._sender.request(request.call, self._key, **options)
         except KraftError as error:

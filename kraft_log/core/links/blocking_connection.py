@@ -8,22 +8,26 @@ from __future__ import annotations
 
 import http.client
 import io
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log._clock import monotonic
 from kraft_log.core.calls import Answer
-from kraft_log.core.links.transfer import Transfer, unacknowledged_bytes
+from kraft_log.core.links.transfer import Transfer, discard_at_close, unacknowledged_bytes
 
 if TYPE_CHECKING:
     import socket
 
     from kraft_log.core.runtime import Attempt
 
+TLS_PIECE_BYTES: Final = 64 * 1024
+"""A TLS socket reports all of a `send` or nothing, so only pieces show how far an upload has come."""
+
 
 class _WatchedSocket(io.RawIOBase):
     """What `http.client` gets in place of its socket. It waits in short steps, and checks the transfer between them."""
 
-    def __init__(self, connected: socket.socket) -> None:
+    def __init__(self, connected: socket.socket, piece_bytes: int | None) -> None:
+        self._piece_bytes = piece_bytes
         self._socket = connected
 
     def watch(self, transfer: Transfer) -> None:
@@ -42,7 +46,7 @@ class _WatchedSocket(io.RawIOBase):
         rest = memoryview(data)
         while rest:
             try:
-                rest = rest[self._socket.send(rest) :]
+                rest = rest[self._socket.send(rest[: self._piece_bytes]) :]
             except TimeoutError:
                 self._check_due_s = 0.0
             if rest and monotonic() >= self._check_due_s:
@@ -88,7 +92,8 @@ class Connection:
             raise
         self.sock: socket.socket = self._http.sock
         self.idle_since_s = 0.0
-        self._http.sock = self._watched = _WatchedSocket(self.sock)
+        self._http.sock = self._watched = _WatchedSocket(self.sock, None if attempt.tls is None else TLS_PIECE_BYTES)
+        self._is_writing = False
 
     @property
     def is_reusable(self) -> bool:
@@ -104,6 +109,9 @@ class Connection:
     async def send(self, attempt: Attempt) -> None:
         """Write the request to the socket."""
         call, transfer = attempt.call, self.watch(attempt)
+        self._is_writing = not call.counts_only_silence
+        if self._is_writing:
+            discard_at_close(self.sock, discards=True)
         if attempt.before_last_byte is None:
             self._http.request(call.method, attempt.target, call.body, attempt.headers)
             return
@@ -116,6 +124,8 @@ class Connection:
     def receive(self) -> Answer:
         """Read the whole response."""
         with self._http.getresponse() as response:
+            if self._is_writing:
+                discard_at_close(self.sock, discards=False)
             began_s, headers = monotonic(), {name.lower(): text for name, text in response.getheaders()}
             return Answer(response.status, headers, response.read(), monotonic() - began_s)
 

@@ -1,6 +1,7 @@
 """The time limits of one attempt, which both runtimes check while they wait.
 
-Invariant (P6): an attempt whose bytes keep moving, in either direction, ends only at the limit of its whole call.
+Invariant (P6): an attempt whose bytes keep moving, in either direction, ends only at the limit of its whole call, or
+when its caller gives it up. A write that has ended without a response sends nothing more.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import math
 import socket
+import struct
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
@@ -34,6 +36,7 @@ class Transfer:
         # A stream may keep sending for ever, so silence alone would never end it.
         self._deadline_s = self._began_s + max(silence_s, 0.0 if attempt.call.accept == _STREAM else attempt.total_s)
         self._counts = 0, 0
+        self._is_given_up = attempt.is_given_up
         self.count_silence(silence_s)
 
     def count_silence(self, silence_s: float) -> None:
@@ -50,6 +53,9 @@ class Transfer:
 
         `unsent_bytes` is the part of the request that the other host has not acknowledged.
         """
+        if self._is_given_up is not None and self._is_given_up():
+            # It counts as a timeout, because a caller that always gives up early must still leave a frozen node.
+            raise TimeoutError
         now_s = monotonic()
         if self._counts != (unsent_bytes, received_bytes):
             self._counts = unsent_bytes, received_bytes
@@ -71,6 +77,16 @@ class Transfer:
 def amount_and_rate(size_bytes: int, seconds: float) -> str:
     """Describe a transfer for an error message, as in `1,850 kB in 30.0 s (62 kB/s)`."""
     return f"{size_bytes / 1000:,.0f} kB in {seconds:.1f} s ({size_bytes / 1000 / max(seconds, 0.001):,.0f} kB/s)"
+
+
+def discard_at_close(connected: Any, *, discards: bool) -> None:
+    """Choose whether the kernel drops its unsent bytes when the socket is closed, also by the end of the process.
+
+    By default it keeps delivering them for minutes. A socket that discards ends with a reset, which proxies log.
+    """
+    with contextlib.suppress(OSError):  # the socket is closed
+        linger = struct.pack("HH" if sys.platform == "win32" else "ii", discards, 0)
+        connected.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
 
 
 def unacknowledged_bytes(connected: Any) -> int:
