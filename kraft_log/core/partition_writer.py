@@ -82,6 +82,8 @@ class PendingWrite(Struct, eq=False):
     ended: Signal
     is_withdrawn: bool = False
     """Whether the caller was cancelled. The write then stops, unless it shares a request that others wait for."""
+    is_taken: bool = False
+    """Whether the write has left the queue of its writer."""
     run_scale: int = 1
     """How many usual requests' worth of records the caller has given to all writers together."""
     uploads_ahead: bool = False
@@ -112,6 +114,8 @@ class PartitionWriter:
 
         It is infinite exactly while the writer is idle.
         """
+        self.has_long_write = False
+        """Whether a write that may outlast the timeout, as part of a grown run, has come since the writer was idle."""
         self._session = session
         self._topic = topic
         self._mutex = threading.Lock()
@@ -139,10 +143,22 @@ class PartitionWriter:
                 self._sender_number += 1
                 self._session.runtime.spawn(self._send_all(self._sender_number))
                 self.stalls_s = monotonic() + STALLED_S
+            self.has_long_write |= write.run_scale > 1
             # Python runs a signal handler only after a call, so these three lines take effect together.
             self._last = write
             self.waiting_bytes += write.size
             self._waiting.append(write)
+
+    async def wait_for_turn(self, write: PendingWrite) -> None:
+        """Wait until the write has ended or its deadline. Raise Unavailable if it is still in the queue then."""
+        await write.ended.wait(min(write.deadline_s - monotonic(), threading.TIMEOUT_MAX))
+        with self._mutex:
+            if not write.is_taken and not write.ended.is_set():
+                write.is_withdrawn = True
+                raise Unavailable(
+                    f"timed out behind earlier records for partition {self._topic}-{self.partition}: "
+                    "raise timeout_s, or give send_many a client of its own"
+                )
 
     async def wait_until_idle(self) -> None:
         """Wait until every write that was added so far is written or has failed."""
@@ -185,6 +201,7 @@ class PartitionWriter:
                 if writes and (size + write.size > REQUEST_BYTES_MAX or count + len(write.rows) > REQUEST_RECORDS_MAX):
                     break
                 self.waiting_bytes -= self._waiting.popleft().size
+                write.is_taken = True
                 if write.is_withdrawn or write.deadline_s < too_late_s:
                     write.error = self._unsent_error()
                     write.ended.set()
@@ -195,6 +212,7 @@ class PartitionWriter:
             self.stalls_s = now_s + STALLED_S if writes else math.inf
             if not writes:
                 self._last = self._slow_request = None
+                self.has_long_write = False
         return writes
 
     def _unsent_error(self) -> Unavailable:

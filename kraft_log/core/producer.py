@@ -114,6 +114,8 @@ class Producer:
             )
         self._add(writer, write, now_s)
         try:
+            if writer.has_long_write:  # otherwise all earlier writes end before this deadline, and no timer is needed
+                await writer.wait_for_turn(write)
             await write.ended.wait()
         except BaseException:
             write.is_withdrawn = True
