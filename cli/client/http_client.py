@@ -211,6 +211,11 @@ class HttpClient:
         """Whether a round trip to the cluster takes so long that bulk transfers should keep more on the way."""
         return self._requester.is_far
 
+    @property
+    def needs_small_writes(self) -> bool:
+        """Whether bulk writes must keep their usual size even if the cluster is far."""
+        return self._requester.needs_small_writes
+
     def empty_text(self, things: str, advice: str = "") -> str:
         """Return the message for an empty list of `things`, such as "topics".
 

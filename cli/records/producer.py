@@ -197,7 +197,7 @@ class Producer:
             raise self._failures[0] if self._failures else min(self._refusals, key=lambda refusal: refusal.number)
         self._finished = ResumePoint.from_line(run.numbers[-1] + 1, self._finished.later)
         self._unfinished = None
-        if self._client.is_far:
+        if self._client.is_far or self._options.run_scale.factor > 1:
             # A run that is full of tiny records counts like any other full run.
             size_bytes = max(self.receipts.bytes - earlier_bytes, len(run) * RUN_BYTES // RUN_RECORDS)
             self._scale_runs(size_bytes, time.monotonic() - began_s)
@@ -205,6 +205,8 @@ class Producer:
     def _scale_runs(self, size_bytes: int, seconds: float) -> None:
         """Adapt the next run to the size and the duration of the last one."""
         self._run_size.note(size_bytes, seconds, min(RUN_TARGET_S, self._session.timeout_s / 8))
+        if self._client.needs_small_writes:
+            self._run_size.bytes = min(self._run_size.bytes, RUN_BYTES)
         scale = self._options.run_scale
         scale.factor = max(self._run_size.bytes, min(RUN_BYTES, self._partitions_count * BATCH_BYTES_MIN)) / RUN_BYTES
         scale.due_s = time.monotonic() + GATHERING_S if scale.factor > 1 else math.inf

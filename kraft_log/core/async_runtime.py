@@ -106,6 +106,7 @@ class _Watch:
     connection: aiohttp.connector.Connection | None = None
     response: aiohttp.ClientResponse | None = None
     timeout: TimeoutError | None = None
+    peer = ""
     _timer: asyncio.TimerHandle | None = None
     _upload: tuple[asyncio.Transport, Any] | None = None
     """The transport and the socket of a write that has no response yet."""
@@ -122,7 +123,10 @@ class _Watch:
 
     def on_connection(self, connection: aiohttp.connector.Connection) -> None:
         self.connection, transport = connection, connection.transport
-        if self._is_write and transport is not None and (connected := transport.get_extra_info("socket")) is not None:
+        if transport is None:
+            return
+        self.peer = (transport.get_extra_info("peername") or ("",))[0]
+        if self._is_write and (connected := transport.get_extra_info("socket")) is not None:
             self._upload = _beneath_tls(transport) or transport, connected
             discard_at_close(connected, discards=True)
 
@@ -274,7 +278,7 @@ class AsyncRuntime:
                 watch.on_response(response)
                 began_s = monotonic()
                 headers = {name.lower(): text for name, text in response.headers.items()}
-                return Answer(response.status, headers, await response.read(), monotonic() - began_s)
+                return Answer(response.status, headers, await response.read(), monotonic() - began_s, watch.peer)
         except _BrokenConnectionError as broken:
             raise no_answer(server, broken.error, is_sent=True) from broken.error
         except aiohttp.ClientConnectorCertificateError as error:

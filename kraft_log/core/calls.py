@@ -137,6 +137,8 @@ class Answer(NamedTuple):
     body: bytes
     download_s: float = 0.0
     """How long the body took to arrive after the headers."""
+    peer: str = ""
+    """The IP address at the other end of the connection."""
 
     def document(self) -> Any:
         """The body as JSON; None if it is empty."""

@@ -324,7 +324,9 @@ class _Run:
             raise worst
         self.written_count += len(rows)
         self.has_failed = False
-        if self._session.is_far and not self._schema:  # a node encodes only one request's worth at a time
+        if self._session.needs_small_writes:
+            self._run_size.bytes = REQUEST_BYTES_MAX
+        elif self._session.is_far and not self._schema:  # a node encodes only one request's worth at a time
             self._run_size.note(counted_bytes, monotonic() - began_s, min(RUN_TARGET_S, self._session.timeout_s / 8))
 
 

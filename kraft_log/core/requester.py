@@ -51,6 +51,9 @@ AVOIDED_S: Final = 30.0
 """For how long a node that has failed to answer is not asked first, even if it leads the partition."""
 LAST_ATTEMPTS_S: Final = 0.5
 """In this last part of its timeout, a client no longer takes a 404 or an untrusted certificate for a proxy's start."""
+SMALL_WRITES_S: Final = 60.0
+"""For how long bulk writes stay small after a sign that large ones would be sent in vain."""
+_LOOPBACK_PREFIXES: Final = ("127.", "::1", "::ffff:127.")
 
 _log: Final = logging.getLogger("kraft_log")
 
@@ -98,6 +101,7 @@ class Requester(Generic[S]):
         self.cluster = cluster
         self._changes_count = 0
         self._quickest_s = math.inf
+        self._small_writes_until_s = -math.inf
         self._credentials = credentials
         self._silent_s: dict[tuple[str, int], float] = {}
         self._lost_s: dict[str, float] = {}
@@ -109,6 +113,15 @@ class Requester(Generic[S]):
     def is_far(self) -> bool:
         """Whether even the quickest response so far has taken so long that round trips are worth saving."""
         return FAR_S < self._quickest_s < math.inf
+
+    @property
+    def needs_small_writes(self) -> bool:
+        """Whether an attempt has lately lost its response, got a 429, or gone to a loopback address.
+
+        A far cluster at a loopback address is behind a tunnel. That takes megabytes at once, and their time in it looks
+        like silence.
+        """
+        return monotonic() < self._small_writes_until_s
 
     async def request(
         self, call: Call[Any], options: Options, preferred: S | None = None, early: EarlyAttempt[S] | None = None
@@ -157,6 +170,8 @@ class Requester(Generic[S]):
     def _on_silence(self, server: S, silence: NoAnswerError, attempts: Attempts) -> Next:
         """Note that a server has given no answer, and return how to go on. Raises KraftError."""
         self._silent_s[server.host, server.port] = now_s = monotonic()
+        if silence.is_sent:
+            self._small_writes_until_s = now_s + SMALL_WRITES_S
         if str(server) not in self._lost_s:
             self._lost_s[str(server)] = now_s
             _log.info("%s does not respond: %s", server, _logged_reason(silence))
@@ -315,6 +330,8 @@ class Requester(Generic[S]):
             raise ProxyFailureError(server, answer)
         if is_proxy_failure(answer):
             raise ProxyFailureError(server, answer)
+        if answer.status == ABOVE_QUOTA or answer.peer.startswith(_LOOPBACK_PREFIXES):
+            self._small_writes_until_s = monotonic() + SMALL_WRITES_S
         if answer.status == HTTPStatus.OK:  # an error may come from a nearer proxy, or before the request's end
             self._quickest_s = min(self._quickest_s, monotonic() - began_s)
         if not self.cluster.has_worked(server) and is_own_answer(attempt.call, answer):

@@ -66,6 +66,11 @@ class Session:
         """Whether a round trip to the cluster takes so long that bulk transfers should keep more on the way."""
         return self._requester.is_far
 
+    @property
+    def needs_small_writes(self) -> bool:
+        """Whether bulk writes must keep their usual size even if the cluster is far."""
+        return self._requester.needs_small_writes
+
     def adopt_nodes(self, advertised: Sequence[Server], *, cluster_id: str | None, identity: str) -> None:
         """Begin with the nodes that another client of the same cluster has found, and its `ClusterCheck.identity`.
 

@@ -63,6 +63,7 @@ def test_the_offsets_of_a_time_are_asked_side_by_side(kraft, cluster):
 @pytest.mark.long
 @pytest.mark.ci
 def test_backlogs_that_are_fetched_side_by_side_are_printed_once_and_in_order(kraft, cluster, monkeypatch):
+    monkeypatch.setattr("kraft_log.core.requester._LOOPBACK_PREFIXES", ())
     monkeypatch.setattr("kraft_log.core.requester.FAR_S", 0)
     monkeypatch.setattr("cli.records.consumer.BACKLOGS_RECORDS_MIN", 1)
     cluster.add_topic("a", 4)

@@ -92,6 +92,7 @@ def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
     for module in (line_runs, line_source):
         monkeypatch.setattr(module, "RUN_RECORDS", 40)
     # For a far cluster, the runs grow to several batches for each partition.
+    monkeypatch.setattr("kraft_log.core.requester._LOOPBACK_PREFIXES", ())
     monkeypatch.setattr("kraft_log.core.requester.FAR_S", 1000 if round_number == 2 else 0)
     monkeypatch.setattr("cli.records.producer.RUN_RECORDS", 40)
     monkeypatch.setattr("kraft_log.core.links.sizes.BATCH_RECORDS_MAX", 12)

@@ -23,6 +23,7 @@ def far(monkeypatch):
     """Every cluster is far, and a few records fill a request or a page."""
     for name, value in {
         "requester.FAR_S": 0,
+        "requester._LOOPBACK_PREFIXES": (),
         "producer.REQUEST_RECORDS_MAX": BATCH,
         "producer.GATHERING_S": 60,
         "producer.RUN_TARGET_S": 60,

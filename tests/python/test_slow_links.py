@@ -105,6 +105,7 @@ def test_a_transfer_that_stalls_halfway_is_retried(connect, link, topic):
 @pytest.mark.long
 @pytest.mark.ci
 def test_a_run_that_has_grown_survives_a_link_that_slows_down(connect, link, topic, monkeypatch):
+    monkeypatch.setattr("kraft_log.core.requester._LOOPBACK_PREFIXES", ())
     monkeypatch.setattr("kraft_log.core.requester.FAR_S", 0)
     monkeypatch.setattr("kraft_log.core.producer.REQUEST_BYTES_MAX", 50_000)
     monkeypatch.setattr("kraft_log.core.producer.FAR_RUN_BYTES_MAX", 400_000)

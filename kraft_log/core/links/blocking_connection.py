@@ -87,6 +87,7 @@ class Connection:
         )
         try:
             self._http.connect()
+            self._peer: str = self._http.sock.getpeername()[0]
         except BaseException:
             self._http.close()
             raise
@@ -127,7 +128,7 @@ class Connection:
             if self._is_writing:
                 discard_at_close(self.sock, discards=False)
             began_s, headers = monotonic(), {name.lower(): text for name, text in response.getheaders()}
-            return Answer(response.status, headers, response.read(), monotonic() - began_s)
+            return Answer(response.status, headers, response.read(), monotonic() - began_s, self._peer)
 
     def close(self) -> None:
         self.sock.close()
