@@ -12,6 +12,7 @@ from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure, OutputClosed
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer, Call, Options, T
+from kraft_log.core.links.quota_queue import QuotaQueue
 from kraft_log.core.retries import WRITE_ATTEMPT_S
 from kraft_log.errors import KraftError, Refused
 
@@ -26,6 +27,7 @@ class CommandSession:
         self.runtime: Runtime = BlockingRuntime()
         self.timeout_s = client.timeout_s
         self.attempt_s = attempt_s or min(WRITE_ATTEMPT_S, client.timeout_s / 2)
+        self.quota_queue = QuotaQueue(self.runtime)
         self._client = client
 
     @property
@@ -57,7 +59,9 @@ def _as_client_errors() -> Iterator[None]:
         raise
     except Failure as failure:
         if isinstance(error := failure.__cause__, KraftError):
-            raise type(error)(failure.problem, error.status, error.details) from failure
+            own = type(error)(failure.problem, error.status, error.details)
+            own.retry_after_s = error.retry_after_s
+            raise own from failure
         raise Refused(failure.problem) from failure
 
 

@@ -134,9 +134,8 @@ class Requester(Generic[S]):
         count = len(self.servers)
         attempts = Attempts(call, options, servers_count=count, timeout_s=self.timeout_s, now_s=monotonic())
         server = preferred or self.servers[0]
-        while True:
-            if (is_given_up := options.get("_is_given_up")) is not None and is_given_up():
-                raise OutcomeUnknown("the caller has given the request up")
+        is_given_up = options.get("_is_given_up")
+        while is_given_up is None or not is_given_up():
             try:
                 answer = None
                 if server.guesses_port:
@@ -160,6 +159,7 @@ class Requester(Generic[S]):
                 server = self.servers[0]
             if following.pause_s:
                 await self.runtime.sleep(following.pause_s)
+        raise OutcomeUnknown("the caller has given the request up")
 
     def _drop_former_cluster(self) -> None:
         """If the client has followed to another cluster, drop the addresses that it has learned from the former one."""
@@ -330,13 +330,17 @@ class Requester(Generic[S]):
             raise ProxyFailureError(server, answer)
         if is_proxy_failure(answer):
             raise ProxyFailureError(server, answer)
+        self._note_link(answer, began_s)
+        if not self.cluster.has_worked(server) and is_own_answer(attempt.call, answer):
+            self.cluster.mark_working(server)
+        return answer
+
+    def _note_link(self, answer: Answer, began_s: float) -> None:
+        """Update `needs_small_writes` and `is_far` with the response to an attempt."""
         if answer.status == ABOVE_QUOTA or answer.peer.startswith(_LOOPBACK_PREFIXES):
             self._small_writes_until_s = monotonic() + SMALL_WRITES_S
         if answer.status == HTTPStatus.OK:  # an error may come from a nearer proxy, or before the request's end
             self._quickest_s = min(self._quickest_s, monotonic() - began_s)
-        if not self.cluster.has_worked(server) and is_own_answer(attempt.call, answer):
-            self.cluster.mark_working(server)
-        return answer
 
     def _may_be_starting(self, server: S) -> bool:
         """Note a foreign 404 or an untrusted certificate, and return whether a proxy's restart may explain it.

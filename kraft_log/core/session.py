@@ -17,6 +17,7 @@ from kraft_log.core.access.addresses import Server
 from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS
 from kraft_log.core.access.tokens import LastToken
 from kraft_log.core.cluster_check import ClusterCheck
+from kraft_log.core.links.quota_queue import QuotaQueue
 from kraft_log.core.requester import Requester
 from kraft_log.core.retries import WRITE_ATTEMPT_S
 from kraft_log.core.routes import Routes
@@ -49,6 +50,7 @@ class Session:
         self.runtime = runtime
         self.timeout_s = settings.timeout_s
         self.attempt_s = min(WRITE_ATTEMPT_S, self.timeout_s / 2)
+        self.quota_queue = QuotaQueue(runtime)
         self.pid = os.getpid()
         self.secrets = settings.secrets
         self._settings = settings

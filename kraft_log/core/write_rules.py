@@ -14,6 +14,7 @@ Invariants:
 from __future__ import annotations
 
 import os
+from functools import partial
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVar, Unpack
 
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from kraft_log.core.calls import Answer, Call, Options, T
+    from kraft_log.core.links.quota_queue import QuotaQueue
     from kraft_log.core.runtime import Runtime
 
 SCHEDULES_MAX: Final = 1_000
@@ -52,6 +54,7 @@ class Sender(Protocol):
     runtime: Runtime
     timeout_s: float
     attempt_s: float
+    quota_queue: QuotaQueue
 
     async def ask(self, call: Call[T], **options: Unpack[Options]) -> T:
         """Make a call and return its parsed answer. Raises KraftError."""
@@ -181,8 +184,9 @@ class Sequencer:
             self._uploads.following = build(following, next_stamp, timeout_ms)
             self._ahead = _Request(following, next_stamp, *self._uploads.following)
         options["headers"], options["_is_given_up"] = request.headers, self._is_given_up
+        send = partial(self._sender.request, request.call, self._key)
         try:
-            answer = await self._sender.request(request.call, self._key, **options)
+            answer = await (self._sender.quota_queue.send(send, options) if run_scale > 1 else send(**options))
         except KraftError as error:
             self._uploads.drop()
             if may_restart and isinstance(error, Refused) and error.code in (OUT_OF_ORDER_SEQUENCE, FENCED_PRODUCER):
