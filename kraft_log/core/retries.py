@@ -226,6 +226,11 @@ class Attempts:
     def _answer_error(self, answer: Answer) -> KraftError:
         details: Any = node_error(answer) or not_ready(answer) or {"message": explain(self._call, answer)}
         kind = OutcomeUnknown if self.is_in_doubt else Unavailable if answer.status in _PASSING else Refused
+        if self.is_in_doubt and (answer.status == ABOVE_QUOTA or details.get("outcome") == "not_written"):
+            # The node speaks only for the attempt that it has refused.
+            reason = details["message"].partition(", and the request has changed nothing")[0]
+            message = f"one attempt may have been carried out, and another was refused: {reason}"
+            details = {**details, "message": message, "outcome": "unknown"}
         error = kind(details["message"], answer.status, details)
         error.retry_after_s = retry_after_s(answer) if answer.status == ABOVE_QUOTA else None
         return error
