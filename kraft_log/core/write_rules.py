@@ -22,7 +22,7 @@ from kraft_log._clock import monotonic
 from kraft_log.core.error_codes import FENCED_PRODUCER, OUT_OF_ORDER_SEQUENCE, WRITTEN_BEFORE
 from kraft_log.core.foreign_answers import TOO_LARGE, is_from_node
 from kraft_log.core.links.uploads_ahead import UploadsAhead
-from kraft_log.core.session import CALLS
+from kraft_log.core.session import CALLS, empty_write
 from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:
@@ -184,9 +184,8 @@ class Sequencer:
             self._uploads.following = build(following, next_stamp, timeout_ms)
             self._ahead = _Request(following, next_stamp, *self._uploads.following)
         options["headers"], options["_is_given_up"] = request.headers, self._is_given_up
-        send = partial(self._sender.request, request.call, self._key)
         try:
-            answer = await (self._sender.quota_queue.send(send, options) if run_scale > 1 else send(**options))
+            answer = await self._request(request.call, options, is_large=run_scale > 1)
         except KraftError as error:
             self._uploads.drop()
             if may_restart and isinstance(error, Refused) and error.code in (OUT_OF_ORDER_SEQUENCE, FENCED_PRODUCER):
@@ -200,6 +199,12 @@ class Sequencer:
             answer = None
         self._sequence = next_sequence
         return answer
+
+    def _request(self, call: Call[Any], options: Options, *, is_large: bool) -> Awaitable[Answer]:
+        if not is_large:
+            return self._sender.request(call, self._key, **options)
+        request = partial(self._sender.request, leader_of=self._key)
+        return self._sender.quota_queue.send(request, call, empty_write(self._key[0]), options)
 
 
 # ---- keys
