@@ -4,7 +4,8 @@ The second format also has transactions, a user, ACLs and a quota. The third add
 a topic whose older records are only in the store, and a backup. The fourth has the same as the third. The fifth
 adds schedules, and records that a power cut has left only in the redo logs. The sixth adds a group of
 the Python client, which numbered its requests. The seventh adds a paused queue with a rate limit. The eighth adds an
-ordered queue with an urgent topic, a deduplication id, and the last run of a schedule.
+ordered queue with an urgent topic, a deduplication id, and the last run of a schedule. The ninth adds snoozed and
+periodic tasks with their declared settings, and a long backlog of one key.
 """
 
 import contextlib
@@ -36,7 +37,7 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4, 5, 6, 7, 8)
+FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9)
 LAST_FORMAT_IN_CI = pytest.param(FORMATS[-1], marks=pytest.mark.ci)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
@@ -44,6 +45,7 @@ NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117))
     6: record_batches.Producer(498737001, 0, 117),
     7: record_batches.Producer(809919003, 0, 117),
     8: record_batches.Producer(680244002, 0, 117),
+    9: record_batches.Producer(537790001, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 
@@ -359,6 +361,39 @@ def test_a_deduplication_id_and_the_last_run_of_a_schedule_are_there(started, nu
         for path, fields in stored["answers"].items():
             wait_until(lambda path=path: client.get(path).status == 200, "the schedule's coordinator responds")
             assert fields["last_run"] <= client.get(path).json()["last_run"]  # it has run again if a year has passed
+
+
+@pytest.mark.long
+@pytest.mark.regression
+@pytest.mark.parametrize("number", [*FORMATS[8:-1], LAST_FORMAT_IN_CI])
+def test_snoozed_tasks_run_and_a_declaration_keeps_the_setting_of_an_operator(started, number, tmp_path, monkeypatch):
+    released = started(number)
+    tasks = released.manifest["tasks"]
+    assert tasks["periodic"] == released.kraft("-q", "schedule", "list", tasks["queue"]).split()
+    (tmp_path / "billing.py").write_text(tasks["module"])
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("DELIVERIES", "4")
+    assert tasks["printed"] == sorted(released.kraft("work", "--tasks", "billing:bills", "--drain").splitlines())
+    listed = json.loads(released.kraft("group", "config", tasks["queue"], "--format", "json"))
+    configs = {row["name"]: row["value"] for row in listed}
+    assert "4" == configs["share.delivery.count.limit"]
+    assert tasks["set_by_an_operator"] == configs["share.retry.delays.ms"]
+
+
+@pytest.mark.parametrize("number", FORMATS[8:])
+def test_a_job_behind_the_long_backlog_of_another_key_is_delivered(started, number):
+    released = started(number)
+    queue, offsets = released.manifest["long_backlog"], []
+    wanted = {"topics": [queue["topic"]], "max_records": 10, "timeout": 1000}
+    with kraft_log.Client(f"127.0.0.1:{released.http_port}") as kraft:
+
+        def has_all() -> bool:
+            jobs = kraft.api.acquire_share_group_records(queue["group"], wanted)["records"]
+            offsets.extend(job["offset"] for job in jobs)
+            return len(offsets) >= len(queue["ready"])
+
+        wait_until(has_all, "the first job of each key is delivered")
+    assert queue["ready"] == sorted(offsets)
 
 
 @pytest.mark.long

@@ -14,6 +14,7 @@ import pytest
 
 import kraft_log.api
 import kraft_log.api_types
+import kraft_log.tasks
 from api.http.settings import HttpSettings
 from broker.configuration.config_keys import KEYS
 from kraft_bundle import pytest_plugin, testing
@@ -26,7 +27,7 @@ from wire.messages.metadata import MetadataRequest
 
 SURFACES = {
     number: json.loads(Path(__file__).with_name(f"surface-{number}.json").read_text(encoding="utf-8"))
-    for number in (1, 2, 3, 4, 5, 6, 7, 8)
+    for number in (1, 2, 3, 4, 5, 6, 7, 8, 9)
 }
 LAST_SURFACE = SURFACES[max(SURFACES)]
 EACH_RELEASE = pytest.mark.parametrize("surface", SURFACES.values(), ids=list(SURFACES))
