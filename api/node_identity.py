@@ -17,7 +17,6 @@ from broker.configuration.meta_properties import (
     MetaProperties,
     check_meta_properties,
     format_directory,
-    make_folder,
     name_journal,
     new_cluster_id,
     read_formation,
@@ -28,6 +27,7 @@ from broker.configuration.node_config import NodeConfig
 from broker.formation.formation_users import drop_users, passwords_in, plan_users, with_credentials
 from broker.formation.voter_formation import VoterFormation, cluster_of_records, is_dialed_by_cluster
 from runtime.background.tasks import Tasks, raise_bug
+from runtime.system.durable_files import make_folder
 
 ALONE_S: Final = 1.0
 """How long a node waits for a quorum leader before it reports to systemd that it has started all the same.

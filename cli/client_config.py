@@ -8,7 +8,6 @@ from typing import Final
 
 import click
 
-from broker.file_writing import write_file
 from cli.client.bootstrap import Server, servers
 from cli.client.client_properties import certificates_in
 from cli.client.http_client import HttpClient, RequestFailure
@@ -19,6 +18,7 @@ from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.output import print_data
 from kraft_log.api_types import ClusterData, ListenerData
 from kraft_log.core.session import CALLS
+from runtime.system.durable_files import PRIVATE, write_file
 
 MECHANISMS: Final = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")
 """The SASL mechanisms that log in with a user and a password, the preferred one first."""
@@ -129,7 +129,7 @@ def _write(lines: Sequence[str], output: str | None) -> None:
     if output is None:
         print_data("\n".join(lines), is_one_line=False)
     else:
-        write_file(Path(output), "\n".join([*lines, ""]).encode(), is_private=True)
+        write_file(Path(output), "\n".join([*lines, ""]).encode(), mode=PRIVATE)
 
 
 def _describe(known: Sequence[Server], login: Login | None) -> tuple[Server, ClusterData]:

@@ -221,13 +221,7 @@ def _up(invocation: Invocation, directory: Path, options: _Options, status_line:
         cluster = _form(invocation, directory, options)
     else:
         _check_nodes(cluster, options.nodes, directory)
-        _prepare_folder(invocation, cluster)
-        cluster = _with_security(invocation, cluster, options)
-        if options.any_port and cluster.may_change_ports and not _running_ids(cluster):
-            from cli.local import formation  # noqa: PLC0415 - slow to import
-
-            cluster = formation.with_free_ports(cluster)
-        overrides = _overrides(invocation, cluster, options)
+        cluster, overrides = _reopen(invocation, cluster, options)
     wanted = nodes_of(cluster, options.node_ids)
     down = [node for node in wanted if node_process.running_pid(node) is None]
     for node in down:
@@ -252,6 +246,23 @@ def _up(invocation: Invocation, directory: Path, options: _Options, status_line:
     status_line.clear()
     seconds = time.monotonic() - began_s
     report(invocation, cluster, directory, started=len(down) + added, added=added, voters=voters, seconds=seconds)
+
+
+def _reopen(invocation: Invocation, cluster: LocalCluster, options: _Options) -> tuple[LocalCluster, Sequence[str]]:
+    """Prepare an existing cluster for its start. Return the cluster, and the settings for this start only."""
+    _prepare_folder(invocation, cluster)
+    if _complete_formation(cluster, options):
+        options = replace(options, settings=())  # they are in the nodes' files now
+    cluster = _with_security(invocation, cluster, options)
+    if options.any_port and cluster.may_change_ports and not _running_ids(cluster):
+        from cli.local import formation  # noqa: PLC0415 - slow to import
+
+        cluster = formation.with_free_ports(cluster)
+    if not _all_have_metadata(cluster):
+        from cli.local import formation  # noqa: PLC0415 - slow to import
+
+        formation.refuse_lost_node(cluster)
+    return cluster, _overrides(invocation, cluster, options)
 
 
 def _prepare_folder(invocation: Invocation, cluster: LocalCluster) -> None:
@@ -320,6 +331,23 @@ def _form(invocation: Invocation, directory: Path, options: _Options) -> LocalCl
     return cluster
 
 
+def _complete_formation(cluster: LocalCluster, options: _Options) -> bool:
+    """Repeat a formation that was interrupted before any node had started, and return whether there was one."""
+    if _all_have_metadata(cluster):
+        return False
+    from cli.local import formation  # noqa: PLC0415 - slow to import
+
+    if formation.has_run(cluster) or not formation.unformatted_nodes(cluster):
+        return False
+    formation.check_new_settings(options.settings, _environment(), is_secure=cluster.secure is not None)
+    formation.form(cluster, _new_settings(options.settings, uses_cores=options.uses_cores))
+    return True
+
+
+def _all_have_metadata(cluster: LocalCluster) -> bool:
+    return all((node.directory / "metadata").exists() for node in cluster.nodes)
+
+
 def _new_settings(settings: Sequence[str], *, uses_cores: bool) -> Sequence[str]:
     """Return the settings of a new cluster: `ONE_REPLICA` for `-n auto`, followed by those of `--set`, which win."""
     if not uses_cores:
@@ -371,15 +399,8 @@ def _check_nodes(cluster: LocalCluster, nodes: int | None, directory: Path) -> N
 def _overrides(invocation: Invocation, cluster: LocalCluster, options: _Options) -> Sequence[str]:
     """Return the `--set` settings that the nodes of an existing cluster get for this start only.
 
-    The result is empty if the settings are saved in files instead. That happens with `--add`, for the new nodes, and
-    when this function completes an interrupted formation.
+    The result is empty with `--add`, which saves the settings in the files of the new nodes instead.
     """
-    if not all((node.directory / "metadata").exists() for node in cluster.nodes):
-        from cli.local import formation  # noqa: PLC0415 - slow to import
-
-        if not formation.is_formed(cluster):
-            formation.form(cluster, _new_settings(options.settings, uses_cores=options.uses_cores))
-            return ()
     if not options.settings:
         return ()
     from cli.local import formation, given_settings  # noqa: PLC0415 - slow to import

@@ -14,6 +14,7 @@ import stat
 from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
+from runtime.system.durable_files import sync_folder
 from runtime.system.syncs import sync_data, sync_file
 
 Bytes = bytes | bytearray | memoryview
@@ -251,11 +252,7 @@ class PosixStorage:
     make_directory = staticmethod(os.mkdir)
 
     def fsync_directory(self, path: str) -> None:
-        handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            sync_file(handle)
-        finally:
-            os.close(handle)
+        sync_folder(path)
 
     def status(self, path: str) -> FileStatus | None:
         try:

@@ -14,9 +14,9 @@ import msgspec
 
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
-from broker.file_writing import write_file
 from metadata.access.credentials import Credentials
 from metadata.requests import AlterUserRequest
+from runtime.system.durable_files import PRIVATE, write_file
 from wire.errors import ErrorCode, RefusedError
 
 FIRST_USER: Final = "first-user.json"
@@ -31,7 +31,7 @@ def write_first_user(directory: Path, name: str, credentials: Credentials, *, ma
     With `may_exist`, an existing user of that name gets the new credentials. Otherwise that user stays unchanged.
     """
     request = AlterUserRequest(name=name, credentials=credentials, exists=None if may_exist else False)
-    write_file(directory / FIRST_USER, msgspec.json.encode(request), is_private=True)
+    write_file(directory / FIRST_USER, msgspec.json.encode(request), mode=PRIVATE)
 
 
 async def create_first_user(directory: Path, admin: Admin, *, after: Awaitable[object] | None = None) -> None:

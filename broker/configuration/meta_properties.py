@@ -9,7 +9,6 @@ Both files are written atomically: a temporary file is written, synced and renam
 
 import base64
 import contextlib
-import os
 import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -18,7 +17,7 @@ from typing import Final
 
 from broker.configuration.config_file import properties_settings
 from broker.configuration.config_values import ConfigError
-from runtime.system.syncs import sync_file
+from runtime.system.durable_files import make_folder, sync_folder, write_file
 
 META_PROPERTIES: Final = "meta.properties"
 FORMATION_PROPERTIES: Final = "formation.properties"
@@ -164,7 +163,7 @@ def forget_formation(directory: Path) -> None:
     Otherwise a directory that loses its journal could form the cluster a second time (S16).
     """
     (directory / FORMATION_PROPERTIES).unlink(missing_ok=True)
-    _sync_folder(directory)
+    sync_folder(directory)
 
 
 def format_directory(
@@ -207,26 +206,4 @@ def _read_id(text: str, key: str, path: Path) -> uuid.UUID:
 
 def write_properties(path: Path, title: str, lines: list[str]) -> None:
     """Replace a file atomically and durably; raises OSError."""
-    temporary = path.with_name(path.name + ".tmp")
-    with temporary.open("w", encoding="utf-8") as file:
-        file.write("\n".join([f"# {title}", *lines, ""]))
-        file.flush()
-        sync_file(file.fileno())
-    temporary.replace(path)
-    _sync_folder(path.parent)
-
-
-def make_folder(folder: Path) -> None:
-    """Create a folder with its parents, and sync their names, so that a power failure can't remove them (S1)."""
-    missing = [path for path in (folder, *folder.parents) if not path.exists()]
-    folder.mkdir(parents=True, exist_ok=True)
-    for made in missing:
-        _sync_folder(made.parent)
-
-
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        sync_file(descriptor)
-    finally:
-        os.close(descriptor)
+    write_file(path, "\n".join([f"# {title}", *lines, ""]).encode(), mode=0o666)

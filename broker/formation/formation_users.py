@@ -16,13 +16,12 @@ import msgspec
 from broker.access.first_user import Admin, create_user
 from broker.configuration.config_file import read_text
 from broker.configuration.config_values import ConfigError
-from broker.configuration.meta_properties import make_folder
 from broker.event_log import logger
-from broker.file_writing import write_file
 from metadata.access.credentials import Credentials, UserField, Users
 from metadata.access.scram import credentials_of
 from metadata.access.user_names import check_password, check_user_name
 from metadata.requests import AlterUserRequest
+from runtime.system.durable_files import PRIVATE, make_folder, write_file
 from wire.errors import RefusedError
 
 FORMATION_USERS: Final = "formation-users.json"
@@ -39,7 +38,7 @@ def plan_users(directory: Path, users: Users) -> None:
         planned[name] = {**planned.get(name, {}), **credentials}
     if planned:
         make_folder(directory)
-        write_file(directory / FORMATION_USERS, msgspec.json.encode(planned), is_private=True)
+        write_file(directory / FORMATION_USERS, msgspec.json.encode(planned), mode=PRIVATE)
 
 
 def passwords_in(folder: str) -> dict[str, str]:

@@ -18,7 +18,6 @@ from broker.configuration.meta_properties import (
     MetaProperties,
     forget_formation,
     format_directory,
-    make_folder,
     read_formation,
     read_meta_properties,
     write_formation,
@@ -32,6 +31,7 @@ from kraft.peers.frames import Channel, ReplyKind
 from kraft.peers.requests import Reply
 from kraft.peers.transport import PeerTransport
 from kraft.voter_directories import decode_changes, encode_changes, formation
+from runtime.system.durable_files import make_folder
 
 OFFER_TIMEOUT_S: Final = 2.0
 POLL_S: Final = 0.01

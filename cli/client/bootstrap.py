@@ -9,7 +9,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from broker.file_writing import write_file
 from cli.client.login import OPEN, Login, ServerAccess, chosen_access
 from cli.local.data_directory import ADMIN, HOST, LocalCluster, LocalNode, read_cluster, require_cluster
 from cli.terminal.failure import ExitCode, Failure
@@ -19,6 +18,7 @@ from kraft_log.core.access.addresses import FIRST_HTTP_PORT
 from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS, LocalListener, default_folder
 from kraft_log.core.access.search import encrypted_listener, named_servers
 from kraft_log.core.cluster_check import ClusterCheck
+from runtime.system.durable_files import PRIVATE, write_file
 
 
 class Server(NamedTuple):
@@ -185,7 +185,7 @@ def keep_password(server: Server, user: str, password: str) -> None:
     if cluster is None or cluster.secure is None or user != ADMIN:
         return
     if server.access.authority_file == cluster.authority_file:
-        write_file(cluster.password_file, f"{password}\n".encode(), is_private=True)
+        write_file(cluster.password_file, f"{password}\n".encode(), mode=PRIVATE)
 
 
 def _trusting(access: ServerAccess, file: Path | None) -> ServerAccess:

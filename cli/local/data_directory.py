@@ -22,6 +22,7 @@ from broker.configuration.config_values import ConfigError, format_endpoint, lis
 from cli.local.git_ignore import remove_if_unused
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.access import local_cluster
+from runtime.system.durable_files import make_folder, write_settings
 
 FORMAT_VERSION: Final = 1
 HOST: Final = local_cluster.HOST
@@ -243,21 +244,14 @@ def nodes_of(cluster: LocalCluster, node_ids: Sequence[int]) -> list[LocalNode]:
 
 
 def write_cluster(cluster: LocalCluster) -> None:
-    """Replace `cluster.json` atomically."""
+    """Replace `cluster.json` atomically and durably."""
     nodes = [{name: getattr(node, name) for name in STORED_FIELDS} for node in cluster.nodes]
     document = {"format_version": FORMAT_VERSION, "cluster_id": cluster.cluster_id, "nodes": nodes}
     document |= {"is_new": True} if cluster.is_new else {}
     document |= {"adding": cluster.adding} if cluster.adding else {}
     if cluster.secure is not None:
         document["secure"] = {"host": cluster.secure.host, "names": cluster.secure.names}
-    path = cluster.directory / "cluster.json"
-    temporary = path.with_suffix(".tmp")
-    try:
-        temporary.write_text(json.dumps(document, indent=2) + "\n", encoding="utf-8")
-        temporary.replace(path)
-    finally:
-        # Leave no temporary file behind, because `up` refuses a folder that has files but no cluster.
-        temporary.unlink(missing_ok=True)
+    write_settings(cluster.directory / "cluster.json", json.dumps(document, indent=2) + "\n")
 
 
 def add_kafka_listener(node: LocalNode) -> None:
@@ -265,7 +259,7 @@ def add_kafka_listener(node: LocalNode) -> None:
     found = _stated(node)
     if found is not None and "listeners" not in found:
         text = with_lines(read_text(node.config_file), [f"listeners=PLAINTEXT://{node.kafka}"])
-        node.config_file.write_text(text, encoding="utf-8")
+        write_settings(node.config_file, text)
 
 
 @contextmanager
@@ -335,11 +329,11 @@ def split_directories(cluster: LocalCluster) -> Iterator[tuple[str, list[Path]]]
 def create_directory(directory: Path) -> bool:
     """Create the folder and return True, or return False if it already exists. Raise Failure if it can't be created."""
     try:
-        directory.mkdir(parents=True)
+        if directory.is_dir():
+            return False
+        make_folder(directory)
     except FileExistsError:
-        if not directory.is_dir():
-            raise Failure(f"{display_path(directory)} is a file; name a folder with --data-dir") from None
-        return False
+        raise Failure(f"{display_path(directory)} is a file; name a folder with --data-dir") from None
     except OSError as error:
         raise Failure(f"{display_path(directory)} can't be created: {error.strerror}", ExitCode.DENIED) from None
     return True

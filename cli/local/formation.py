@@ -14,7 +14,6 @@ from typing import Final
 from broker.configuration.config import STORE_URL, ConfigError, load_config
 from broker.configuration.config_file import escaped, read_config_file, read_text
 from broker.configuration.meta_properties import META_PROPERTIES, format_directory, new_cluster_id
-from broker.file_writing import write_file
 from cli.local.data_directory import STORE_FOLDER, LocalCluster, LocalNode, write_cluster
 from cli.local.given_settings import (
     as_mapping,
@@ -26,6 +25,7 @@ from cli.local.given_settings import (
 from cli.local.ports import free_node_ports, usual_ports
 from cli.local.secure_settings import secure_access, secure_settings
 from cli.terminal.failure import ExitCode, Failure
+from runtime.system.durable_files import make_folder, write_settings
 
 OWNED_KEYS: Final = frozenset(
     """
@@ -101,8 +101,8 @@ def form(cluster: LocalCluster, settings: Sequence[str]) -> None:
         plan_users(cluster.nodes[0].directory, users)
     directories = {node.node_id: uuid.uuid4() for node in cluster.nodes if node.is_voter}
     for node in cluster.nodes:
-        node.directory.mkdir(exist_ok=True)
-        node.config_file.write_text(config_text(cluster, node, settings), encoding="utf-8")
+        make_folder(node.directory)
+        write_settings(node.config_file, config_text(cluster, node, settings))
         # An interrupted formation may have left this file.
         (node.directory / META_PROPERTIES).unlink(missing_ok=True)
         format_directory(
@@ -131,29 +131,32 @@ def with_free_ports(cluster: LocalCluster) -> LocalCluster:
     moved = replace(cluster, nodes=nodes)
     write_cluster(moved)
     for node in nodes:
-        node.directory.mkdir(exist_ok=True)
-        node.config_file.write_text(config_text(moved, node, settings), encoding="utf-8")
+        make_folder(node.directory)
+        write_settings(node.config_file, config_text(moved, node, settings))
     return moved
 
 
-def is_formed(cluster: LocalCluster) -> bool:
-    """Return whether the folders of all nodes are formatted.
+def has_run(cluster: LocalCluster) -> bool:
+    """Return whether any node has metadata or records, so that the cluster must never be formed again."""
+    return any(any((node.directory / name).glob("*")) for node in cluster.nodes for name in ("metadata", "data"))
 
-    Raise Failure if a node's folder is unformatted although the cluster has run, because that node has lost its data.
-    """
-    lacking = [node for node in cluster.nodes if not (node.directory / META_PROPERTIES).exists()]
-    was_started = any(any((node.directory / "metadata").glob("*")) for node in cluster.nodes)
-    if lacking and was_started:
+
+def unformatted_nodes(cluster: LocalCluster) -> list[LocalNode]:
+    return [node for node in cluster.nodes if not (node.directory / META_PROPERTIES).exists()]
+
+
+def refuse_lost_node(cluster: LocalCluster) -> None:
+    """Raise Failure if a node of a formed cluster has an unformatted folder, because that node has lost its data."""
+    if lacking := unformatted_nodes(cluster):
         # The message below advises a command that needs the node's configuration file, so write that file again.
-        lacking[0].directory.mkdir(exist_ok=True)
+        make_folder(lacking[0].directory)
         if not lacking[0].config_file.exists():
             settings = common_settings(cluster)
-            lacking[0].config_file.write_text(config_text(cluster, lacking[0], settings), encoding="utf-8")
+            write_settings(lacking[0].config_file, config_text(cluster, lacking[0], settings))
         raise Failure(
             f"node {lacking[0].node_id} has lost its data ({lacking[0].directory} has no {META_PROPERTIES}). "
             f"Restore it; if it is permanently lost: kraft node -c {lacking[0].config_file} --format"
         )
-    return not lacking
 
 
 def node_settings(cluster: LocalCluster, node: LocalNode) -> list[str]:
@@ -197,7 +200,7 @@ def with_contacts(cluster: LocalCluster, node_ids: Sequence[int], *, without: Co
         lines = read_text(node.config_file).split("\n") if node.config_file.exists() else []
         if before in lines:
             text = "\n".join(after if line == before else line for line in lines)
-            write_file(node.config_file, text.encode(), is_private=not node.config_file.stat().st_mode & 0o044)
+            write_settings(node.config_file, text)
     return changed
 
 

@@ -2,9 +2,10 @@
 
 import os
 import re
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
+
+from runtime.system.durable_files import write_file
 
 HEADING: Final = b"# Written by kraft. This folder has a cluster's data, private keys and passwords.\n"
 EVERYTHING: Final = HEADING + b"*\n"
@@ -15,15 +16,8 @@ _OWN_NAME: Final = re.compile(r"cluster\.json|node-\d+|remote|security")
 
 def ignore_in_git(directory: Path, content: bytes = EVERYTHING) -> None:
     """Write the folder's `.gitignore`, unless it has one or is the top of a repository. Raises OSError."""
-    if os.path.lexists(directory / ".git"):
-        return
-    path = directory / ".gitignore"
-    with suppress(FileExistsError), path.open("xb", buffering=0) as file:
-        try:
-            file.write(content)
-        except OSError:
-            path.unlink()  # an empty file would never be replaced
-            raise
+    if not any(os.path.lexists(directory / name) for name in (".git", ".gitignore")):
+        write_file(directory / ".gitignore", content)
 
 
 def ignore_cluster_in_git(directory: Path) -> None:

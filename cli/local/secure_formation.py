@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Final
 
 from broker.access.first_user import write_first_user
-from broker.file_writing import write_file
 from cli.local.data_directory import ADMIN, LocalCluster, LocalNode, display_path
 from cli.security.authority import Authority
 from cli.security.machine_addresses import machine_hosts
 from cli.terminal.failure import Failure
 from metadata.access.scram import credentials_of
+from runtime.system.durable_files import PRIVATE, make_folder, write_file
 
 PASSWORD_BYTES: Final = 18
 SALT_BYTES: Final = 16
@@ -32,10 +32,10 @@ def create_security(cluster: LocalCluster) -> None:
 
 def create_authority(cluster: LocalCluster) -> Authority:
     """Create the cluster's own authority and write its files."""
-    cluster.security_directory.mkdir(mode=0o700, exist_ok=True)
+    make_folder(cluster.security_directory, mode=0o700)
     authority = Authority.create(f"Kraft cluster {cluster.cluster_id}")
-    write_file(cluster.authority_file, authority.certificate, is_private=False)
-    write_file(cluster.authority_key_file, authority.key, is_private=True)
+    write_file(cluster.authority_file, authority.certificate)
+    write_file(cluster.authority_key_file, authority.key, mode=PRIVATE)
     return authority
 
 
@@ -45,7 +45,7 @@ def create_administrator(cluster: LocalCluster, *, may_exist: bool = False) -> N
     With `may_exist`, an existing administrator gets the new password, which is how a lost password is replaced.
     """
     password = plan_administrator(cluster.nodes[0].directory, may_exist=may_exist)
-    write_file(cluster.password_file, f"{password}\n".encode(), is_private=True)
+    write_file(cluster.password_file, f"{password}\n".encode(), mode=PRIVATE)
 
 
 def plan_administrator(directory: Path, *, may_exist: bool = False) -> str:
@@ -75,10 +75,10 @@ def _hosts(cluster: LocalCluster) -> list[str]:
 def certify_node(node: LocalNode, authority: Authority, hosts: Sequence[str]) -> None:
     """Write a new certificate to the node's folder, for these names and addresses."""
     certificate = authority.certify_node(node.node_id, hosts)
-    node.directory.mkdir(exist_ok=True)
-    write_file(node.authority_file, authority.certificate, is_private=False)
-    write_file(node.key_file, certificate.key, is_private=True)
-    write_file(node.certificate_file, certificate.chain, is_private=False)
+    make_folder(node.directory)
+    write_file(node.authority_file, authority.certificate)
+    write_file(node.key_file, certificate.key, mode=PRIVATE)
+    write_file(node.certificate_file, certificate.chain)
 
 
 def read_authority(cluster: LocalCluster) -> Authority:

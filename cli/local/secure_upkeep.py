@@ -10,6 +10,7 @@ from cli.local.formation import node_settings
 from cli.local.secure_formation import certify_nodes, create_administrator
 from cli.local.secure_settings import present_access, secure_access
 from cli.terminal.rendering import nodes_text
+from runtime.system.durable_files import write_settings
 
 STOP_TIMEOUT_S: Final = 30.0
 
@@ -31,7 +32,7 @@ def refresh(cluster: LocalCluster, names: Sequence[str], *, may_restart: bool = 
             ids = nodes_text([node.node_id for node in running], verb=False)
             messages.append(f"restarts {ids}: the address changes from {cluster.secure.host} to {access.host}")
         cluster = _moved(cluster, access)
-    formed = [node for node in cluster.nodes if node.config_file.exists()]  # a first start may have been interrupted
+    formed = [node for node in cluster.nodes if node.config_file.exists()]  # a node may have lost its folder
     if renewed := [node.node_id for node in certify_nodes(cluster, formed)]:
         messages.append(f"renewed the certificate of {nodes_text(renewed, verb=False)}")
     if may_restart and not cluster.password_file.exists():
@@ -54,6 +55,6 @@ def _moved(cluster: LocalCluster, access: SecureAccess) -> LocalCluster:
             continue
         replaced = dict(zip(node_settings(cluster, old), node_settings(moved, new), strict=True))
         lines = read_text(old.config_file).removesuffix("\n").split("\n")
-        old.config_file.write_text("\n".join([*(replaced.get(line, line) for line in lines), ""]), encoding="utf-8")
+        write_settings(old.config_file, "\n".join([*(replaced.get(line, line) for line in lines), ""]))
     write_cluster(moved)
     return moved

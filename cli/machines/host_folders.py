@@ -24,7 +24,6 @@ from broker.configuration.meta_properties import (
     format_directory,
     new_cluster_id,
 )
-from broker.file_writing import write_file
 from cli.client.bootstrap import Server
 from cli.client.client_properties import read_client_properties
 from cli.client.http_client import HttpClient
@@ -52,6 +51,7 @@ from cli.security.client_settings import Connection, java
 from cli.security.machine_addresses import LOOPBACK_HOSTS
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
+from runtime.system.durable_files import PRIVATE, make_folder, sync_folder, write_file, write_settings
 
 NODE_DIRS: Final = {
     "node.directory": DATA,
@@ -105,7 +105,7 @@ def create(
         common = normalise_settings([*defaults, *secure_settings(cluster), *as_written(settings)])
         authority = create_authority(cluster)
         for node, host in zip(nodes, hosts, strict=True):
-            node.directory.mkdir()
+            make_folder(node.directory)
             _write_node(cluster, node, common)
             certify_node(node, authority, _certified(host))
         if voters_count == 1:  # several voters form the cluster themselves
@@ -217,13 +217,14 @@ def _appearing(folder: Path) -> Iterator[Path]:
     building = folder.with_name(f".{folder.name}.tmp")
     if building.exists():
         shutil.rmtree(building)
-    building.mkdir(mode=0o700, parents=True)
+    make_folder(building, mode=0o700)
     try:
         yield building
         building.rename(folder)
     except BaseException:
         shutil.rmtree(building, ignore_errors=True)
         raise
+    sync_folder(folder.parent)
 
 
 def _node(node_id: int, host: Host, directory: Path, *, voters_count: int) -> LocalNode:
@@ -242,7 +243,7 @@ def _write_node(cluster: LocalCluster, node: LocalNode, common: Sequence[str]) -
     shared = [line for line in common if line.partition("=")[0] not in NODE_DIRS]
     title = f"# Node {node.node_id} on {node.host}, by `kraft init`. Restart the node after a change."
     text = "\n".join([title, *own, "", "# the same for all nodes", *shared, ""])
-    node.config_file.write_text(text, encoding="utf-8")
+    write_settings(node.config_file, text)
     _write_service_files(cluster, node)
 
 
@@ -256,10 +257,8 @@ def _write_service_files(cluster: LocalCluster, node: LocalNode) -> None:
         if not Path(folder).is_relative_to(DATA)
     ]
     unit = unit_text(node.node_id, may_format=voters_count > 1 or not node.is_voter, directories=directories)
-    (node.directory / UNIT).write_text(unit, encoding="utf-8")
-    installer = node.directory / "install"
-    installer.write_text(installer_text(node.node_id, directories=directories), encoding="utf-8")
-    installer.chmod(0o755)
+    write_settings(node.directory / UNIT, unit)
+    write_file(node.directory / "install", installer_text(node.node_id, directories=directories).encode(), mode=0o755)
 
 
 def _write_client_settings(cluster: LocalCluster, password: str) -> None:
@@ -271,7 +270,7 @@ def _write_client_settings(cluster: LocalCluster, password: str) -> None:
         password=password,
         authority=cluster.authority_file.read_text(encoding="ascii"),
     )
-    write_file(client_settings_file(cluster), "\n".join([*java(connection), ""]).encode(), is_private=True)
+    write_file(client_settings_file(cluster), "\n".join([*java(connection), ""]).encode(), mode=PRIVATE)
 
 
 def _reread(directory: Path) -> LocalCluster:

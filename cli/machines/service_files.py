@@ -86,8 +86,9 @@ chmod -R a+rX {PROGRAM} # pip follows root's umask
 for file in first-user.json formation.properties meta.properties; do
     [ ! -e "$file" ] || {{{{ [ "$file" != first-user.json ] && [ -e {DATA}/meta.properties ]; }}}} ||
         install -m 600 -o {USER} -g {USER} "$file" {DATA}
-    rm -f "$file"
 done
+sync -f {DATA} # a power failure must not lose both copies
+rm -f first-user.json formation.properties meta.properties
 
 install -m 640 -o root -g {USER} ca.pem certificate.key certificate.pem {CONFIGURATION}
 if [ ! -e {CONFIGURATION}/server.properties ]; then
@@ -103,6 +104,7 @@ cmp -s server.properties {CONFIGURATION}/server.properties ||
 install -m 644 {UNIT} /etc/systemd/system/{UNIT}
 systemctl daemon-reload
 systemctl enable {UNIT}
+sync -f . {PROGRAM} {CONFIGURATION} /etc/systemd/system # the node needs these files after a power failure
 systemctl start {UNIT} || {{{{
     journalctl --unit {UNIT} --lines 10 --output cat --no-pager >&2 || true
     fail "the node did not start; fix that, and run: systemctl restart {UNIT}"

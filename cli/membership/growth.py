@@ -22,6 +22,7 @@ from cli.local.ports import free_node_ports, usual_ports
 from cli.local.startup import check_ports, start_all
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.progress import StatusLine
+from runtime.system.durable_files import make_folder, write_settings
 
 
 def grow(
@@ -128,7 +129,7 @@ def _format(cluster: LocalCluster, node: LocalNode, settings: Sequence[str]) -> 
             f"{display_path(node.directory)} exists and has data: move it away, then add the node",
             ExitCode.CONFLICT,
         )
-    node.directory.mkdir(exist_ok=True)
+    make_folder(node.directory)
     (node.directory / META_PROPERTIES).unlink(missing_ok=True)  # of an addition that was interrupted
-    node.config_file.write_text(config_text(cluster, node, settings), encoding="utf-8")
+    write_settings(node.config_file, config_text(cluster, node, settings))
     write_meta_properties(node.directory, MetaProperties(cluster.cluster_id, node.node_id, uuid.uuid4()))

@@ -26,6 +26,7 @@ from cli.local.ports import usual_ports
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from kraft_log.api_types import BrokerConfigData, TopicConfigData
+from runtime.system.durable_files import make_folder, write_settings
 
 VOTERS: Final = "controller.quorum.voters"
 SHARED: Final = ("min.insync.replicas", "unclean.leader.election.enable")
@@ -272,13 +273,11 @@ def _write(config_file: Path, lines: Sequence[str]) -> None:
     """Add the `key=value` lines to the file. In a TOML file they go at the top, so that they are not inside a table."""
     if not lines:
         return
-    config_file.parent.mkdir(parents=True, exist_ok=True)
+    make_folder(config_file.parent)
     before = read_text(config_file) if config_file.exists() else ""
     if config_file.suffix.lower() == ".toml":
         pairs = (line.partition("=") for line in lines)
         text = "\n".join(["# added by kraft node --join", *(f'"{k}" = {json.dumps(v)}' for k, _, v in pairs), before])
     else:
         text = with_lines(before, [f"# {'added' if before else 'written'} by kraft node --join", *map(escaped, lines)])
-    temporary = config_file.with_name(config_file.name + ".tmp")
-    temporary.write_text(text, encoding="utf-8")
-    temporary.replace(config_file)
+    write_settings(config_file, text)

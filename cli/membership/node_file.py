@@ -11,7 +11,6 @@ from typing import Final
 
 from broker.configuration.config_file import properties_settings, read_config_file, read_text
 from broker.configuration.config_values import ConfigError, is_loopback
-from broker.file_writing import write_file
 from cli.client.bootstrap import local_servers
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient
@@ -21,6 +20,7 @@ from cli.local.formation import as_written, common_settings, node_settings, norm
 from cli.local.ports import usual_ports
 from cli.local.secure_formation import read_authority
 from cli.terminal.failure import ExitCode, Failure
+from runtime.system.durable_files import PRIVATE, make_folder, write_file, write_settings
 
 _PEM: Final = re.compile(r"-----BEGIN (?P<kind>[A-Z ]+)-----.+?-----END (?P=kind)-----\n", re.DOTALL)
 _VOTERS: Final = "controller.quorum.voters"
@@ -54,9 +54,9 @@ def write_node_file(cluster: LocalCluster, node_id: int, hosts: Sequence[str], p
     signed = read_authority(cluster).certify_node(node_id, [*hosts, "localhost", "127.0.0.1", "::1"])
     title = f"# Node {node_id} on {hosts[0]}, by `kraft node certificate`. It contains a private key."
     text = "\n".join([title, *settings, ""]).encode() + signed.key + signed.chain
-    write_file(path, text, is_private=True)
+    write_file(path, text, mode=PRIVATE)
     # Keep a copy without the key, so that `next_node_id` does not give out this id again.
-    write_file(cluster.security_directory / f"node-{node_id}.pem", signed.chain, is_private=False)
+    write_file(cluster.security_directory / f"node-{node_id}.pem", signed.chain)
 
 
 def unpack_node_file(path: Path, config_file: Path, settings: Sequence[str]) -> bool:
@@ -82,15 +82,15 @@ def unpack_node_file(path: Path, config_file: Path, settings: Sequence[str]) -> 
             ExitCode.CONFLICT,
         )
     folder = config_file.parent
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(folder, mode=0o700)
     node = LocalNode(0, 0, 0, 0, is_voter=False, directory=folder)
-    write_file(node.authority_file, authority.encode(), is_private=False)
-    write_file(node.key_file, pems["PRIVATE KEY"].encode(), is_private=True)
-    write_file(node.certificate_file, (own + authority).encode(), is_private=False)
+    write_file(node.authority_file, authority.encode())
+    write_file(node.key_file, pems["PRIVATE KEY"].encode(), mode=PRIVATE)
+    write_file(node.certificate_file, (own + authority).encode())
     if present is not None:
         return _follow_voters(config_file, present.get(_VOTERS), found[_VOTERS])
     chosen = normalise_settings([*(f"{key}={value}" for key, value in found.items()), *as_written(settings)])
-    config_file.write_text("\n".join(["# Written by `kraft node --join`.", *chosen, ""]), encoding="utf-8")
+    write_settings(config_file, "\n".join(["# Written by `kraft node --join`.", *chosen, ""]))
     return False
 
 
@@ -98,5 +98,5 @@ def _follow_voters(config_file: Path, before: str | None, after: str) -> bool:
     """Replace the voters `before` by `after` in the node's file, and return whether that changed the file."""
     if not before or before == after:
         return False
-    config_file.write_text(read_text(config_file).replace(before, after), encoding="utf-8")
+    write_settings(config_file, read_text(config_file).replace(before, after))
     return True

@@ -16,7 +16,8 @@ from itertools import count
 from pathlib import Path
 from typing import Protocol
 
-from runtime.system.syncs import sync_data, sync_file
+from runtime.system.durable_files import make_folder, sync_folder
+from runtime.system.syncs import sync_data
 
 NEW_SUFFIX = ".new"
 MOVING_SUFFIX = ".moving"
@@ -109,10 +110,7 @@ class PosixDisk:
 
     def __init__(self, directory: str) -> None:
         self._directory = Path(directory)
-        missing = [path for path in (self._directory, *self._directory.parents) if not path.exists()]
-        self._directory.mkdir(parents=True, exist_ok=True)
-        for made in missing:
-            _sync_directory(made.parent)
+        make_folder(self._directory)
         self._status = self._directory.stat()
         self._lock = -1
 
@@ -149,7 +147,7 @@ class PosixDisk:
             raise OSError(errno.ESTALE, "the metadata directory was replaced while the node runs", str(self._directory))
 
     def sync_directory(self) -> None:
-        _sync_directory(self._directory)
+        sync_folder(self._directory)
 
     def lock(self) -> None:
         lock = os.open(self._directory / "lock", os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
@@ -174,7 +172,7 @@ def move_files(directory: Path, names: Iterable[str], folder_name: str) -> None:
     candidates = (directory / (folder_name if number == 1 else f"{folder_name}-{number}") for number in count(1))
     folder = next(candidate for candidate in candidates if not candidate.exists())
     folder.with_name(folder.name + MOVING_SUFFIX).mkdir(exist_ok=True)
-    _sync_directory(directory)
+    sync_folder(directory)
     finish_moves(directory, names)
 
 
@@ -187,15 +185,7 @@ def finish_moves(directory: Path, names: Iterable[str]) -> None:
         for name in names:
             with contextlib.suppress(FileNotFoundError):
                 (directory / name).rename(folder / name)
-        _sync_directory(folder)
-        _sync_directory(directory)
+        sync_folder(folder)
+        sync_folder(directory)
         folder.rename(folder.with_suffix(""))
-        _sync_directory(directory)
-
-
-def _sync_directory(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        sync_file(descriptor)
-    finally:
-        os.close(descriptor)
+        sync_folder(directory)

@@ -6,10 +6,10 @@ import stat
 import pytest
 from cryptography import x509
 
-from broker.file_writing import write_file
 from cli.security import authority as module
 from cli.security.authority import Authority
 from cli.security.machine_addresses import LOOPBACK_HOSTS, is_host, machine_hosts
+from runtime.system.durable_files import PRIVATE, write_file
 
 HOSTS = ("localhost", "127.0.0.1", "10.0.0.5", "kafka1.example.com")
 
@@ -49,8 +49,8 @@ def test_a_certificate_is_valid_on_a_machine_whose_clock_is_behind(authority):
 
 def test_an_authority_is_read_again(authority, tmp_path):
     certificate, key = tmp_path / "ca.pem", tmp_path / "ca.key"
-    write_file(certificate, authority.certificate, is_private=False)
-    write_file(key, authority.key, is_private=True)
+    write_file(certificate, authority.certificate)
+    write_file(key, authority.key, mode=PRIVATE)
     assert 0o600 == stat.S_IMODE(key.stat().st_mode)
     signed = Authority.read(certificate, key).certify_node(1, HOSTS).chain
     (tmp_path / "signed.pem").write_bytes(signed)

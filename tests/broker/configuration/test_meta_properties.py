@@ -90,7 +90,7 @@ def test_a_formation_without_voters_is_refused(tmp_path):
 
 def test_s1_the_name_of_a_new_log_directory_is_synced(tmp_path, monkeypatch):
     synced = []
-    monkeypatch.setattr(meta_properties, "_sync_folder", synced.append)
+    monkeypatch.setattr("runtime.system.durable_files.sync_folder", synced.append)
     meta_properties.identify_directory(tmp_path / "disk" / "data", cluster_id=new_cluster_id(), node_id=1)
     assert {tmp_path, tmp_path / "disk", tmp_path / "disk" / "data"} == set(synced)
 
