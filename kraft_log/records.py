@@ -164,7 +164,19 @@ class JobCounts(NamedTuple):
     rejected: int
 
 
+def real_type(kind: type) -> Any:
+    """Return `datetime` or `date` for freezegun's subclass of it, which msgspec refuses, and any other type as it is."""
+    return kind.__mro__[1] if kind.__module__ == "freezegun.api" and hasattr(kind, "isoformat") else kind
+
+
+def unfrozen(value: Any) -> Any:
+    """Return a datetime or date of freezegun as a real one with the same JSON, and any other value as it is."""
+    return value if (kind := real_type(type(value))) is type(value) else kind.fromisoformat(value.isoformat())
+
+
 def _as_builtins(value: object) -> object:
+    if (real := unfrozen(value)) is not value:
+        return real
     if hasattr(value, "model_dump"):  # Pydantic, whose schemas and parsers use the aliases too
         return value.model_dump(mode="json", by_alias=True)
     raise TypeError(f"a {type(value).__name__} can't be written as JSON: convert it, or send bytes")

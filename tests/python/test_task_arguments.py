@@ -7,7 +7,7 @@ import json
 import sys
 from collections import OrderedDict
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -15,11 +15,13 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import pytest
+from freezegun import freeze_time
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import BaseModel, ConfigDict, Field, SecretStr, computed_field
 
 from kraft_log import AsyncClient, Job, Reject
+from kraft_log.records import to_bytes
 from kraft_log.tasks import Queue
 
 
@@ -216,3 +218,14 @@ def test_a_module_replaces_its_task_only_when_it_is_reloaded(tmp_path, monkeypat
             importlib.reload(module)
     finally:
         del sys.modules[file.stem]
+
+
+def test_frozen_times_are_stored_like_real_ones():
+    early, expected = echo_of(tuple[datetime, date]), (datetime(2024, 3, 1, 12, tzinfo=UTC), date(2024, 3, 1))
+    with freeze_time("2024-03-01 12:00"):
+        now = datetime.now(UTC), datetime.now(UTC).date()
+        assert b'["2024-03-01T12:00:00Z","2024-03-01"]' == to_bytes(now)
+        for task in (early, echo_of(tuple[datetime | None, date])):
+            assert expected == task._queue._run(Job(value=task.message(now).value))
+        with pytest.raises(TypeError, match="would arrive as a str"):
+            echo_of(Any).message(now[0])

@@ -18,6 +18,7 @@ import msgspec
 
 from kraft_log.core.handlers import signature_of
 from kraft_log.core.queues.task_calls import bind_arguments
+from kraft_log.records import real_type, unfrozen
 
 _CONVERSION_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 
@@ -94,6 +95,8 @@ class Parameters:
 
 
 def _from_model(value: object) -> object:
+    if (real := unfrozen(value)) is not value:
+        return real
     if not hasattr(value, "model_dump"):
         raise TypeError(f"a {type(value).__name__} can't be stored as JSON: pass its id or its text instead")
     return value.model_dump(mode="json", by_alias=True, round_trip=True)
@@ -105,6 +108,8 @@ _encode: Final = msgspec.json.Encoder(enc_hook=_from_model).encode
 def _to_model(kind: type, value: object) -> object:
     if kind is object:
         return value
+    if (real := real_type(kind)) is not kind:  # the annotation was evaluated while the time was frozen
+        return msgspec.convert(value, real)
     if not hasattr(kind, "model_validate_json"):
         raise TypeError(f"JSON can't be converted to a {kind.__name__}: use another annotation, such as str")
     try:
@@ -124,7 +129,7 @@ def _check_equal(given: Any, arrived: Any) -> None:
     """
     kind, is_equal = type(given), type(given) is type(arrived)
     if isinstance(given, dt.datetime):
-        is_equal = is_equal and given.isoformat() == arrived.isoformat()
+        is_equal = real_type(kind) is real_type(type(arrived)) and given.isoformat() == arrived.isoformat()
     elif isinstance(given, dt.time):  # without a date, a named zone has no offset that could be stored
         is_equal = given == arrived and (given.tzinfo is None) == (arrived.tzinfo is None)
     elif isinstance(given, Enum):  # a member may equal its plain value, which lacks the member's attributes
