@@ -229,3 +229,27 @@ def test_frozen_times_are_stored_like_real_ones():
             assert expected == task._queue._run(Job(value=task.message(now).value))
         with pytest.raises(TypeError, match="would arrive as a str"):
             echo_of(Any).message(now[0])
+
+
+def test_a_method_warns_and_is_not_enqueued_but_other_functions_are():
+    queue = Queue("q")
+    with pytest.warns(RuntimeWarning, match="remind is a method") as caught:
+
+        class Reminders:
+            @queue.task
+            def remind(self, customer=None): ...
+
+            @staticmethod
+            @queue.task
+            def static(customer): ...
+
+            def bound(self, cls): ...
+
+    @queue.task
+    def plain(cls): ...
+
+    assert [__file__] == [one.filename for one in caught]
+    with pytest.raises(TypeError, match="no worker could pass self"):
+        Reminders().remind.enqueue(17)
+    calls = [task.message(17).value for task in (Reminders.static, plain, queue.task(Reminders().bound))]
+    assert [{"customer": 17}, {"cls": 17}, {"cls": 17}] == [json.loads(call)["kwargs"] for call in calls]

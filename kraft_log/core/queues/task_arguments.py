@@ -7,6 +7,7 @@ import contextlib
 import dataclasses
 import datetime as dt
 import inspect
+import warnings
 from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
@@ -18,6 +19,7 @@ import msgspec
 
 from kraft_log.core.handlers import signature_of
 from kraft_log.core.queues.task_calls import bind_arguments
+from kraft_log.core.rows import application_level
 from kraft_log.records import real_type, unfrozen
 
 _CONVERSION_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
@@ -46,6 +48,14 @@ class Parameters:
                 f"a decorator of the task {task_name} can't take its arguments by name ({error}): let its wrapper take "
                 "*args and **kwargs"
             ) from None
+        self._refusal = ""
+        """Why no call can be stored. Raising at the import would stop an application that never enqueues the task."""
+        if (first := next(iter(self.signature.parameters), None)) in ("self", "cls") and _is_in_class(function):
+            self._refusal = (
+                f"the task {task_name} is a method, and no worker could pass {first} to it: use a function or a static "
+                "method, and pass the object's id"
+            )
+            warnings.warn(self._refusal, RuntimeWarning, stacklevel=application_level())
 
     @cached_property
     def decoders(self) -> dict[str, Callable[[Any], Any]]:
@@ -69,6 +79,8 @@ class Parameters:
 
     def to_json(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, msgspec.Raw]:
         """Return the given arguments by name. Defaults are left out, because an older worker may not know them."""
+        if self._refusal:
+            raise TypeError(self._refusal)
         stored, decoders = {}, self.decoders
         for name, value in bind_arguments(self._task_name, self.signature, args, kwargs).items():
             try:
@@ -92,6 +104,11 @@ class Parameters:
 
     def _unfitting(self, name: str, error: Exception) -> TypeError:
         return TypeError(f"the argument {name} of the task {self._task_name} does not fit: {error}")
+
+
+def _is_in_class(function: object) -> bool:
+    """Return whether this is a function from the body of a class, and neither a bound nor a static method."""
+    return inspect.isfunction(function) and function.__qualname__.split(".")[-2:-1] not in ([], ["<locals>"])
 
 
 def _from_model(value: object) -> object:
