@@ -26,7 +26,7 @@ from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
 from kraft_log._django_modules import application_modules, declares_tasks
-from kraft_log.core.handlers import enable_log, escape_traceback, escaped, job_name, log, signature_of
+from kraft_log.core.handlers import deciding_error, enable_log, escape_traceback, escaped, job_name, log, signature_of
 from kraft_log.core.queues.task_calls import SHOWN_LENGTH_MAX, bind_arguments, call_task, resolve_call
 from kraft_log.django_tasks import TaskCall, configured_imports, declared_task
 from kraft_log.errors import Reject, Retry
@@ -112,7 +112,7 @@ def _attempt(running: TaskResult, *, is_last: bool) -> None:
         path, trace = f"{type(error).__module__}.{type(error).__qualname__}", "".join(format_exception(error))
         errors = [TaskError(exception_class_path=path, traceback=trace)]
         # Django logs FAILED as an error. READY is its status for a task that is to run again.
-        runs_again = isinstance(error, Retry) and not (is_last and error.uses_delivery)
+        runs_again = isinstance(cause := deciding_error(error), Retry) and not (is_last and cause.uses_delivery)
         status = TaskResultStatus.READY if runs_again else TaskResultStatus.FAILED
         failed = replace(running, status=status, finished_at=timezone.now(), errors=errors)
         task_finished.send_robust(sender, task_result=failed)

@@ -170,12 +170,25 @@ def _unusable(reason: str) -> JobOutcome:
     return JobOutcome("release", reason, 0, stops_worker=True)
 
 
-def _verdict_after(error: BaseException, job: Job) -> JobOutcome:
-    """Return the verdict on a job whose function has raised `error`, and log it unless it is a planned retry."""
-    text = ""
+def deciding_error(error: BaseException) -> BaseException:
+    """Return the error, or the member of an exception group that decides the verdict, as after `asyncio.TaskGroup`.
+
+    That is the first real failure, or else the first `Reject`, the first `Retry` that counts, or the first snooze.
+    """
+    if not isinstance(error, BaseExceptionGroup):
+        return error
+    return min(
+        map(deciding_error, error.exceptions),
+        key=lambda one: (True, not one.uses_delivery) if isinstance(one, Retry) else (False, isinstance(one, Reject)),
+    )
+
+
+def _verdict_after(raised: BaseException, job: Job) -> JobOutcome:
+    """Return the verdict on a job whose function has raised an exception, and log it unless it is a planned retry."""
+    error, text = deciding_error(raised), ""
     with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case
         text = str(error)[:REASON_LENGTH_MAX].encode(errors="replace").decode()
-    traceback = _traceback_of(error) if isinstance(error, Reject) or job.is_last_delivery else None
+    traceback = _traceback_of(raised) if isinstance(error, Reject) or job.is_last_delivery else None
     enable_log()
     if isinstance(error, Reject):
         log.warning("%s: rejected: %s", job_name(job), escaped(text))
@@ -189,7 +202,7 @@ def _verdict_after(error: BaseException, job: Job) -> JobOutcome:
         if not error.uses_delivery:
             return JobOutcome("snooze", reason, delay_ms, awaits_deployment=isinstance(error, DeploymentRetry))
         return JobOutcome("release", reason, delay_ms, is_ordinary_failure=True, traceback=traceback)
-    log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=error)
+    log.error("%s failed, %s", job_name(job), fate_after_failure(job), exc_info=raised)
     reason = f"{type(error).__name__}: {text}".removesuffix(": ")
     return JobOutcome("release", reason, is_ordinary_failure=not isinstance(error, MemoryError), traceback=traceback)
 

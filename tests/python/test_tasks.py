@@ -1,6 +1,7 @@
 """Tasks run on real nodes and wait through deployments. Any handler can snooze a job, see a stop, and be logged."""
 
 import asyncio
+import itertools
 import logging
 import re
 import threading
@@ -9,7 +10,8 @@ from datetime import UTC
 
 import pytest
 
-from kraft_log import AsyncClient, Client, Job, Refused, Retry
+from kraft_log import AsyncClient, Client, Job, Refused, Reject, Retry
+from kraft_log.core.handlers import call_function
 from kraft_log.tasks import Queue, current_job
 from tests.waiting import wait_until
 
@@ -165,3 +167,16 @@ def test_the_error_for_a_large_job_names_the_one_command_that_lets_it_run(name, 
     task.enqueue("x" * size)
     wait_until(lambda: queue.drain().accepted)
     assert [size] == sizes
+
+
+def test_the_gravest_member_of_an_exception_group_decides_in_any_order():
+    def fail(job):
+        raise ExceptionGroup("outer", [ExceptionGroup("inner", members[:1]), *members[1:]])
+
+    errors = [OSError("down"), Reject("declined"), Retry("busy"), Retry("429", delay_s=1, uses_delivery=False)]
+    verdicts = [("release", "OSError: down"), ("reject", "declined"), ("release", "busy"), ("snooze", "429")]
+    for index, expected in enumerate(verdicts):
+        for members in itertools.permutations(errors[index:]):
+            verdict = call_function(fail, Job(is_last_delivery=True))
+            assert expected == (verdict.name, verdict.reason)
+            assert verdict.name == "snooze" or all(str(one) in verdict.traceback for one in members)
