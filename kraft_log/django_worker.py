@@ -18,13 +18,13 @@ from traceback import format_exception
 
 import django
 from django.apps import apps
-from django.db import close_old_connections, reset_queries
 from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus, task_backends
 from django.tasks.base import TaskError
 from django.tasks.signals import task_finished, task_started
-from django.utils import timezone, translation
+from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
+from kraft_log._django_jobs import call_as_request
 from kraft_log._django_modules import application_modules, declares_tasks
 from kraft_log.core.handlers import deciding_error, enable_log, escape_traceback, escaped, job_name, log, signature_of
 from kraft_log.core.queues.task_calls import SHOWN_LENGTH_MAX, bind_arguments, call_task, resolve_call
@@ -40,9 +40,10 @@ _django_log.addFilter(escape_traceback)  # with the setting DEBUG, Django prints
 
 def run(job: Job) -> None:
     """Run the task that a job names. The task's exception fails the delivery, so the queue tries the job again."""
-    # The previous task of this thread may have activated a language or a time zone.
-    translation.deactivate()
-    timezone.deactivate()
+    call_as_request(_run, job)
+
+
+def _run(job: Job) -> None:
     try:
         running = _running_result(job, *resolve_call(job, TaskCall, _find_task))
     except Retry as retry:
@@ -54,13 +55,7 @@ def run(job: Job) -> None:
         if job.is_last_delivery or isinstance(error, Reject):
             _django_log.exception("Task given up: %s (%s)", escaped(str(error)), job_name(job))
         raise
-    # Django does this around each request. Without it, every job would fail after a restart of the database.
-    reset_queries()
-    close_old_connections()
-    try:
-        call_task(job, lambda: _attempt(running, is_last=job.is_last_delivery))
-    finally:
-        close_old_connections()
+    call_task(job, lambda: _attempt(running, is_last=job.is_last_delivery))
 
 
 @functools.lru_cache(REPORTED_JOBS_MAX)

@@ -165,7 +165,7 @@ class JobCounts(NamedTuple):
 
 
 def real_type(kind: type) -> Any:
-    """Return `datetime` or `date` for freezegun's subclass of it, which msgspec refuses, and any other type as it is."""
+    """Return `datetime` or `date` for freezegun's subclass of it, which msgspec refuses, or else the same type."""
     return kind.__mro__[1] if kind.__module__ == "freezegun.api" and hasattr(kind, "isoformat") else kind
 
 

@@ -14,9 +14,11 @@ A record can run nothing but a function that its queue has registered. Defining 
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import functools
 import inspect
+import math
 import os
 from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, Self, TypeVar, overload
 
@@ -26,19 +28,33 @@ from msgspec import Struct, structs
 from kraft_log._durations import in_seconds
 from kraft_log.client import Client, _OpenClient
 from kraft_log.core.access import redirection
-from kraft_log.core.blocking_runtime import run
+from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.handlers import enable_log, log
 from kraft_log.core.queues.declaration import QueueSettings
 from kraft_log.core.queues.task_arguments import Parameters
-from kraft_log.core.queues.task_calls import TaskRecord, call_task, resolve_call, running_job
-from kraft_log.core.queues.task_declaration import Declaration, cancel_removed_tasks, declare_tasks
+from kraft_log.core.queues.task_calls import TaskRecord, is_django_set_up, resolve_call, running_job
+from kraft_log.core.queues.task_declaration import (
+    DEFAULT_DELIVERIES,
+    DELIVERY_LIMIT,
+    Declaration,
+    Periodic,
+    cancel_removed_tasks,
+    declare_for_worker,
+    declare_tasks,
+    warn_of_differences,
+)
+from kraft_log.core.queues.task_retries import RetryRule, check_error_types
 from kraft_log.core.scheduler import zone_name
+from kraft_log.core.session import LastingSession, Session
 from kraft_log.errors import Refused
 from kraft_log.records import Job, JobCounts, Message
 
 if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Callable, Mapping, Sequence
+
+    from kraft_log.core.worker import Stop
 
 __all__ = ["Enqueued", "Queue", "Task", "current_job"]
 
@@ -47,7 +63,7 @@ R = TypeVar("R")
 
 
 class Queue:
-    """A queue of tasks, which `kraft work --tasks module:queue` runs. Its group and its topic both have its name.
+    """A queue of tasks, which `kraft work --tasks module:queue` runs. Its group and its main topic have its name.
 
         mails = Queue("mails", max_deliveries=4, retry_delays_s=[1, 10, 60])
 
@@ -66,11 +82,17 @@ class Queue:
         urgent_topic: str | None = None,
         configs: Mapping[str, object] | None = None,
         client: Client | None = None,
+        topics: Sequence[str] = (),
+        retry_on: type[BaseException] | tuple[type[BaseException], ...] = BaseException,
+        eager: bool = False,
     ) -> None:
         """Describe the queue, without connecting. The settings are those of `Client.declare_queue`.
 
         `urgent_topic` names a second topic, for the jobs of `using(urgent=True)`. The default `client` is a `Client()`
         that is created at its first use. `kraft work` does not use `client`, but its own options.
+
+        `topics` names further topics, which tasks can choose and which can have their own workers. `retry_on` is the
+        default for the option of `task`, so with `retry_on=()` a task that fails runs only once. `eager` is for tests.
         """
         if not name or not isinstance(name, str):
             raise ValueError(f"a queue needs a name, such as 'mails', not {name!r}")
@@ -78,7 +100,20 @@ class Queue:
             raise ValueError(f"urgent_topic must name a second topic, such as '{name}.urgent', not {urgent_topic!r}")
         if client is not None and not isinstance(client, Client):
             raise TypeError(f"client must be a kraft_log.Client, also for aenqueue, not {type(client).__name__}")
-        topics = [name] if urgent_topic is None else [name, urgent_topic]
+        further = [*topics]
+        if (
+            isinstance(topics, str)
+            or urgent_topic in further
+            or not all(one and isinstance(one, str) for one in further)
+        ):
+            raise ValueError(f"topics must be a list such as ['{name}.slow'], without urgent_topic, not {topics!r}")
+        if isinstance(eager, str):  # such as "false" from the environment
+            raise TypeError(f"eager must be True or False, not the text {eager!r}")
+        self.eager: bool = eager
+        """Whether `enqueue` runs the task at once and raises its exception, without a cluster. Tests may set this."""
+        self._retry_on = check_error_types(retry_on)
+        self._urgent_topic = urgent_topic
+        topics = [*dict.fromkeys([name, urgent_topic or name, *further])]
         settings = QueueSettings(max_deliveries, retry_delays_s, rate_limit, order, urgent_topic, configs)
         self._wanted = Declaration(name, topics, partitions, settings.texts(topics))
         """The declaration without the periodic tasks, which a producer must leave alone."""
@@ -91,10 +126,28 @@ class Queue:
     @overload
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
-    def task(self, /, *, name: str | None = None) -> Callable[[Callable[P, R]], Task[P, R]]: ...
+    def task(
+        self,
+        /,
+        *,
+        name: str | None = None,
+        topic: str | None = None,
+        retry_on: type[BaseException] | tuple[type[BaseException], ...] | None = None,
+        max_retries: int | None = None,
+        retry_delays_s: Sequence[float | dt.timedelta] | None = None,
+    ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
     @overload
     def task(
-        self, /, *, name: str | None = None, cron: str, timezone: str | dt.tzinfo
+        self,
+        /,
+        *,
+        name: str | None = None,
+        cron: str,
+        timezone: str | dt.tzinfo,
+        topic: str | None = None,
+        retry_on: type[BaseException] | tuple[type[BaseException], ...] | None = None,
+        max_retries: int | None = None,
+        retry_delays_s: Sequence[float | dt.timedelta] | None = None,
     ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
     def task(
         self,
@@ -104,6 +157,10 @@ class Queue:
         name: str | None = None,
         cron: str | None = None,
         timezone: str | dt.tzinfo | None = None,
+        topic: str | None = None,
+        retry_on: type[BaseException] | tuple[type[BaseException], ...] | None = None,
+        max_retries: int | None = None,
+        retry_delays_s: Sequence[float | dt.timedelta] | None = None,
     ) -> Task[P, R] | Callable[[Callable[P, R]], Task[P, R]]:
         """Register a blocking or async function as a task. Use this as the function's outermost decorator.
 
@@ -111,14 +168,22 @@ class Queue:
             def send_digests(days: int = 1) -> None: ...
 
         Jobs find their task by its `name`, which is the function's name by default, and must be unique in the queue.
-        With a `cron` expression and its `timezone`, the task also runs periodically, without arguments.
+        With a `cron` expression and its `timezone`, the task also runs periodically, without arguments. `topic` is one
+        of the queue's `topics`.
+
+        Only `Retry` and the exceptions in `retry_on` are retried, and any other makes a dead letter at once.
+        `max_retries` must be below the queue's `max_deliveries`, and `retry_delays_s` replaces the queue's delays.
+        After a crash, a lost lock or the time limit, the job runs again whatever these three options say.
         """
         if (cron is None) != (timezone is None):
             raise TypeError("a periodic task needs both cron and timezone, such as cron='0 3 * * *', timezone='UTC'")
         timing = None if cron is None else (cron, zone_name(timezone) or "")
+        retries = RetryRule(self._retry_on if retry_on is None else retry_on, max_retries, retry_delays_s)
+        if max_retries and max_retries >= int(self._wanted.configs.get(DELIVERY_LIMIT, DEFAULT_DELIVERIES)):
+            raise ValueError(f"max_retries={max_retries} needs a queue with max_deliveries={max_retries + 1} or more")
 
         def register(function: Callable[P, R]) -> Task[P, R]:
-            task = Task(self, function, name, timing)
+            task = Task(self, function, name, timing, retries).using(topic=topic)
             if (known := self._tasks.get(task.name)) is not None and not _is_reloaded(known, task):
                 raise ValueError(
                     f"the queue {self._wanted.name} has a task {task.name} already, from {known.__module__}: rename "
@@ -139,6 +204,38 @@ class Queue:
         session, wanted = self._client._parts.session, self._declaration()
         run(declare_tasks(session, wanted))
         run(cancel_removed_tasks(session, wanted))
+        run(warn_of_differences(session, wanted))
+
+    def work(self, *, concurrency: int = 1, stop: Stop | None = None) -> JobCounts:
+        """Declare the queue, and run up to `concurrency` of its jobs at a time in this process, until `stop` is set.
+
+            import threading
+            stop = threading.Event()
+            threading.Timer(0.1, stop.set).start()
+            mails.work(concurrency=4, stop=stop)
+
+        Each job takes a thread, and async tasks share one event loop. Running jobs finish before the call ends, also
+        after Ctrl-C. Once the queue is declared, the worker waits out any outage, whatever the client's `timeout_s` is.
+
+        Unlike `kraft work --tasks`, this needs only the client package. But it can't end a job that hangs or has lost
+        its lock, and a job that crashes the process ends the worker.
+        """
+        from kraft_log.core.queues.task_loop import TaskLoop  # noqa: PLC0415 - asyncio is slow to import
+        from kraft_log.core.worker import WorkOrder, work  # noqa: PLC0415 - a producer does not need it
+
+        order = WorkOrder(self._wanted.topics, self._wanted.name, concurrency)
+        handler = self._handler()
+        enable_log()
+        self._warn_if_eager()
+        run(declare_for_worker(self._client._parts.session, self._declaration()))
+        settings = copy.copy(self._client._present_settings())
+        settings.timeout_s = math.inf  # the client's own timeout is chosen for `enqueue`
+        session = LastingSession(Session(settings, BlockingRuntime()))
+        with contextlib.closing(TaskLoop(handler)) as loop:
+            try:
+                return run(work(session, order, loop, stop))
+            finally:
+                run(session.runtime.close())
 
     def drain(self) -> JobCounts:
         """Declare the queue, run its ready jobs one at a time in a thread of this process, and count them. For tests.
@@ -148,21 +245,11 @@ class Queue:
 
         A task's exception is logged, and not raised. Delayed jobs and retries stay until they are due.
         """
-        import asyncio  # noqa: PLC0415 - slow to import
-        from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - as above
-
-        def handle(job: Job) -> object:
-            result = self._run(job)
-            return loop_thread.submit(runner.run, result).result() if inspect.iscoroutine(result) else result
+        from kraft_log.core.queues.task_loop import TaskLoop  # noqa: PLC0415 - asyncio is slow to import
 
         self.declare()
-        # Async tasks share one loop, as in a worker. It needs its own thread, because an async test has a loop already.
-        runner = asyncio.Runner()
-        with ThreadPoolExecutor(1) as loop_thread:
-            try:
-                return self._client.work(self._wanted.topics, handle, group=self._wanted.name, drain="ready")
-            finally:
-                loop_thread.submit(runner.close)
+        with contextlib.closing(TaskLoop(self._run)) as loop:
+            return self._client.work(self._wanted.topics, loop, group=self._wanted.name, drain="ready")
 
     @property
     def _client(self) -> Client:
@@ -173,33 +260,51 @@ class Queue:
         """Return the whole declaration. Raises TypeError for an annotation that would fail every job of its task."""
         for task in self._tasks.values():
             _ = task._parameters.decoders
-        periodic = {name: task._timing for name, task in self._tasks.items() if task._timing is not None}
-        return structs.replace(self._wanted, periodic=periodic)
+        periodic = {name: Periodic(*task._timing, task.topic) for name, task in self._tasks.items() if task._timing}
+        limits = {name: count for name, task in self._tasks.items() if (count := task._retries.max_retries)}
+        return structs.replace(self._wanted, periodic=periodic, max_retries=limits)
+
+    def _warn_if_eager(self) -> None:
+        if self.eager:
+            text = "queue %s is eager, so enqueue runs each task itself and stores no job: use eager only in tests"
+            log.warning(text, self._wanted.name)
 
     def _handler(self) -> Callable[[Job], object]:
-        """Return the handler for `kraft work`. If all tasks are async, so is the handler, which saves a thread."""
+        """Return the handler for a worker. If all tasks are async, so is the handler, which saves a thread."""
 
         async def run_async(job: Job) -> object:
             return await self._run(job)
 
+        if not self._tasks:
+            raise TypeError("the queue has no tasks: its module must import the modules that define them")
         are_async = all(inspect.iscoroutinefunction(task._function) for task in self._tasks.values())
+        if is_django_set_up():
+            from kraft_log._django_jobs import await_as_request, call_as_request  # noqa: PLC0415 - it needs Django
+
+            return functools.partial(await_as_request if are_async else call_as_request, self._run)
         return run_async if are_async else self._run
 
     def _run(self, job: Job) -> Any:
-        """Call the task that the job names. Return its result, or a coroutine with the rest of an async task."""
-        return call_task(job, resolve_call(job, _Call, self._resolve))
+        """Call the task that the job names, and return the result of `RetryRule.call`."""
+        retries, call = resolve_call(job, _Call, self._resolve)
+        return retries.call(job, call)
 
-    def _resolve(self, call: _Call) -> Callable[[], object]:
+    def _resolve(self, call: _Call) -> tuple[RetryRule, Callable[[], object]]:
         if (task := self._tasks.get(call.task)) is None:
             raise LookupError(f"this worker has no task {call.task!r}: deploy it, and let the worker import its module")
-        return functools.partial(task._function, **task._parameters.from_json(call.args, call.kwargs))
+        return task._retries, task._bind(call)
 
 
 class Task(Generic[P, R]):
     """A function that `Queue.task` has registered. Calling the task runs the function directly, without the queue."""
 
     def __init__(
-        self, queue: Queue, function: Callable[P, R], name: str | None, timing: tuple[str, str] | None
+        self,
+        queue: Queue,
+        function: Callable[P, R],
+        name: str | None,
+        timing: tuple[str, str] | None,
+        retries: RetryRule,
     ) -> None:
         """Do not create a task yourself, but use `Queue.task`."""
         if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
@@ -216,12 +321,18 @@ class Task(Generic[P, R]):
         """Each reload gives the function's module a new spec. A script and a notebook have none."""
         self._parameters = Parameters(name, function)
         self._timing = timing
+        self._retries = retries
         self._options = _Options()
         if timing and self._parameters.required_names:
             raise TypeError(f"the periodic task {name} gets no arguments, so each of its parameters needs a default")
 
     def __repr__(self) -> str:
         return f"<Task {self.name} of {self._queue._wanted.name}>"
+
+    @property
+    def topic(self) -> str:
+        """The topic to which `enqueue` writes. `Client.cancel_schedule` and `Client.send_many` need it."""
+        return (self._queue._urgent_topic if self._options.urgent else self._options.topic) or self._queue._wanted.name
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call the function directly."""
@@ -234,8 +345,17 @@ class Task(Generic[P, R]):
 
         Raises TypeError if an argument does not fit its annotation or would arrive changed, and otherwise the errors of
         `Client.send`. If the queue's topic is missing, the queue is declared first, without its periodic tasks.
+
+        If the queue is `eager`, this converts the arguments in the same way, but then runs the task and stores nothing.
         """
-        return self._store(*self._encode(args, kwargs))
+        message, job_id = self._encode(args, kwargs)
+        if not self._queue.eager:
+            return self._store(message, job_id)
+        from kraft_log.core.queues.eager_calls import call_now, eager_job  # noqa: PLC0415 - asyncio is slow to import
+
+        with eager_job(self.topic, message) as job:
+            call_now(self._bind(job.json(_Call)), self.name)
+        return Enqueued(job_id)
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Enqueued:
         """Do the same as `enqueue`, but wait in a thread of the event loop's default executor.
@@ -246,7 +366,14 @@ class Task(Generic[P, R]):
         """
         import asyncio  # noqa: PLC0415 - slow to import
 
-        return await asyncio.to_thread(self._store, *self._encode(args, kwargs))
+        message, job_id = self._encode(args, kwargs)
+        if not self._queue.eager:
+            return await asyncio.to_thread(self._store, message, job_id)
+        from kraft_log.core.queues.eager_calls import await_now, eager_job  # noqa: PLC0415 - as above
+
+        with eager_job(self.topic, message) as job:
+            await await_now(self._bind(job.json(_Call)))
+        return Enqueued(job_id)
 
     def using(
         self,
@@ -257,32 +384,39 @@ class Task(Generic[P, R]):
         at: dt.datetime | None = None,
         deduplication_id: str | None = None,
         urgent: bool | None = None,
+        topic: str | None = None,
     ) -> Self:
         """Return a copy of the task that enqueues with these options, besides those that it has already.
 
             send_mail.using(key="alice", delay_s=60).enqueue("alice@example.com")
 
-        With `urgent`, jobs go to the queue's `urgent_topic`. The other options are those of `Client.schedule`.
+        `topic` is the queue's name or one of its `topics`. With `urgent`, jobs go to its `urgent_topic` instead.
+        The other options are those of `Client.schedule`.
         """
-        given = structs.asdict(_Options(key, headers, delay_s, at, deduplication_id, urgent))
+        given = structs.asdict(_Options(key, headers, delay_s, at, deduplication_id, urgent, topic))
         options = structs.replace(self._options, **{name: value for name, value in given.items() if value is not None})
         wanted = self._queue._wanted
         if options.delay_s is not None and options.at is not None:
             raise ValueError("a job has one time: give either delay_s or at")
-        if options.urgent and len(wanted.topics) == 1:
+        if topic is not None and topic not in wanted.topics:
+            raise ValueError(f"no worker would read the topic {topic!r}: give the queue topics=[{topic!r}]")
+        if topic is not None and topic == self._queue._urgent_topic:
+            raise ValueError(f"{topic} is the queue's urgent topic: write using(urgent=True) instead")
+        if options.urgent and self._queue._urgent_topic is None:
             raise ValueError(f"urgent jobs need their own topic: give the queue urgent_topic='{wanted.name}.urgent'")
-        if options.urgent and options.key is not None and wanted.configs.get("share.order") == "key":
-            raise ValueError("an urgent job would run beside the other jobs of its key: leave out key or urgent")
         task = copy.copy(self)
         task._options = options
+        if options.key is not None and wanted.is_ordered and task.topic != wanted.name:
+            job, option = ("an urgent job", "urgent") if options.urgent else (f"a job in {task.topic}", "topic")
+            raise ValueError(f"{job} would run beside the other jobs of its key: leave out key or {option}")
         return task
 
     def message(self, /, *args: P.args, **kwargs: P.kwargs) -> Message:
         """Return a call of the task as a `Message` for `send_many`, `schedule` or `atomic`, and store nothing.
 
-            kraft.send_many("mails", [send_mail.message(to) for to in ("alice@example.com", "bob@example.com")])
+            kraft.send_many(send_mail.topic, [send_mail.message(to) for to in ("alice@example.com", "bob@example.com")])
 
-        Send it to the queue's topic, which must exist. Of the options of `using`, it takes `key` and `headers`.
+        Send it to the task's `topic`, which must exist. Of the options of `using`, it takes `key` and `headers`.
         """
         if self._options.needs_schedule or self._options.urgent:
             raise ValueError("a message takes only key and headers: the call that sends it chooses its topic and time")
@@ -294,6 +428,9 @@ class Task(Generic[P, R]):
         # The name comes first, because lists of jobs show only the beginning of a value.
         value = {"task": self.name, "kwargs": self._parameters.to_json(args, kwargs), "id": job_id}
         return Message(msgspec.json.encode(value), self._options.key, self._options.headers), job_id
+
+    def _bind(self, call: _Call) -> Callable[[], object]:
+        return functools.partial(self._function, **self._parameters.from_json(call.args, call.kwargs))
 
     def _store(self, message: Message, job_id: str) -> Enqueued:
         client = self._queue._client
@@ -310,8 +447,7 @@ class Task(Generic[P, R]):
         return self._send(client, message, job_id)
 
     def _send(self, client: Client, message: Message, job_id: str) -> Enqueued:
-        options = self._options
-        topic = self._queue._wanted.topics[1 if options.urgent else 0]
+        options, topic = self._options, self.topic
         if not options.needs_schedule:
             client.send(topic, message)
             return Enqueued(job_id)
@@ -366,6 +502,7 @@ class _Options(Struct, frozen=True):
     at: dt.datetime | None = None
     deduplication_id: str | None = None
     urgent: bool | None = None
+    topic: str | None = None
 
     @property
     def needs_schedule(self) -> bool:

@@ -406,9 +406,7 @@ def _handler_of(found: Any, *, runs_tasks: bool) -> tuple[Callable[[Job], object
         if runs_tasks:
             if tasks is None or not isinstance(found, tasks.Queue):
                 return Unusable("it must be a kraft_log.tasks.Queue. For a function that takes a job, use --call.")
-            if not found._tasks:  # noqa: SLF001 - these parts of a queue exist for this program
-                return Unusable("the queue has no tasks: its module must import the modules that define them")
-            return found._handler(), found._declaration()  # noqa: SLF001 - as above
+            return found._handler(), found._declaration()  # noqa: SLF001 - these parts of a queue exist for workers
         if tasks is not None and isinstance(found, tasks.Queue | tasks.Task):
             return Unusable("to run tasks, name their queue: kraft work --tasks MODULE:QUEUE")
         _check_takes_job(found)
@@ -469,6 +467,8 @@ def main() -> None:
         os.register_at_fork(after_in_child=link.close)  # only this process may report the end of a job
         ready = Ready(options.prints_json or application_prints_json(), declaration)
         sends_lines = _set_up_log(options, as_json=ready.prints_json)
+        if options.runs_tasks:
+            found._warn_if_eager()  # noqa: SLF001 - as above
         if options.runs_tasks and _may_use_other_cluster(client := found._given_client):  # noqa: SLF001 - as above
             log.warning(
                 "the queue enqueues with %r, but this worker uses the default cluster: name the same cluster with -b "

@@ -59,6 +59,8 @@ class Call(NamedTuple):
     options: HostOptions
     jobs_max: int | None
     """After how many jobs a process is replaced."""
+    topics: tuple[str, ...] = ()
+    """The topics that the command names. Without any, a worker of tasks reads all topics of its queue."""
 
     def __str__(self) -> str:
         return f"{'--tasks' if self.options.runs_tasks else '--call'} {self.name}"
@@ -82,7 +84,8 @@ def _replace_processes(pool: WorkerPool, call: Call, threads: "dict[FunctionProc
     pause_s, has_been_ready = 0.0, False
     while not pool.stop.wait(pause_s):
         process = FunctionProcess(pool, call)
-        if process.wait_until_ready() and (process.declaration is None or pool.declare(process.declaration)):
+        is_ready = process.wait_until_ready()
+        if is_ready and (process.declaration is None or pool.declare(process.declaration, call.topics)):
             has_been_ready, ready_s = True, time.monotonic()
             _work_until_retired(pool, call, process, threads)
             if not process.retired.is_set():

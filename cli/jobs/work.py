@@ -40,7 +40,10 @@ class _WorkCommand(KraftCommand):
 
     def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
         options = super().collect_usage_pieces(ctx)[0]
-        return [options, "(--tasks MODULE:QUEUE | TOPIC... -g GROUP (--call MODULE:FUNCTION | -- COMMAND...))"]
+        return [
+            options,
+            "(--tasks MODULE:QUEUE [TOPIC...] | TOPIC... -g GROUP (--call MODULE:FUNCTION | -- COMMAND...))",
+        ]
 
 
 @command(cls=_WorkCommand)
@@ -77,7 +80,12 @@ class _WorkCommand(KraftCommand):
     metavar="DURATION",
     help="Act as at a second signal if jobs still run this long after the first.  [default: no limit]",
 )
-@click.option("--tasks", "queue", metavar="MODULE:QUEUE", help="Declare this kraft_log.tasks.Queue, and run its tasks.")
+@click.option(
+    *("--tasks", "queues"),
+    metavar="MODULE:QUEUE",
+    multiple=True,
+    help="Declare this kraft_log.tasks.Queue, and run its tasks. A worker runs only one queue.",
+)
 @click.option("--call", "function", metavar="MODULE:FUNCTION", help="Call this Python function instead of a command.")
 @click.option(
     "--processes",
@@ -102,7 +110,7 @@ def work(
     *,
     topics: tuple[str, ...],
     group_id: str | None,
-    queue: str | None,
+    queues: tuple[str, ...],
     slots: int,
     drain: bool,
     time_limit_s: float | None,
@@ -116,6 +124,7 @@ def work(
 
     \b
       kraft work --tasks app.tasks:mails -j 8
+      kraft work --tasks app.tasks:shop shop.images
       kraft work mails -g senders -j 4 -- ./send-mail
       kraft work mails -g senders --drain --time-limit 5m -- ./send-mail
       kraft work photos -g resizers --processes 4 --call app.photos:resize
@@ -151,14 +160,16 @@ def work(
     process that crashes is replaced. With -j 1, the function runs in the thread that has imported it.
 
     With --tasks, the queue names its topics and its group, and each job calls a task as --call would. The module must
-    import all the queue's tasks. Each delivery is logged, as JSON with --format json.
+    import all the queue's tasks. Name some of the queue's topics to run only their jobs. Each delivery is logged, as
+    JSON with --format json.
 
     At the time limit, an async function is cancelled. If a function still runs 3 s later, a new process takes the next
     jobs. The old process finishes its other jobs, and is then killed.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation, arguments = current(), click.get_current_context().meta[_COMMAND]
-    if queue is not None:
-        _check_queue(queue, is_alone=not (topics or arguments) and group_id is None and function is None)
+    named_topics = topics
+    if queues:
+        _check_queue(queue := queues[-1], is_alone=not arguments and group_id is None and function is None)
         function, topics, group_id = queue, (queue,), queue  # `WorkerPool.declare` sets the real topics and group
     elif not topics or group_id is None:
         missing = "option '-g' / '--group'" if topics else "argument 'TOPIC...'"
@@ -180,17 +191,19 @@ def work(
     order = WorkOrder(topics, group_id, slots, drain, time_limit_s=time_limit_s, accept_late=accept_late)
     access = access_of(client, brokers[0]["cluster_id"] if brokers else None, invocation.timeout_s)
     pool = WorkerPool(invocation, access, order, stop_timeout_s=stop_timeout_s or math.inf)
+    for ignored in sorted({*queues} - {*queues[-1:]}):  # an error would stop a deployment that has worked so far
+        pool.notices.print(f"--tasks {ignored} is ignored: start one worker for each queue", level="WARNING")
     if function is None:
         pool.run([partial(pool.work, CommandHandler(pool, arguments))])
     else:
         options = HostOptions(
-            runs_tasks=queue is not None,
+            runs_tasks=bool(queues),
             slots_count=slots,
             accepts_late=accept_late,
             is_quiet=invocation.quiet,
             prints_json=invocation.is_machine_readable,
         )
-        call = Call(function, _function_environment(invocation, access.settings), options, jobs_max)
+        call = Call(function, _function_environment(invocation, access.settings), options, jobs_max, named_topics)
         pool.run([partial(keep_process, pool, call)] * (processes_count or 1))
 
 
@@ -221,7 +234,7 @@ def _check_command(arguments: list[str], processes_count: int | None, jobs_max: 
 
 def _check_queue(queue: str, *, is_alone: bool) -> None:
     if not is_alone:
-        raise click.UsageError("--tasks takes no TOPIC, -g, --call or command, because the queue has them all.")
+        raise click.UsageError("--tasks takes no -g, --call or command, because the queue has them all.")
     if not _is_object_name(queue):
         raise click.UsageError(f"--tasks {queue}: expected module:queue, such as app.tasks:mails for app/tasks.py.")
 

@@ -116,21 +116,26 @@ class WorkerPool:
                 self._workers.remove(worker)
             run(session.runtime.close())
 
-    def declare(self, wanted: Declaration) -> bool:
+    def declare(self, wanted: Declaration, topics: Sequence[str]) -> bool:
         """Wait until the queue of `--tasks` is declared, which the first call begins. Return False if the pool stops.
+
+        The workers then read `topics`, or all topics of the queue if that is empty.
 
         Another thread sends the requests, so that a signal ends the command even while the cluster is unavailable.
         """
 
         def send() -> None:
             with self.catching_failure():
+                if strays := [topic for topic in topics if topic not in wanted.topics]:
+                    problem = f"the queue {wanted.name} has no topic {printable(strays[0])}"
+                    raise Failure(f"{problem}: choose among {', '.join(wanted.topics)}", ExitCode.NOT_FOUND)
                 declare_task_queue(self._access, wanted)
                 self._is_declared.set()
 
         with self._lock:
             if self._declaration is None:
                 self._declaration = wanted
-                self._order = structs.replace(self._order, topics=wanted.topics, group=wanted.name)
+                self._order = structs.replace(self._order, topics=topics or wanted.topics, group=wanted.name)
                 threading.Thread(target=send, daemon=True).start()
         while not self.stop.is_set() and not self._is_declared.wait(WATCH_S):
             pass

@@ -142,7 +142,7 @@ def call_function(function: Callable[[Job], object], job: Job) -> JobOutcome | A
     try:
         result = function(job)
     except BaseException as error:  # noqa: BLE001 - also `sys.exit` in a handler fails its job, and not the worker
-        return _verdict_after(error, job)
+        return verdict_after(error, job)
     return result if result is not None and inspect.isawaitable(result) else _verdict_for(result)
 
 
@@ -155,14 +155,14 @@ async def await_function(awaitable: Awaitable[object], job: Job, is_interrupted:
     except BaseException as error:  # noqa: BLE001 - as in `call_function`
         if is_interrupted() and not isinstance(error, Exception):
             return JobOutcome("release", "it was cancelled")  # the worker has logged why, and chooses the real verdict
-        return _verdict_after(error, job)
+        return verdict_after(error, job)
     return _verdict_for(result)
 
 
 def _verdict_for(result: object) -> JobOutcome:
     if result is not None and (inspect.isgenerator(result) or inspect.isasyncgen(result)):
         return _unusable("the handler has returned a generator, whose code has not run: a handler must not yield")
-    return ACCEPT
+    return result if type(result) is JobOutcome else ACCEPT  # a queue of tasks may have chosen the verdict itself
 
 
 def _unusable(reason: str) -> JobOutcome:
@@ -183,7 +183,7 @@ def deciding_error(error: BaseException) -> BaseException:
     )
 
 
-def _verdict_after(raised: BaseException, job: Job) -> JobOutcome:
+def verdict_after(raised: BaseException, job: Job) -> JobOutcome:
     """Return the verdict on a job whose function has raised an exception, and log it unless it is a planned retry."""
     error, text = deciding_error(raised), ""
     with contextlib.suppress(Exception):  # its `__str__` is the application's, and the job needs a verdict in any case
@@ -210,7 +210,7 @@ def _verdict_after(raised: BaseException, job: Job) -> JobOutcome:
 def _traceback_of(error: BaseException) -> str | None:
     """Return the whole traceback, because the worker must mask its secrets before it may shorten the text."""
     with contextlib.suppress(Exception):  # as for the reason
-        frames = error.__traceback__ and error.__traceback__.tb_next  # the first frame is this module's own call
+        frames = error.__traceback__ and error.__traceback__.tb_next  # the first frame is the worker's own call
         return "".join(format_exception(type(error), error, frames)).encode(errors="replace").decode()
     return None
 

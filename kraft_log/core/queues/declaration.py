@@ -39,9 +39,10 @@ class QueueSettings(NamedTuple):
         urgent = None if self.urgent_topics is None else topic_names(self.urgent_topics)
         if strays := [name for name in urgent or () if name not in topics]:
             raise ValueError(f"the urgent topic {strays[0]!r} is not one of the queue's topics: name it in topics too")
+        delays_ms = None if self.retry_delays_s is None else delays_in_ms(self.retry_delays_s)
         named = {
             "share.delivery.count.limit": self.max_deliveries,
-            "share.retry.delays.ms": None if self.retry_delays_s is None else _delays_text(self.retry_delays_s),
+            "share.retry.delays.ms": None if delays_ms is None else ",".join(map(str, delays_ms)),
             "share.rate.limit": self.rate_limit,
             "share.order": self.order,
             "share.urgent.topics": None if urgent is None else ",".join(urgent),
@@ -52,11 +53,12 @@ class QueueSettings(NamedTuple):
         return {name: setting_text(value) for name, value in [*named.items(), *configs.items()] if value is not None}
 
 
-def _delays_text(delays: object) -> str:
+def delays_in_ms(delays: object) -> list[int]:
+    """Convert the argument `retry_delays_s`. Raises ValueError."""
     if isinstance(delays, Iterable) and not isinstance(delays, str | bytes):
         delays_s = [in_seconds(delay) for delay in delays]
         if all(isinstance(delay_s, int | float) and math.isfinite(delay_s) for delay_s in delays_s):
-            return ",".join(str(round(delay_s * 1000)) for delay_s in delays_s)
+            return [round(delay_s * 1000) for delay_s in delays_s]
     raise ValueError(f"retry_delays_s must be a list of seconds or timedeltas, such as [1, 10, 60], not {delays!r}")
 
 

@@ -1,6 +1,7 @@
 """The record of a task's call, and the rules for running it, which `kraft_log.tasks` and Django's backend share."""
 
 import inspect
+import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextvars import ContextVar
@@ -61,6 +62,11 @@ def bind_arguments(
         return signature.bind(*args, **kwargs).arguments
     except TypeError as error:
         raise TypeError(f"the arguments of the task {task_name} do not fit: {error}") from None
+
+
+def is_django_set_up() -> bool:
+    """Return whether the application has called `django.setup()`, without importing Django."""
+    return (module := sys.modules.get("django.apps")) is not None and module.apps.ready
 
 
 def call_task(job: Job, task: Callable[[], object]) -> Any:

@@ -99,7 +99,8 @@ def test_a_json_log_has_no_plain_text_even_after_a_crash(start, kraft_client, kr
         ("--tasks app:empty", "the queue has no tasks"),
         ("--tasks app:untyped", "can't use the annotation of order"),
         ("--tasks app.py", "expected module:queue"),
-        ("--tasks app:queue -g other", "takes no TOPIC"),
+        ("--tasks app:queue -g other", "takes no -g"),
+        ("--tasks app:queue typo", "has no topic typo: choose among"),
         ("topic -g group --call app:show", "kraft work --tasks MODULE:QUEUE"),
     ],
 )
@@ -136,3 +137,30 @@ async def meet(offset: int):
     output, log = start("--tasks app:queue --drain -j 2", source).communicate(timeout=60)
     assert ["0 0", "1 1"] == sorted(output.splitlines()), log
     assert "rejected: the record is not a call" in log
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_a_worker_of_one_topic_redelivers_after_a_crash_and_a_time_limit_without_retries(
+    start, kraft_client, kraft_cluster, kraft_topic
+):
+    """Q7."""
+    source = """
+import asyncio
+queue = Queue(NAME, topics=[NAME + ".slow"], retry_on=(), retry_delays_s=[0], eager=True)
+@queue.task(max_retries=0)
+async def unlucky():
+    print(current_job().topic, count := current_job().delivery_count, flush=True)
+    if count == 1:
+        os._exit(3)
+    await asyncio.sleep(60 if count == 2 else 0)
+    raise KeyError
+"""
+    kraft_client.create_topic(slow := f"{kraft_topic}.slow")
+    for topic in (kraft_topic, slow):
+        kraft_client.send(topic, {"task": "unlucky"})
+    worker = start(f"--tasks app:empty --tasks app:queue {slow} --drain --time-limit 2s", source)
+    output, log = worker.communicate(timeout=60)
+    kraft_cluster.delete_topic(slow)
+    assert [f"{slow} {count}" for count in (1, 2, 3)] == output.splitlines(), log
+    assert [1, 1, 1] == [log.count(words) for words in ("--tasks app:empty is ignored", "is eager", "given up")]

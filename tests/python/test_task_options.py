@@ -1,0 +1,243 @@
+"""A task has its own retries and topic, an eager queue needs no cluster, and `Queue.work` needs no command."""
+
+import asyncio
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from uuid import UUID
+
+import pytest
+
+from kraft_log import Client, Job, Reject, Retry
+from kraft_log.core import worker
+from kraft_log.core.handlers import await_function, call_function
+from kraft_log.tasks import Queue, current_job
+from tests.waiting import wait_until
+
+CALL = b'{"task": "fail"}'
+YEARLY = {"name": "yearly", "cron": "@yearly", "timezone": "UTC"}
+
+
+def idle(): ...
+
+
+@pytest.fixture
+def slow(kraft_cluster, topic):
+    """The name of a further topic, which does not exist."""
+    yield f"{topic}.slow"
+    kraft_cluster.delete_topic(f"{topic}.slow")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(
+    ("error", "facts", "expected"),
+    [
+        (ConnectionError(), {}, ("release", 1000)),
+        (OSError(), {"delivery_count": 2}, ("release", 60_000)),
+        (OSError(), {"delivery_count": 3}, ("release", 60_000)),
+        (OSError(), {"delivery_count": 4}, ("reject", None)),
+        (KeyError(), {}, ("reject", None)),
+        (SystemExit(), {}, ("reject", None)),
+        (asyncio.CancelledError(), {}, ("reject", None)),
+        (KeyError(), {"is_overdue": True, "delivery_count": 4}, ("release", None)),
+        (Reject(), {}, ("reject", None)),
+        (Retry(), {}, ("release", 1000)),
+        (Retry(delay_s=0), {}, ("release", 0)),
+        (Retry(delay_s=5), {"delivery_count": 4}, ("reject", None)),
+        (Retry(delay_s=5, uses_delivery=False), {"delivery_count": 4}, ("snooze", 5000)),
+        (ExceptionGroup("", [Reject(), OSError()]), {}, ("release", 1000)),
+        (ExceptionGroup("", [Retry(), KeyError()]), {}, ("reject", None)),
+    ],
+)
+async def test_a_tasks_rule_chooses_the_verdict_and_the_delay(error, facts, expected, is_async):
+    def fail():
+        seen.append(current_job().is_last_delivery)
+        raise error
+
+    async def fail_later():
+        fail()
+
+    queue, job, seen = Queue("q", retry_on=()), Job(value=CALL, **facts), []
+    register = queue.task(name="fail", retry_on=OSError, max_retries=3, retry_delays_s=[1, timedelta(minutes=1)])
+    register(fail_later if is_async else fail)
+    verdict = call_function(queue._handler(), job)
+    verdict = await await_function(verdict, job, lambda: False) if is_async else verdict
+    assert expected == (verdict.name, verdict.delay_ms)
+    assert [job.delivery_count == 4] == seen
+
+
+async def test_a_task_without_retries_is_not_rejected_when_its_worker_cancels_it():
+    """Q7."""
+    queue, job = Queue("q", retry_on=()), Job(value=CALL)
+    queue.task(name="fail")(asyncio.Event().wait)
+    running = asyncio.create_task(await_function(queue._handler()(job), job, lambda: True))
+    await asyncio.sleep(0)
+    running.cancel()
+    assert "release" == (await running).name
+
+
+def test_a_failure_without_retries_is_an_error_and_a_dead_letter_with_its_traceback(kraft_client, topic, caplog):
+    queue = Queue(topic, retry_on=())
+    queue.task(name="fail")(lambda: {}["a bug"]).enqueue()
+    kraft_client.send(topic, {"task": "of a newer worker"})
+    assert (0, 1, 1) == queue.drain()
+    (letter,) = kraft_client.api.list_share_group_dead_letters(topic)["letters"]
+    assert (1, "KeyError: 'a bug'") == (letter["delivery_count"], letter["reason"])
+    assert '{}["a bug"]' in letter["traceback"]
+    assert [KeyError] == [one.exc_info[0] for one in caplog.records if one.levelname == "ERROR"]
+
+
+@pytest.mark.parametrize(
+    ("of_queue", "of_task", "of_call", "words"),
+    [
+        ({"retry_on": [OSError]}, {}, {}, "a tuple of them"),
+        ({}, {"retry_on": OSError()}, {}, "an exception class"),
+        ({}, {"max_retries": 5}, {}, "max_deliveries=6"),
+        ({"max_deliveries": 2}, {"max_retries": 2}, {}, "max_deliveries=3"),
+        ({}, {"max_retries": -1}, {}, "a whole number"),
+        ({}, {"retry_delays_s": 5}, {}, "a list of seconds"),
+        ({}, {"retry_delays_s": [86_400]}, {}, "from 0 to 43200"),
+        ({"eager": "false"}, {}, {}, "True or False"),
+        ({"topics": "q.a"}, {}, {}, "must be a list"),
+        ({"topics": ["q.a"], "urgent_topic": "q.a"}, {}, {}, "without urgent_topic"),
+        ({}, {"topic": "q.a"}, {}, "no worker would read"),
+        ({}, {}, {"topic": ""}, "no worker would read"),
+        ({"urgent_topic": "q.a"}, {"topic": "q.a"}, {}, "urgent=True"),
+        ({"topics": ["q.a"]}, {}, {"urgent": True}, "need their own topic"),
+        ({"topics": ["q.a"], "order": "key"}, {"topic": "q.a"}, {"key": "k"}, "leave out key or topic"),
+    ],
+)
+def test_a_wrong_option_raises_at_once(of_queue, of_task, of_call, words):
+    with pytest.raises((TypeError, ValueError), match=words):
+        Queue("q", **of_queue).task(**of_task)(idle).using(**of_call)
+
+
+def test_an_operators_lower_limit_warns_of_the_tasks_that_it_cuts_short(kraft_client, topic, caplog):
+    kraft_client.declare_queue(topic, topics=topic, max_deliveries=3)
+    queue = Queue(topic)
+    for count in (2, 3):
+        queue.task(name=f"up_to_{count}", max_retries=count)(idle)
+    queue.declare()
+    assert "limit=3, which ends the retries of up_to_3 before" in caplog.text
+
+
+def test_a_job_goes_to_the_topic_of_its_task_or_its_call(topic, slow):
+    queue, seen = Queue(topic, topics=[slow]), {}
+    task = queue.task(name="note", topic=slow)(lambda by: seen.update({by: current_job().topic}))
+    task.enqueue("task")
+    task.using(topic=topic).enqueue("call")
+    queue.drain()
+    assert {"task": slow, "call": topic} == seen
+    assert "u" == Queue("q", topics=["a"], urgent_topic="u").task(topic="a")(idle).using(urgent=True).topic
+
+
+def test_a_periodic_task_moves_with_its_topic_and_has_a_key_in_an_ordered_queue(kraft_client, topic, slow):
+    def declare(home, order):
+        queue = Queue(topic, topics=[slow], order=order)
+        queue.task(topic=home, **YEARLY)(idle)
+        queue.declare()
+        return [[one.key for one in kraft_client.schedules(name)] for name in (topic, slow)]
+
+    assert [[None], []] == declare(None, None)
+    assert [[], [b"task:yearly"]] == declare(slow, "key")
+    assert [[b"task:yearly"], []] == declare(None, "key")
+
+
+@pytest.mark.parametrize("delay_s", [0, 3600])
+def test_a_removed_urgent_topic_warns_until_its_jobs_are_done(kraft_client, topic, slow, caplog, delay_s):
+    old = Queue(topic, urgent_topic=slow)
+    job = old.task(idle).using(urgent=True, delay_s=delay_s).enqueue()
+    Queue(topic).declare()
+    assert f"in the topic {slow}, which this code does not read" in caplog.text
+    assert kraft_client.cancel_schedule(slow, job.id) if delay_s else old.drain().accepted
+    caplog.clear()
+    Queue(topic).declare()
+    assert "does not read" not in caplog.text
+
+
+def test_an_eager_queue_converts_the_arguments_and_calls_once_in_the_callers_thread():
+    queue, seen, orders = Queue("q", eager=True), [], [UUID(int=7)]
+
+    @queue.task(max_retries=3)
+    def note(orders: list[UUID]):
+        seen.append((orders.pop(), threading.current_thread(), current_job()))
+        raise Retry
+
+    with pytest.raises(TypeError, match="does not fit"):
+        note.enqueue([7])
+    with pytest.raises(Retry):
+        note.using(key="k", headers={"h": 1}, delay_s=60).enqueue(orders)
+    ((order, thread, job),) = seen
+    assert (orders, threading.current_thread(), None) == ([order], thread, current_job())
+    assert (b"k", {"h": b"1"}, 1, True) == (job.key, job.headers, job.delivery_count, job.is_last_delivery)
+
+
+async def test_eager_tasks_of_both_kinds_enqueue_each_other():
+    queue, keys = Queue("q"), []
+    queue.eager = True
+
+    @queue.task
+    async def inner():
+        await asyncio.sleep(0)
+        keys.append(current_job().key)
+
+    @queue.task
+    def outer():
+        inner.using(key="nested").enqueue()
+        keys.append(current_job().key)
+
+    await outer.using(key="outer").aenqueue()
+    await inner.using(key="inner").aenqueue()
+    with pytest.raises(RuntimeError, match="await aenqueue"):
+        inner.enqueue()
+    assert ([b"nested", b"outer", b"inner"], None) == (keys, current_job())
+
+
+def test_work_runs_async_and_blocking_tasks_together_and_survives_an_exit(kraft_cluster, topic):
+    queue, stop, both = Queue(topic, retry_on=()), threading.Event(), asyncio.Barrier(2)
+    has_begun = threading.Event()
+
+    async def leave():
+        sys.exit()
+
+    @queue.task
+    def block():
+        has_begun.set()
+        assert stop.wait(30)
+
+    @queue.task
+    async def meet(*, exits: bool):
+        await asyncio.to_thread(has_begun.wait, 30)
+        await both.wait()
+        stop.set()
+        if exits:
+            await asyncio.create_task(leave())
+
+    block.enqueue()
+    meet.enqueue(exits=True)
+    meet.enqueue(exits=False)
+    assert (2, 0, 1) == queue.work(concurrency=3, stop=stop)
+    assert "kraft-loop" not in [thread.name for thread in threading.enumerate()]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_work_outlasts_an_outage_beyond_its_clients_timeout(kraft_cluster, kraft_client, topic, caplog):
+    stop, seen = threading.Event(), []
+    with Client(kraft_cluster.http_servers, timeout_s=worker.QUIET_S - 1) as client, ThreadPoolExecutor(1) as pool:
+        queue = Queue(topic, client=client)
+        note = queue.task(name="note")(lambda text: seen.extend([text]))
+        kraft_client.declare_queue(topic, topics=topic)
+        working = pool.submit(queue.work, stop=stop)
+        try:
+            kraft_client.send(topic, note.message("before"))
+            wait_until(lambda: seen)
+            kraft_cluster.kill(1)
+            wait_until(lambda: "can't fetch jobs" in caplog.text or working.done())
+            kraft_cluster.start(1)
+            kraft_client.send(topic, note.message("after"))
+            wait_until(lambda: "after" in seen or working.done())
+        finally:
+            stop.set()
+        assert working.result().accepted
