@@ -3,7 +3,7 @@
 import re
 import time
 from collections.abc import Iterator
-from typing import Any, Final, cast
+from typing import Any, Final, TypeVar, cast
 
 import click
 
@@ -25,6 +25,7 @@ from kraft_log.api_types import (
     FetchedData,
     RetryRequest,
     RetryResponse,
+    TaskFailures,
 )
 from kraft_log.core.session import CALLS
 
@@ -73,6 +74,8 @@ _KIND_COLUMNS: Final[Columns[FailureKind]] = (
     Column("LAST", lambda row: _time_text(row["last_timestamp"]), spare=1),
     Column("EXAMPLE", lambda row: row["example"], wide=True),
 )
+_TASK_COLUMN: Final = Column[FailureKind]("TASK", lambda row: next(iter(row["tasks"])))
+Failures = TypeVar("Failures", FailureKind, TaskFailures)
 Filters = dict[str, Any]
 """The filters that were given, by their names in the HTTP API."""
 
@@ -107,7 +110,8 @@ def _parse_time(_context: click.Context, _parameter: click.Parameter, text: str 
     is_flag=True,
     help="Discard the dead letters instead. Their records stay in the dead-letter queue.",
 )
-@click.option("--summary", is_flag=True, help="Only count the waiting dead letters by their kind of failure.")
+@click.option("--summary", is_flag=True, help="Only count the waiting dead letters by their kind of failure and task.")
+@click.option("--task", metavar="NAME", callback=check_filter, help="Only this task, as --summary shows it.")
 @click.option("--kind", metavar="KIND", callback=check_filter, help="Only this kind of failure, as --summary shows it.")
 @click.option("--reason", metavar="TEXT", callback=check_filter, help="Only reasons that contain TEXT, in any case.")
 @click.option("--key", metavar="KEY", callback=check_filter, help="Only the jobs with this key.")
@@ -125,6 +129,7 @@ def retry(
       kraft group retry senders --summary
       kraft group retry senders --reason timeout --since -2h --dry-run
       kraft group retry senders --reason timeout --since -2h
+      kraft group retry senders --task send_mail --discard
       kraft group retry senders 3 17
 
     A dead letter must match all filters. Name a LETTER by its offset in the dead-letter queue, or by PARTITION:OFFSET.
@@ -172,8 +177,8 @@ def _confirm(invocation: Invocation, group: str, *, is_all: bool, discard: bool,
     elif resend:
         invocation.confirm(
             f"Retry {letters}, and write those whose records are gone to their topics again? Every group that reads "
-            "these topics gets them, and records that were trimmed on purpose come back too. They run after all "
-            "other jobs of their keys."
+            "these topics gets them, and records that were trimmed on purpose come back too. Each goes to the end "
+            "of its old partition, so after partitions were added it can run beside or before other jobs of its key."
         )
     elif is_all:
         # The list may be empty by accident, as in `kraft group retry GROUP $(selection)`. Scripts rely on this form.
@@ -220,14 +225,35 @@ def _summarize(invocation: Invocation, client: HttpClient, group: str, filters: 
     kinds: dict[str, FailureKind] = {}
     for page in _pages(client, group, {"summary": True, **filters}):
         for one in page["kinds"]:
-            kinds[one["kind"]] = _added(kinds[one["kind"]], one) if one["kind"] in kinds else one
-    if kinds or invocation.is_machine_readable:
-        print_rows(invocation, _KIND_COLUMNS, sorted(kinds.values(), key=lambda kind: -kind["count"]))
+            known = kinds.get(one["kind"])
+            tasks = known["tasks"] if known else {}
+            for task, part in one.get("tasks", {}).items():  # a coordinator of release 0.8.0 counts no tasks
+                tasks[task] = _added(tasks.get(task), part)
+            kinds[one["kind"]] = _added(known, one) | {"tasks": tasks}
+    rows, columns = sorted(kinds.values(), key=lambda kind: -kind["count"]), [*_KIND_COLUMNS]
+    if not invocation.is_machine_readable and (by_task := _split_by_task(rows)):
+        rows = by_task
+        columns.insert(1, _TASK_COLUMN)
+    if rows or invocation.is_machine_readable:
+        print_rows(invocation, columns, rows)
     else:
         invocation.notice(client.among_visible(_none_text(filters)))
 
 
-def _added(one: FailureKind, other: FailureKind) -> FailureKind:
+def _split_by_task(kinds: list[FailureKind]) -> list[FailureKind]:
+    """Return a row for each kind and task, or none if no letter names a task or some were not counted by task."""
+    rows: list[FailureKind] = [
+        {**part, "kind": kind["kind"], "tasks": {task: part}}
+        for kind in kinds
+        for task, part in sorted(kind["tasks"].items(), key=lambda item: -item[1]["count"])
+    ]
+    are_complete = sum(row["count"] for row in rows) == sum(kind["count"] for kind in kinds)
+    return rows if are_complete and any("-" not in row["tasks"] for row in rows) else []
+
+
+def _added(one: Failures | None, other: Failures) -> Failures:
+    if one is None:
+        return other
     newer = max(other, one, key=lambda kind: kind["last_timestamp"] or 0)
     first_ms = min(filter(None, (one["first_timestamp"], other["first_timestamp"])), default=None)
     return newer | {"count": one["count"] + other["count"], "first_timestamp": first_ms}

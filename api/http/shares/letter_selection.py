@@ -1,4 +1,4 @@
-"""Selects dead letters by their failure, key and time, and counts them by their kind of failure. Pure."""
+"""Selects dead letters by their failure, task, key and time, and counts them by kind of failure and task. Pure."""
 
 import hashlib
 import re
@@ -8,8 +8,11 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.errors import bad_request
 from broker.shares.calls import LetterContent
 from broker.shares.dead_letters import CANCELLED, CANCELLED_BY, REASON_LENGTH_MAX, SHOWN_BYTES_MAX
+from kraft_log.core.queues.task_names import task_name_of
 
 KIND_LENGTH_MAX: Final = 100
+NO_TASK: Final = "-"
+"""The task of a letter that names none. It lets a client select such letters without the others of their kind."""
 _VARYING_WORD: Final = re.compile(r"(?<![\w./@%+-])(?=[\w.%+-]*[\d/@])[\w./@%+-]+")
 _CODE: Final = re.compile(r"\d{1,3}\.?")
 _BEFORE_CODE: Final = re.compile(r"(?:http|httperror|status|code|errno|\berror|signal)\W{1,3}$", re.IGNORECASE)
@@ -34,6 +37,10 @@ def kind_of(reason: str) -> str:
     return _VARYING_WORD.sub(masked, line)[:KIND_LENGTH_MAX].rstrip() or "#"
 
 
+def _task_of(content: LetterContent) -> str:
+    return task_name_of(content.value[0] if content.value else None) or NO_TASK
+
+
 class Selection(NamedTuple):
     """The filters of a request. A letter must match all that are not None."""
 
@@ -42,6 +49,7 @@ class Selection(NamedTuple):
     key: str | None = None
     since: int | None = None
     until: int | None = None
+    task: str | None = None
 
     def check(self) -> None:
         """Raise ApiError (400) for a filter that must be a mistake. An unset variable must not select everything."""
@@ -68,14 +76,26 @@ class Selection(NamedTuple):
             return False
         if self.reason is not None and self.reason.casefold() not in reason.casefold():
             return False
+        if self.task is not None and self.task != _task_of(content):
+            return False
         return self.kind is None or self.kind == kind_of(reason)
 
     def digest(self) -> str:
         """Return a short text that ties a cursor to these filters. It is empty if there are none."""
-        return "" if self == EVERYTHING else hashlib.blake2b(ascii(tuple(self)).encode(), digest_size=4).hexdigest()
+        filters = self[:-1] if self.task is None else tuple(self)  # a cursor may come from or go to release 0.8.0
+        return "" if self == EVERYTHING else hashlib.blake2b(ascii(filters).encode(), digest_size=4).hexdigest()
 
 
 EVERYTHING: Final = Selection()
+
+
+class TaskFailures(Answer):
+    """The part of a `FailureKind` that belongs to one task."""
+
+    count: int
+    first_timestamp: int | None
+    last_timestamp: int | None
+    example: str
 
 
 class FailureKind(Answer):
@@ -87,14 +107,22 @@ class FailureKind(Answer):
     last_timestamp: int | None
     example: str
     """The whole reason of the newest failure."""
+    tasks: dict[str, TaskFailures]
+    """The same figures for each task, by its name. Dead letters that name no task are under `-`."""
 
 
-def count_failure(kinds: dict[str, FailureKind], reason: str, time_ms: int | None) -> None:
-    """Add one dead letter to the count of its kind."""
-    if (one := kinds.get(kind := kind_of(reason))) is None:
-        one = kinds[kind] = FailureKind(kind=kind, count=0, first_timestamp=None, last_timestamp=None, example=reason)
-    one.count += 1
-    if time_ms is not None:
-        one.first_timestamp = min(one.first_timestamp or time_ms, time_ms)
-        if time_ms >= (one.last_timestamp or 0):
-            one.last_timestamp, one.example = time_ms, reason
+def count_failure(kinds: dict[str, FailureKind], reason: str, content: LetterContent) -> None:
+    """Add one dead letter to the counts of its kind, and of its task within that kind."""
+    kind, task, time_ms = kind_of(reason), _task_of(content), content.failed_at_ms
+    if kind not in kinds:
+        kinds[kind] = FailureKind(
+            kind=kind, count=0, first_timestamp=None, last_timestamp=None, example=reason, tasks={}
+        )
+    if task not in (tasks := kinds[kind].tasks):
+        tasks[task] = TaskFailures(count=0, first_timestamp=None, last_timestamp=None, example=reason)
+    for one in (kinds[kind], tasks[task]):
+        one.count += 1
+        if time_ms is not None:
+            one.first_timestamp = min(one.first_timestamp or time_ms, time_ms)
+            if time_ms >= (one.last_timestamp or 0):
+                one.last_timestamp, one.example = time_ms, reason

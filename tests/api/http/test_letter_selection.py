@@ -43,3 +43,7 @@ def test_every_kind_can_be_given_as_a_filter(reason):
 )
 def test_a_letter_must_match_every_filter(selection, content, is_selected):
     assert is_selected == selection.matches("no such Straße", content)
+
+
+def test_a_selection_without_a_task_has_the_cursor_of_release_0_8_0():
+    assert "d0e37e21" == Selection(key="a").digest()

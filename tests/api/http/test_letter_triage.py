@@ -103,6 +103,27 @@ async def test_a_selection_is_retried_or_discarded_and_the_other_letters_stay(no
     assert ["b1", "a4"] == values((await listed(queue))["letters"])
 
 
+async def test_the_letters_of_one_task_are_counted_and_selected_within_their_kind(nodes, group, monkeypatch):
+    calls = ['{"task":"thumb"}', '{"task":"thumbs"}', f'{{"task": "thumb", "body": "{"x" * 600}"}}', "thumb"]
+    queue = await failed_queue(nodes, dict.fromkeys(calls, "TimeoutError"))
+    retry = partial(group, "retry", queue.name)
+    (kind,) = (await listed(queue, summary="true"))["kinds"]
+    assert ("TimeoutError", 4) == (kind["kind"], kind["count"])
+    assert [] == (await listed(queue, reason="thumb"))["letters"]
+    monkeypatch.setattr(dead_letters, "PAGE_OFFSETS", 1)
+    monkeypatch.setattr(routes, "LETTERS_MAX", 2)
+    assert (await listed(queue, summary="true"))["cursor"]
+    rows = [line.split()[:2] for line in (await retry("--summary"))[1].splitlines()]
+    assert [["COUNT", "TASK"], ["2", "thumb"], ["1", "thumbs"], ["1", "-"]] == rows
+    path = f"{queue.path}/dead-letters:retry"
+    cursor = (await nodes("POST", path, json={"dry_run": True, "task": "thumb", "since": 1})).body["cursor"]
+    for body in {"cursor": cursor, "since": 1}, {"task": ""}:
+        assert 400 == (await nodes("POST", path, json=body)).status
+    assert (0, "Discarded: 2 dead letters. Still waiting: 2.") == await retry("--task", "thumb", "--discard", "-y")
+    assert (0, "Retrying: 1 dead letter. Still waiting: 1.") == await retry("--task", "-")
+    assert [calls[1]] == values((await listed(queue))["letters"])
+
+
 async def test_p4_the_cursor_of_a_selection_needs_its_filters_and_spares_later_letters(nodes):
     queue = await failed_queue(nodes, {"a0": "x", "b1": "x"})
 

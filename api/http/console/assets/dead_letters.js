@@ -60,7 +60,7 @@ export function createDeadLetters(group, onChange) {
     const { kinds, letters, total } = await readSummary(group, filters, signal, onPage).catch(orOldest);
     if (isSearch && total === 0) return remark("No dead letter matches.");
     // The time keeps an action from letters that have come since this scan, which the user has not seen.
-    const act = (one, discard) => confirmMany(one.count, { ...filters, kind: one.kind, until: one.last_timestamp && one.last_timestamp + 1, discard });
+    const act = (one, discard) => confirmMany(one.count, { ...filters, kind: one.kind, task: one.task, until: one.last_timestamp && one.last_timestamp + 1, discard }, one.names);
     const whole = isSearch ? total : Math.max(total, queue.dead_count);
     const part = letters.length < whole && `The ${total === null ? "oldest" : "newest"} ${count(letters.length)} of ${count(whole)} are listed. `;
     return [kindList(kinds, act), letterTable(letters, topic), remark(part, "The dead-letter queue is the topic ", element("a", { href: topicAddress(topic) }, topic), ".")];
@@ -145,11 +145,12 @@ export function createDeadLetters(group, onChange) {
       },
     });
 
-  function confirmMany(waitingCount, body) {
+  function confirmMany(waitingCount, body, taskNames = []) {
     const [action, effect] = body.discard
       ? ["Discard", "Their jobs can't be retried after that. The records stay in the dead-letter queue."]
       : ["Retry", `Their original records become jobs of ${group} again. Other readers of the topics see nothing new.`];
-    const text = [body.kind && ["They have failed with ", element("code", {}, body.kind), ". "], effect];
+    const subject = taskNames.length > 0 ? ["These jobs of ", element("code", {}, taskNames.join(", "))] : "They";
+    const text = [body.kind && [subject, " have failed with ", element("code", {}, body.kind), ". "], effect];
     return confirmDeed({ title: `${action} ${counted(waitingCount, "dead letter")}`, text, action, submit: () => send(body) });
   }
 

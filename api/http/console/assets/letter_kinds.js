@@ -1,23 +1,36 @@
-// The summary of a queue's dead letters: reading it page by page, and the list of the largest kinds of failure.
+// The summary of a queue's dead letters: reading it page by page, and the list with a row for each task and kind of failure.
 
 import { element } from "./elements.js";
-import { count, counted, zonedTime } from "./format.js";
+import { count, zonedTime } from "./format.js";
 import { call } from "./request.js";
 
 const LETTERS_SHOWN = 200;
 const KINDS_SHOWN = 5;
+const NO_TASK = "-";
+const CANCELLED = "an operator has cancelled the job";
 
 const newestFirst = (one, other) => other.failure_timestamp - one.failure_timestamp || other.offset - one.offset;
 
-/** Returns `{kinds, letters, total}`, with the largest kinds and the newest letters first. `onPage` gets the total so far. */
+/**
+ * Splits a kind into rows, each with the filter `task` and the `names` of the tasks to show. Cancelled jobs stay one row,
+ * so that a cancelled key comes back whole and in order. A coordinator of release 0.8.0 counts no tasks.
+ */
+function rowsOf({ tasks, ...whole }) {
+  if (!tasks || whole.kind === CANCELLED) return [{ ...whole, names: Object.keys(tasks ?? {}) }];
+  return Object.entries(tasks).map(([task, part]) => ({ ...part, kind: whole.kind, task, names: [task] }));
+}
+
+/** Returns `{kinds, letters, total}`, with the largest rows and the newest letters first. `onPage` gets the total so far. */
 export async function readSummary(group, filters, signal, onPage) {
   const kinds = new Map();
   let [letters, total, cursor] = [[], 0, null];
   do {
     const page = await call("listKraftShareGroupDeadLetters", { group, cursor, summary: true, ...filters }, { signal });
-    for (const one of page.kinds) {
-      const known = kinds.get(one.kind) ?? { ...one, count: 0 };
-      kinds.set(one.kind, { ...(known.last_timestamp > one.last_timestamp ? known : one), count: known.count + one.count });
+    for (const one of page.kinds.flatMap(rowsOf)) {
+      const id = JSON.stringify([one.kind, one.task]);
+      const known = kinds.get(id) ?? { ...one, count: 0 };
+      const names = [...new Set([...known.names, ...one.names])].filter((name) => name !== NO_TASK);
+      kinds.set(id, { ...(known.last_timestamp > one.last_timestamp ? known : one), count: known.count + one.count, names });
       total += one.count;
     }
     letters = [...letters, ...page.letters].sort(newestFirst).slice(0, LETTERS_SHOWN);
@@ -39,19 +52,23 @@ export async function readOldest(group, signal) {
   return { kinds: [], letters: letters.slice(0, LETTERS_SHOWN), total: null };
 }
 
-/** `act(kind, discard)` runs when the user wants to retry or discard one kind. */
+/** `act(row, discard)` runs when the user wants to retry or discard the letters of one row. */
 export function kindList(kinds, act) {
   const item = (one) =>
     element(
       "li",
       {},
       element("b", {}, count(one.count)),
-      element("div", { title: one.example }, one.kind, one.last_timestamp !== null && element("small", {}, "last at ", zonedTime(one.last_timestamp))),
+      element("div", { title: one.example }, one.names.length > 0 && [element("strong", {}, one.names.join(", ")), " · "], one.kind, one.last_timestamp !== null && element("small", {}, "last at ", zonedTime(one.last_timestamp))),
       element("button", { type: "button", onclick: () => act(one, false) }, "Retry these"),
       element("button", { type: "button", class: "danger", onclick: () => act(one, true) }, "Discard these"),
     );
-  return [
-    kinds.length > 0 && element("ul", { class: "failure-kinds", "aria-label": "Kinds of failure" }, kinds.slice(0, KINDS_SHOWN).map(item)),
-    kinds.length > KINDS_SHOWN && element("small", {}, `Search to see ${counted(kinds.length - KINDS_SHOWN, "smaller kind")}.`),
-  ];
+  const list = element("ul", { class: "failure-kinds", "aria-label": "Kinds of failure" }, kinds.slice(0, KINDS_SHOWN).map(item));
+  const more = element("div", {}, element("button", { type: "button", onclick: showAll }, `Show all ${count(kinds.length)} rows`));
+  function showAll() {
+    for (const one of kinds.slice(KINDS_SHOWN)) list.append(item(one));
+    list.children[KINDS_SHOWN].querySelector("button").focus();
+    more.remove();
+  }
+  return [kinds.length > 0 && list, kinds.length > KINDS_SHOWN && more];
 }

@@ -24,7 +24,7 @@ export const jobName = (topic, partition, offset) => `${topic}-${partition} at $
 export const jobLink = (topic, partition, offset) => element("a", { href: recordAddress(topic, partition, offset) }, jobName(topic, partition, offset));
 export const textCell = (text) => (text ? element("span", { title: text }, text) : "–");
 /** A part of a dialog for a user's text, which may be long. */
-export const textSection = (title, text) => text && element("section", { class: "field", "aria-label": title }, element("span", {}, title), element("pre", { class: "wrapped" }, text));
+export const textSection = (title, text) => text && element("section", { class: "field", "aria-label": title }, element("span", {}, title), element("pre", { class: "wrapped", tabindex: "0" }, text));
 
 /** A key or value, of which the page may have only the beginning. The link to its record leads to the rest. */
 export function contentText(part) {
