@@ -38,7 +38,6 @@ from kraft_log.core.queues.task_declaration import (
     DEFAULT_DELIVERIES,
     DELIVERY_LIMIT,
     Declaration,
-    Periodic,
     cancel_removed_tasks,
     declare_for_worker,
     declare_tasks,
@@ -260,9 +259,10 @@ class Queue:
         """Return the whole declaration. Raises TypeError for an annotation that would fail every job of its task."""
         for task in self._tasks.values():
             _ = task._parameters.decoders
-        periodic = {name: Periodic(*task._timing, task.topic) for name, task in self._tasks.items() if task._timing}
+        periodic = {name: task._timing for name, task in self._tasks.items() if task._timing is not None}
+        topics = {name: self._tasks[name].topic for name in periodic}
         limits = {name: count for name, task in self._tasks.items() if (count := task._retries.max_retries)}
-        return structs.replace(self._wanted, periodic=periodic, max_retries=limits)
+        return structs.replace(self._wanted, periodic=periodic, periodic_topics=topics, max_retries=limits)
 
     def _warn_if_eager(self) -> None:
         if self.eager:

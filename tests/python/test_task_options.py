@@ -132,18 +132,26 @@ def test_a_job_goes_to_the_topic_of_its_task_or_its_call(topic, slow):
     assert "u" == Queue("q", topics=["a"], urgent_topic="u").task(topic="a")(idle).using(urgent=True).topic
 
 
+@pytest.mark.long
+@pytest.mark.ci
 def test_a_periodic_task_moves_with_its_topic_and_has_a_key_in_an_ordered_queue(kraft_client, topic, slow):
     def declare(home, order):
         queue = Queue(topic, topics=[slow], order=order)
         queue.task(topic=home, **YEARLY)(idle)
         queue.declare()
-        return [[one.key for one in kraft_client.schedules(name)] for name in (topic, slow)]
+        return [[key_of(name, one.id) for one in kraft_client.schedules(name)] for name in (topic, slow)]
+
+    def key_of(name, schedule_id):
+        key = kraft_client.api.get_schedule(name, schedule_id)["key"]
+        return key and key["data"]
 
     assert [[None], []] == declare(None, None)
-    assert [[], [b"task:yearly"]] == declare(slow, "key")
-    assert [[b"task:yearly"], []] == declare(None, "key")
+    assert [[], ["task:yearly"]] == declare(slow, "key")
+    assert [["task:yearly"], []] == declare(None, "key")
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.parametrize("delay_s", [0, 3600])
 def test_a_removed_urgent_topic_warns_until_its_jobs_are_done(kraft_client, topic, slow, caplog, delay_s):
     old = Queue(topic, urgent_topic=slow)

@@ -1,7 +1,7 @@
 """Declares a queue of tasks: its topics, its settings, and the schedules of its periodic tasks."""
 
 import contextlib
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
@@ -23,14 +23,6 @@ ADVICE_S: Final = 5.0
 """How long a request may take that can only lead to a warning."""
 
 
-class Periodic(NamedTuple):
-    """When a periodic task runs, and which topic gets its jobs."""
-
-    cron: str
-    zone: str
-    topic: str
-
-
 class Declaration(Struct, frozen=True):
     """What the cluster must know of a queue of tasks."""
 
@@ -39,8 +31,9 @@ class Declaration(Struct, frozen=True):
     topics: list[str]
     partitions: int | None
     configs: dict[str, str]
-    periodic: dict[str, Periodic] = {}
-    """The periodic tasks by their names."""
+    periodic: dict[str, tuple[str, str]] = {}
+    """The cron expression and the time zone of each periodic task, by the task's name."""
+    periodic_topics: dict[str, str] = {}
     max_retries: dict[str, int] = {}
     """The limit of each task that has its own."""
 
@@ -53,13 +46,13 @@ async def declare_tasks(session: Session, wanted: Declaration) -> None:
     """Declare the topics and the settings, and create or update the schedule of each periodic task."""
     settings = QueueSettings(None, None, None, None, None, wanted.configs)
     await declare(session, wanted.name, wanted.topics, settings, partitions=wanted.partitions, overwrite="declared")
-    for name, (cron, zone, topic) in wanted.periodic.items():
+    for name, (cron, zone) in wanted.periodic.items():
         request: NewSchedule = {"id": PERIODIC_PREFIX + name, "cron": cron, "timezone": zone}
         request["value"] = {"type": "JSON", "data": {"task": name}}
         if wanted.is_ordered:  # so that a run waits for the previous one
             request["key"] = {"type": "STRING", "data": PERIODIC_PREFIX + name}
         try:
-            receipt = await ask_once(session, CALLS.create_schedule(topic, request))
+            receipt = await ask_once(session, CALLS.create_schedule(wanted.periodic_topics[name], request))
         except Refused as error:
             message = f"the periodic task {name}: {error}"
             raise Refused(message, error.status, {**error.details, "message": message}) from None
@@ -81,9 +74,9 @@ async def cancel_removed_tasks(session: Session, wanted: Declaration) -> None:
     """Cancel the schedules of the periodic tasks that the declaration lacks, or has in another topic."""
     for topic in wanted.topics:
         for schedule_id in await _periodic_ids(session, topic):
-            kept = wanted.periodic.get(name := schedule_id.removeprefix(PERIODIC_PREFIX))
-            if (kept is None or kept.topic != topic) and await scheduler.cancel(session, topic, schedule_id):
-                why = ", which this code lacks" if kept is None else f" in {topic}, because it is now in {kept.topic}"
+            home = wanted.periodic_topics.get(name := schedule_id.removeprefix(PERIODIC_PREFIX))
+            if home != topic and await scheduler.cancel(session, topic, schedule_id):
+                why = ", which this code lacks" if home is None else f" in {topic}, because it is now in {home}"
                 log.warning("queue %s has cancelled the periodic task %s%s", wanted.name, name, why)
 
 

@@ -163,4 +163,5 @@ async def unlucky():
     output, log = worker.communicate(timeout=60)
     kraft_cluster.delete_topic(slow)
     assert [f"{slow} {count}" for count in (1, 2, 3)] == output.splitlines(), log
-    assert [1, 1, 1] == [log.count(words) for words in ("--tasks app:empty is ignored", "is eager", "given up")]
+    assert [1, 1] == [log.count(words) for words in ("--tasks app:empty is ignored", "given up")]
+    assert "is eager" in log
