@@ -2505,6 +2505,15 @@ class DeadLetter(TypedDict):
     """The end of the stack trace that the last worker has sent, up to 8 KiB."""
 
 
+class TaskFailures(TypedDict):
+    """The part of a `FailureKind` that belongs to one task."""
+
+    count: int
+    first_timestamp: int | None
+    last_timestamp: int | None
+    example: str
+
+
 class FailureKind(TypedDict):
     kind: str
     """The first line of the reasons, with `#` for each word that has a digit, `/` or `@`. Status codes stay."""
@@ -2514,6 +2523,8 @@ class FailureKind(TypedDict):
     last_timestamp: int | None
     example: str
     """The whole reason of the newest failure."""
+    tasks: dict[str, TaskFailures]
+    """The same figures for each task, by its name. Dead letters that name no task are under `-`."""
 
 
 class DeadLetterList(TypedDict):
@@ -3164,6 +3175,8 @@ class RetryRequest(TypedDict):
     """Only the jobs that were given up at or after this time, in ms since 1970."""
     until: NotRequired[int | None]
     """Only the jobs that were given up before this time, in ms since 1970."""
+    task: NotRequired[str | None]
+    """Only the dead letters of the task with exactly this name, or with `-` those that name no task."""
 
 
 class RetryResponse(TypedDict):

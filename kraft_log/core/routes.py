@@ -1464,6 +1464,7 @@ class Routes:
         key: str | None = None,
         since: int | None = None,
         until: int | None = None,
+        task: str | None = None,
     ) -> Call[api_types.DeadLetterList]:
         """List the waiting dead letters with the reasons for their failure, or count them by kind.
 
@@ -1479,6 +1480,7 @@ class Routes:
                 "key": key,
                 "since": since,
                 "until": until,
+                "task": task,
             },
             shapes=("topic_name letters cursor",),
         )

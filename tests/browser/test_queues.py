@@ -98,6 +98,28 @@ async def test_jobs_and_dead_letters_show_their_task_and_settings_their_python_n
     await expect(tab.get_by_role("rowheader")).to_have_text(["share.delivery.count.limitPython: max_deliveries"])
 
 
+async def test_each_task_has_a_row_whose_discard_spares_the_other_tasks(tab, node):
+    create(node, "rows")
+    names = ["thumbnail", "thumbnail", "charge_card", "<img src=x>", "__proto__", "send_mail"]
+    write(node, "rows", *({"value": text(f'{{"task":"{name}"}}')} for name in names), {"value": text("no call")})
+    acknowledge(node, "rows", reject=acquire(node, "rows", 7))
+    await until(lambda: ask(node, "GET", "/share-groups/rows")["dead_count"] == 7)
+    await tab.goto(f"{address(node)}/queues?queue=rows")
+    rows, dialog = tab.get_by_label("Kinds of failure").get_by_role("listitem"), tab.get_by_role("dialog")
+    await tab.wait_for_timeout(1500)
+    await button(tab, "Show all 6 rows").click()
+    await tab.set_viewport_size({"width": 390, "height": 900})
+    for chosen, words, left in ((rows.last, "They have", names[1:]), (rows.first, "jobs of thumbnail", names[2:])):
+        await button(chosen, "Discard these").click()
+        await expect(dialog).to_contain_text(words)
+        await button(dialog, "Discard").click()
+        await expect(rows).to_have_count(len(left))
+        await expect(rows.locator("strong")).to_have_text(left)
+    await button(row(tab, "Dead letters", "charge_card"), "Details").click()
+    await (failure := dialog.get_by_label("Last failure").locator("pre")).focus()
+    await expect(failure).to_be_focused()
+
+
 async def test_a_queue_is_paused_resumed_and_ordered_from_the_address_of_its_group(tab, node):
     make_queue(node, "mails", "ab")
     await tab.goto(f"{address(node)}/groups?group=mails")

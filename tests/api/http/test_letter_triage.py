@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 from functools import partial
 
 import pytest
@@ -113,8 +114,8 @@ async def test_the_letters_of_one_task_are_counted_and_selected_within_their_kin
     monkeypatch.setattr(dead_letters, "PAGE_OFFSETS", 1)
     monkeypatch.setattr(routes, "LETTERS_MAX", 2)
     assert (await listed(queue, summary="true"))["cursor"]
-    rows = [line.split()[:2] for line in (await retry("--summary"))[1].splitlines()]
-    assert [["COUNT", "TASK"], ["2", "thumb"], ["1", "thumbs"], ["1", "-"]] == rows
+    rows = re.findall(r"(\d) (\S+) TimeoutError", (await retry("--summary"))[1])
+    assert [("2", "thumb"), ("1", "thumbs"), ("1", "-")] == rows
     path = f"{queue.path}/dead-letters:retry"
     cursor = (await nodes("POST", path, json={"dry_run": True, "task": "thumb", "since": 1})).body["cursor"]
     for body in {"cursor": cursor, "since": 1}, {"task": ""}:
