@@ -186,6 +186,21 @@ def test_a_vote_counts_once_however_often_it_arrives():
         assert core.is_leader
 
 
+def test_a_voter_of_a_failed_campaign_counts_again_in_the_next_campaign():
+    with simulated(5, start=False) as cluster:
+        core = cluster.start(1)
+        peers = [Peer(cluster, node_id) for node_id in (2, 3, 4, 5)]
+        for term in (1, 2):
+            cluster.messages.clear()
+            cluster.run_until(lambda: any(said["type"] == "pre_vote" for _, _, said in cluster.messages))
+            for peer in peers:
+                peer.say("response_pre_vote", term - 1, campaign_term=term, granted=True)
+            peers[0].say("response_vote", term)
+            assert (term, False) == (core.term, core.is_leader)
+        peers[1].say("response_vote", 2)
+        assert core.is_leader
+
+
 def test_a_voter_with_the_longest_log_and_an_old_term_can_still_be_elected():
     """Refused pre-votes must carry the term, or it would campaign in an old one for ever."""
     with simulated(3, seed=5) as cluster:
@@ -393,6 +408,16 @@ def test_a_leader_with_the_sign_of_death_is_replaced_in_one_term_without_a_timeo
             new = cluster.leader()
             assert term + 1 == cluster.core(new).term, f"seed {seed}"
             assert cluster.now - died < 0.3, f"seed {seed}"
+
+
+def test_voters_that_see_a_death_together_campaign_in_the_order_of_their_ids():
+    with simulated(3) as cluster:
+        old = with_logged_voters(cluster)
+        first, second = map(cluster.core, sorted(others(cluster, old)))
+        for core in (first, second):
+            core.on_deaths([old])
+        assert first.campaign_at <= first.now()
+        assert second.campaign_at > second.now()
 
 
 def test_a_false_sign_at_one_voter_deposes_no_leader():

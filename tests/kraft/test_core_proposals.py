@@ -1,6 +1,7 @@
 """What a proposal can end in, and that nothing applies twice, in part, or after a failure."""
 
 import pytest
+from msgspec import structs
 
 from kraft.core import UNCOMMITTED_ENTRIES_MAX
 from kraft.core_status import status_of
@@ -243,6 +244,13 @@ def test_an_entry_of_an_unknown_kind_stops_the_node_instead_of_being_skipped():
         with pytest.raises(NodeFailedError, match=r"entry 4 is of a kind \(99\) of a later release"):
             Peer(cluster, 2).append(1, (3, 1), (b"\x63later", 4, 1), commit=4)
         assert 3 == core.last_applied
+
+
+def test_status_does_not_vouch_for_a_voter_without_a_committed_directory():
+    with simulated(3, start=False) as cluster:
+        core = cluster.start(1)
+        core.voters.members[3] = structs.replace(core.voters.members[3], directory=None)
+        assert [True, True, False] == [voter.directory_ok for voter in status_of(core).voters]
 
 
 def test_status_has_the_match_index_of_every_voter():

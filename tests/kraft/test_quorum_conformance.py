@@ -187,6 +187,8 @@ async def test_a_failed_request_has_a_reason(cluster):
         await observer.request(99, b"", timeout_s=30)
     with pytest.raises(PeerUnavailable):
         await observer.request(1, b"no handler is set", timeout_s=30)
+    with pytest.raises(PeerUnavailable):
+        await observer.request(cluster.id_of(observer), b"nor has the node itself one", timeout_s=30)
 
     asked = []
 

@@ -3,6 +3,7 @@
 import inspect
 import ssl
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -140,6 +141,14 @@ def test_no_page_confirms_a_lock(balancer, status):
     balancer.answers, balancer.now_s = [page(status)], 60
     run(locks._acknowledge([HeldJob(job, "receipt", lock_s=3)]))
     assert not job.has_lock
+
+
+def test_a_running_job_is_interrupted_when_its_lock_is_lost(balancer):
+    locks, interrupt = JobLocks(balancer.session, "group", start_jobs=print, on_failure=print), Mock()
+    job = SimpleNamespace(topic="t", partition=0, offset=0, delivery_count=1, has_lock=True)
+    balancer.answers, balancer.now_s = [page(502)], 60
+    run(locks._acknowledge([HeldJob(job, "receipt", lock_s=3, started_s=0, interrupt=interrupt)]))
+    interrupt.assert_called_once()
 
 
 def test_the_json_of_another_program_is_refused_at_every_call(balancer):

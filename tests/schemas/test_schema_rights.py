@@ -85,6 +85,13 @@ async def test_only_an_administrator_of_the_cluster_chooses_ids(api):
     assert 403 == (await api.try_register("own-key", "int", id=2**31 - 1, headers=ALICE)).status
 
 
+async def test_the_owner_of_a_topic_sets_any_mode_of_its_subjects_but_import(api):
+    node = api.cluster.running_nodes[0]
+    await set_acls(node, *node.image.access.acls, allow("alice", Operation.ALL, ResourceType.TOPIC, "managed"))
+    for mode, status in ("READONLY", 200), ("IMPORT", 403):
+        assert status == (await api("PUT", "/mode/managed-key", json={"mode": mode}, headers=ALICE)).status
+
+
 async def test_a_change_is_logged_with_its_client_and_a_repetition_is_not(api, monkeypatch):
     logged = []
     monkeypatch.setattr(

@@ -5,10 +5,15 @@ import base64
 import contextlib
 import json
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 
 import pytest
 
+from api.http.access.login import log_in
+from api.http.protocol.errors import ApiError
+from api.http.writes import record_stream
 from broker.access import passwords
+from broker.access.principal_mapping import UnmappedCertificateError
 from broker.access.token_settings import TokenSettings
 from broker.access.tokens import Tokens
 from metadata.access.acls import Operation, ResourceType
@@ -77,6 +82,14 @@ async def test_wrong_credentials_are_refused_while_access_control_is_off_but_not
     assert 200 == (await two_nodes("GET", "/v3/clusters", headers=basic("alice"))).status
     two_nodes.cluster.ask(AlterUserRequest(name="bob", credentials=credentials_of("bob", salt=b"salt" * 4)))
     assert 401 == (await two_nodes("GET", "/v3/clusters", headers=basic("alice"))).status
+
+
+async def test_a_certificate_that_names_no_user_is_refused_and_audited():
+    node, request = Mock(), Mock(headers={}, remote="127.0.0.1")
+    with pytest.raises(ApiError) as refused:
+        await log_in(node, request, principal_of_certificate=Mock(side_effect=UnmappedCertificateError("CN=eve")))
+    assert 401 == refused.value.status
+    assert "CN=eve" in str(node.audit.login_failed.call_args)
 
 
 async def test_too_many_logins_at_once_are_refused(closed, monkeypatch):
@@ -204,3 +217,24 @@ async def test_a_stream_of_records_ends_with_the_right_and_with_the_user(closed,
             last = json.loads(await response.content.readline())
             assert ("end", "error", status) == (last["event"], last["reason"], last["error_code"] // 100)
             assert b"" == await response.content.read()
+
+
+async def test_a_stream_of_writes_ends_if_its_permission_ends_during_a_write(closed, monkeypatch):
+    """The stream does not wait for its client at that moment, so nothing interrupts it."""
+    write = record_stream.receipts_of
+
+    async def write_and_revoke(*arguments):
+        receipts = await write(*arguments)
+        take_right(closed.cluster)
+        return receipts
+
+    monkeypatch.setattr(record_stream, "receipts_of", write_and_revoke)
+    async with RawConnection(closed.cluster.listeners[0].port) as connection:
+        login = f"Authorization: {basic('alice')['Authorization']}"
+        path = RECORDS.format(closed.cluster.led_by("t", 1))
+        await connection.send_head("POST", path, "Transfer-Encoding: chunked", "Content-Type: application/json", login)
+        await connection.send_chunk(document("allowed"))
+        await connection.read_head()
+        assert 200 == json.loads(await connection.read_chunk())["error_code"]
+        await connection.send_chunk(document("refused"))
+        assert 40301 == json.loads(await connection.read_chunk())["error_code"]

@@ -173,6 +173,16 @@ async def test_metadata_says_what_the_client_may_do(cluster):
     assert 0 == (await alice.ask(ApiKey.METADATA, both, 9)).cluster_authorized_operations
 
 
+async def test_a_topic_id_has_the_permissions_of_its_topics_name(cluster):
+    topics = [await cluster.create(name) for name in ("orders", "secrets")]
+    alice = await connect_as(cluster.nodes[0].listener, "alice")
+    await set_acls(
+        cluster.nodes[0].node, allow("alice", Operation.ALL, TOPIC, "*"), deny("alice", Operation.ALL, TOPIC, "secrets")
+    )
+    found = await described(alice, *(MetadataRequestTopic(topic_id=one.topic_id, name=None) for one in topics))
+    assert {"orders": 0, None: REFUSED} == {name: code for name, (code, _) in found.items()}
+
+
 async def test_a_name_beside_an_id_opens_no_other_topic(cluster):
     topic = await cluster.create("secrets")
     await cluster.create("orders")

@@ -239,6 +239,7 @@ def test_r2_a_chain_takes_the_newest_copy_and_does_not_guess_between_histories()
     fresh = candidate("fresh", 0, 10, 2, 3), candidate("fresh end", 10, 20, 2, 3)
     assert ["fresh", "fresh end"] == names(*former, *fresh, candidate("failed attempt", 0, 15, 2, 3))
     assert [] == names(*former, fresh[0])
+    assert [fresh[1].entry] == chain(fresh, 10, 20, 2), "an object below the start stays deleted"
     assert ["fresh end"] == names(*fresh, candidate("other history", 0, 10, 1, 3))
 
 

@@ -6,6 +6,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -24,6 +25,7 @@ from logstore.log_directory import LogDirectory
 from logstore.storage import PosixStorage
 from metadata.image import Image
 from metadata.image import Partition as PartitionState
+from tests.logstore.transaction_harness import end, send
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch, iterate_batches
 
@@ -213,6 +215,29 @@ async def test_a_leader_that_may_be_deposed_does_not_refuse_a_copy_by_its_own_en
     partition.is_up_to_date = False
     with pytest.raises(RefusedError, match="may not lead pay-0 any more"):
         await replica.append_copied(bytearray(), [], expected_offset=7, timeout_ms=0)
+
+
+async def test_an_empty_copy_reports_the_end_only_if_the_leader_is_confirmed(partition: Partition, monkeypatch) -> None:
+    replica = partition.lead()
+    replica.log.config = LogConfig(mirror_source="elsewhere")
+    assert 0 == await replica.append_copied(bytearray(), [], expected_offset=0, timeout_ms=0)
+    deposed = RefusedError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "deposed")
+    monkeypatch.setattr(Replica, "confirm", AsyncMock(side_effect=deposed))
+    with pytest.raises(RefusedError, match="deposed"):
+        await replica.append_copied(bytearray(), [], expected_offset=0, timeout_ms=0)
+
+
+async def test_t1_a_damaged_log_reports_aborts_only_if_no_other_replica_is_in_sync(partition: Partition) -> None:
+    """It counts a transaction as aborted whose commit may lie in the damaged part."""
+    send(partition.log, 5, b"a")
+    end(partition.log, 5, commits=False)
+    partition.disk.sync()
+    replica = partition.lead()
+    partition.log.damaged_from = 2
+    assert replica.fetch_now(0, max_bytes=1000, committed_only=True).aborted
+    partition.lead(2, replicas=(1, 2), in_sync_replicas=(1, 2))
+    with pytest.raises(RefusedError, match="ask its next leader"):
+        replica.fetch_now(0, max_bytes=1000, committed_only=True)
 
 
 @pytest.mark.parametrize("trouble", ["no leader yet", "too few replicas", "full disk"])

@@ -104,6 +104,19 @@ async def test_a_verification_does_not_outlive_its_transaction(writer):
         check_verified(writer.replica(), writer.producer, verified)
 
 
+async def test_a_marker_whose_replica_is_abandoned_before_the_commit_is_refused(writer):
+    """The coordinator must learn that it has to write the marker at the next leader."""
+    replica = writer.replica()
+    marked = MarkedPartition(writer.topic.topic_id, 0, replica.leader_epoch)
+    marker = Marker(*writer.producer, commits=False, coordinator_epoch=99)
+    asyncio.get_running_loop().call_soon(replica.abandon)
+    async with asyncio.timeout(30):
+        codes = await writer.node.participant.write_markers(
+            WriteMarkers(marker, raised_epoch=False, partitions=(marked,))
+        )
+    assert ([ErrorCode.NOT_LEADER_OR_FOLLOWER], 1) == (codes, replica.log.log_end_offset)
+
+
 async def test_a_former_coordinator_verifies_nothing(writer):
     await writer.add()
     of_successor = Marker(*writer.producer, commits=False, coordinator_epoch=99)

@@ -30,7 +30,7 @@ from tests.logstore.redo.power_failures import (
     values,
     write_round,
 )
-from tests.logstore.redo.rings import IDENTITY, RING, flip_bit, needed_frames, owner_with_ring, tick
+from tests.logstore.redo.rings import IDENTITY, RING, SMALL_RING_BYTES, flip_bit, needed_frames, owner_with_ring, tick
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import RefusedError
 
@@ -166,6 +166,19 @@ def test_a_start_syncs_the_deletion_of_a_killed_node_before_it_empties_the_ring(
         lose_all_unsynced(storage)
         owner = owner_with_ring(storage).open()
         assert (TOPIC_ID, 0) not in owner.directory.logs or [b"first", b"second"] == values(owner)
+
+
+def test_a_frame_that_was_given_up_at_the_rings_start_is_overwritten_by_the_next_frame():
+    """Both have the same sequence number, and the smaller one would still fit at the ring's end."""
+    storage, owner, (log,) = using_the_ring(1)
+    while (left_bytes := SMALL_RING_BYTES - needed_frames(storage)[-1].position) > 2 * BLOCK_BYTES:
+        write_round(owner, [log])
+        if left_bytes > 6 * BLOCK_BYTES:  # free the start of the ring
+            tick(owner, deferred_syncs.DUE_AFTER_TICKS + 2)
+    storage.fail("pwrite", errno.ENOSPC, path=RING)
+    write_round(owner, [log], bytes(BLOCK_BYTES))
+    tick(owner)
+    assert RING_START == needed_frames(storage)[-1].position
 
 
 def test_a_void_notices_the_failure_that_a_running_sync_has_received():
