@@ -6,6 +6,7 @@ replaces these names in their modules, perhaps after the client was imported, an
 
 from __future__ import annotations
 
+import _socket
 import contextlib
 import http.client
 import os
@@ -235,10 +236,13 @@ class BlockingRuntime:
     def stop_waiting(self, *, drops_answers: bool) -> None:
         """End the running requests, as `LongPolls` describes. Any thread may call this method."""
         self._has_stopped_waiting = True
+        # A TLS socket's own `shutdown` would also stop decrypting the answer. eventlet's class of sockets lacks the
+        # method, and keeps the real socket in `fd`.
+        shutdown = getattr(socket.socket, "shutdown", _socket.socket.shutdown)
+        how = socket.SHUT_RDWR if drops_answers else socket.SHUT_WR
         for connection in self._busy[:]:
             with contextlib.suppress(OSError):
-                # A TLS socket's own `shutdown` would also stop decrypting the answer.
-                socket.socket.shutdown(connection.sock, socket.SHUT_RDWR if drops_answers else socket.SHUT_WR)
+                shutdown(getattr(connection.sock, "fd", connection.sock), how)
 
     # ---- threads
 
