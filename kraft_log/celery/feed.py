@@ -1,0 +1,110 @@
+"""Acquires tasks for a channel, and keeps their locks until Celery acknowledges them (Q7)."""
+
+import contextlib
+import threading
+from collections import deque
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from kombu.utils.compat import detect_environment
+
+from kraft_log._clock import monotonic
+from kraft_log.celery import task_queues
+from kraft_log.celery.application import Application, start_thread
+from kraft_log.core.blocking_runtime import run
+from kraft_log.core.handlers import GIVE_BACK, JobOutcome, log
+from kraft_log.core.job_locks import JOBS_MAX, HeldJob, JobLocks
+from kraft_log.core.worker import Worker, WorkOrder
+from kraft_log.records import Job
+
+GREENLET_LOCK_S: Final = 300.0
+"""The lock with gevent or eventlet, where a task that does not yield also stops the renewals."""
+
+
+class Delivery(NamedTuple):
+    value: bytes | str | None
+    settle: Callable[[JobOutcome], object]
+    """Takes the verdict. Any thread may call it, but only once."""
+    job: Job | None = None
+    """None for a message of a mailbox."""
+
+
+class Feed:
+    """Runs Kraft's worker for some queues, and is its `Handler`. To that worker, a prefetched task is a running job."""
+
+    def __init__(
+        self, application: Application, queues: list[str], slots_count: Callable[[], int], on_news: Callable[[], None]
+    ) -> None:
+        self.failure: Exception | None = None
+        """Why the worker has ended, after all its jobs."""
+        self._queues = {application.topic_of(queue): queue for queue in queues}
+        self._on_news = on_news
+        self._arrived: deque[tuple[Job, Callable[[JobOutcome], None]]] = deque()
+        self._stop = threading.Event()
+        lock_s = application.settings.lock_s or (None if detect_environment() == "default" else GREENLET_LOCK_S)
+        order = WorkOrder(
+            [*self._queues], application.group, JOBS_MAX, lock_s=lock_s, outlasts_outages=True, logs_deliveries=False
+        )
+        self.worker = Worker(
+            application.worker_session(), order, self, self._stop, on_ready=None, slots_count=slots_count
+        )
+        self.thread = start_thread(self._run, application)
+
+    def _run(self, application: Application) -> None:
+        try:
+            task_queues.declare(application, application.worker_client, self._queues)
+            run(self.worker.run())
+        except Exception as error:  # noqa: BLE001 - the channel raises it in Celery's thread
+            self.failure = error
+            self._on_news()
+
+    def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], None]:
+        self._arrived.append((job, on_end))
+        return lambda: None  # `take` and `worker_hooks.py` check the lock before a task starts
+
+    def flush(self) -> None:
+        if self._stop.is_set():
+            self.take()
+        elif self._arrived:
+            self._on_news()
+
+    def take(self) -> tuple[str, Delivery] | None:
+        """Return the next task with its queue. Tasks without a lock are given back, and after `stop` all tasks."""
+        with contextlib.suppress(IndexError):
+            while True:
+                job, settle = self._arrived.popleft()
+                if job.has_lock and not self._stop.is_set():
+                    return self._queues[job.topic], Delivery(job.value, settle, job)
+                settle(GIVE_BACK)
+        return None
+
+    def stop(self) -> None:
+        """Acquire no more tasks. Those that Celery has keep their locks, on which a warm shutdown depends."""
+        self._stop.set()
+        self.worker.stop_waiting()
+        self.worker.recount_slots()
+        self.take()
+
+
+def acquire_one(application: Application, queue: str) -> Delivery | None:
+    """Acquire a task without a consumer, as `basic_get` does. A thread renews its lock until the verdict."""
+    topic, client = application.topic_of(queue), application.client
+    task_queues.declare(application, client, [topic])
+    acquired = client.api.acquire_share_group_records(application.group, {"topics": [topic], "timeout": 100})
+    if not acquired["records"]:
+        return None
+    (record,) = acquired["records"]
+    job = Job(
+        topic=topic, partition=record["partition_id"], offset=record["offset"], delivery_count=record["delivery_count"]
+    )
+    held = HeldJob(job, record["receipt"], (acquired["lock_ms"] or 0) / 1000, started_s=monotonic())
+    locks = JobLocks(application.worker_session(), application.group, start_jobs=lambda _: None, on_failure=log.debug)
+    locks.add([held])
+    locks.close()
+    renewals = start_thread(run, locks.run())
+
+    def settle(verdict: JobOutcome) -> None:
+        locks.settle(held, verdict, monotonic())
+        renewals.join()
+
+    return Delivery(record["value"]["data"] if record["value"] else None, settle, job)

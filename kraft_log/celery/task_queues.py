@@ -1,0 +1,92 @@
+"""The queues that workers share: writing, counting and purging their tasks. `feed.py` delivers them."""
+
+import datetime as dt
+import os
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from kombu.utils import json
+
+from kraft_log.celery.application import Application, Envelope
+from kraft_log.client import Client
+from kraft_log.core.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.handlers import log
+from kraft_log.errors import Refused
+
+GROUP_SETTINGS: Final = {"share.retry.delays.ms": "0,1000,10000,60000"}
+PURGE_RECORDS_MAX: Final = 1_000
+_OWN_SCHEDULE: Final = re.compile(r"\.eta-[0-9a-f]{12}$")
+
+
+def put(application: Application, queue: str, envelope: Envelope) -> None:
+    """Store a task, and return when it is on disk.
+
+    A task with a far ETA becomes a schedule. In a worker it would hold a lock, and 2,000 locks stop a partition.
+    """
+    client, topic = application.client, application.topic_of(queue)
+    task_id, eta, value = envelope["headers"].get("id"), _eta(envelope), _encode(envelope)
+    if eta and (eta - dt.datetime.now(dt.UTC)).total_seconds() > application.settings.hold_eta_s:
+        name = f"{task_id!s:.150}.eta-{os.urandom(6).hex()}"  # a second task with this id must not replace the first
+        application.with_topic(topic, lambda topic: client.schedule(topic, value, key=task_id, at=eta, id=name))
+    else:
+        application.with_topic(topic, lambda topic: client.send(topic, value, key=task_id))
+
+
+def _encode(envelope: Envelope) -> str:
+    """Return JSON that begins with the task's name and arguments, because lists of jobs read only the beginning."""
+    headers = envelope["headers"]
+    arguments = {name: headers[name] for name in ("argsrepr", "kwargsrepr") if name in headers}
+    beginning = {"task": headers.get("task"), "headers": arguments | headers}
+    return str(json.dumps(beginning | envelope | beginning, separators=(",", ":")))
+
+
+def _eta(envelope: Envelope) -> dt.datetime | None:
+    try:
+        eta = dt.datetime.fromisoformat(envelope["headers"].get("eta"))
+    except (TypeError, ValueError):
+        return None
+    return eta if eta.tzinfo else eta.replace(tzinfo=dt.UTC)  # as Celery's worker reads it
+
+
+def declare(application: Application, client: Client, topics: Iterable[str]) -> None:
+    """Create the missing topics, and add them to the group. Settings that an operator has changed stay."""
+    for topic in topics:
+        application.with_topic(topic, client.api.get_topic)
+    client.api.declare_share_group(application.group, {"topics": [*topics], "configs": GROUP_SETTINGS})
+
+
+def waiting_count(application: Application, queue: str) -> int | None:
+    """Return how many tasks wait for a worker, or None if the queue has no topic."""
+    api, topic = application.client.api, application.topic_of(queue)
+    try:
+        api.get_topic(topic)
+    except Refused as error:
+        if error.code != TOPIC_NOT_FOUND:
+            raise
+        return None
+    declare(application, application.client, [topic])
+    partitions = api.get_share_group(application.group)["partitions"]
+    return sum(each["waiting_count"] or 0 for each in partitions if each["topic_name"] == topic)
+
+
+def purge(application: Application, queue: str) -> int:
+    """Accept the waiting tasks, cancel those with a far ETA, and return their number.
+
+    A reset of the group would be faster, but is refused while workers run.
+    """
+    if (wanted_count := waiting_count(application, queue)) is None:
+        return 0
+    client, group, topic, count = application.client, application.group, application.topic_of(queue), 0
+    while count < wanted_count:
+        records = client.api.acquire_share_group_records(
+            group, {"topics": [topic], "max_records": min(wanted_count - count, PURGE_RECORDS_MAX), "timeout": 2000}
+        )["records"]
+        if not records:
+            if left_count := waiting_count(application, queue):
+                log.warning("the purge has left %d tasks in %s, which is paused, limited or full", left_count, topic)
+            break
+        outcome = client.api.acknowledge_share_group_records(group, {"accept": [each["receipt"] for each in records]})
+        count += len(records) - len(outcome["failures"])
+    schedule_ids = [each.id for each in client.schedules(topic) if _OWN_SCHEDULE.search(each.id)]
+    return count + sum(client.cancel_schedule(topic, schedule_id) for schedule_id in schedule_ids)

@@ -1,0 +1,144 @@
+"""kombu's transport: one connection, which wakes Celery's thread when its channels have messages."""
+
+import atexit
+import contextlib
+import math
+import os
+import socket
+import threading
+import weakref
+from typing import Any, Final, Self
+
+from kombu import Connection
+from kombu.asynchronous import Hub
+from kombu.transport import virtual
+
+from kraft_log._clock import monotonic
+from kraft_log.celery import worker_hooks
+from kraft_log.celery.channel import Channel, ClusterUnavailableError, ProcessState
+from kraft_log.celery.settings import DEFAULT_PORT, read_settings
+from kraft_log.core.release import VERSION
+from kraft_log.core.worker import WATCH_S
+from kraft_log.errors import OutcomeUnknown, Refused, Unavailable
+
+_states: Final[dict[str, ProcessState]] = {}
+_transports: Final["weakref.WeakSet[Transport]"] = weakref.WeakSet()
+
+
+class Transport(virtual.Transport):
+    """The class to name in Celery's setting `broker_transport`, as `"kraft_log.celery:Transport"`."""
+
+    Channel = Channel
+    driver_type = driver_name = "kraft"
+    default_port = DEFAULT_PORT
+    implements = virtual.Transport.implements.extend(
+        asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
+    )
+    recoverable_connection_errors = (*virtual.Transport.connection_errors, Unavailable, OutcomeUnknown)
+    connection_errors = (*recoverable_connection_errors, ClusterUnavailableError)
+    channel_errors = (*virtual.Transport.channel_errors, Refused)
+
+    def __init__(self, client: Connection, **options: Any) -> None:
+        super().__init__(client, **options)
+        self._settings = read_settings(client)
+        self._state_key = repr(self._settings)
+        self._has_news = threading.Event()
+        self._hub: Hub | None = None
+        self._wakeup_sockets: tuple[socket.socket, ...] = ()
+        _transports.add(self)
+        worker_hooks.install(self.driver_type)
+        if client.password:
+            worker_hooks.hide_broker_url()
+
+    @property
+    def default_connection_params(self) -> dict[str, object]:
+        """None, so that without a host the client finds its cluster as usual."""
+        return {}
+
+    def driver_version(self) -> str:
+        return VERSION
+
+    def process_state(self) -> ProcessState:
+        return _states.get(self._state_key) or _states.setdefault(self._state_key, ProcessState(self._settings))
+
+    def establish_connection(self) -> Self:
+        """Check that a node responds. The sockets belong to the clients, which all connections share."""
+        application = self.process_state().application
+        if (client := application.client) is not application.worker_client:
+            client.api.using(timeout_s=self.client.connect_timeout or Connection.connect_timeout).list_clusters()
+        super().establish_connection()
+        return self
+
+    def close_connection(self, connection: Self) -> None:
+        super().close_connection(connection)
+        if self._hub is not None:
+            self._hub.remove(self._wakeup_sockets[0])
+        self._close_wakeup_sockets()
+
+    def _close_wakeup_sockets(self) -> None:
+        sockets, self._wakeup_sockets, self._hub = self._wakeup_sockets, (), None
+        for end in sockets:
+            end.close()
+
+    def forget_parent(self) -> None:
+        """Drop what a forked child has inherited, without touching its parent's tasks, mutexes or event loop."""
+        self._has_news = threading.Event()
+        self._close_wakeup_sockets()
+        for channel in self.channels:
+            channel.forget_consumers()
+
+    def wake(self) -> None:
+        """Make Celery's thread look for messages. Any thread may call this."""
+        self._has_news.set()
+        if sockets := self._wakeup_sockets:
+            with contextlib.suppress(OSError):  # it is full or closed
+                sockets[1].send(b"!")
+
+    def register_with_event_loop(self, _connection: Self, loop: Hub) -> None:
+        sockets = self._wakeup_sockets or socket.socketpair()
+        for end in sockets:
+            end.setblocking(False)
+        self._wakeup_sockets, self._hub = sockets, loop
+        loop.add_reader(sockets[0], self._on_wakeup, sockets[0])
+        self.wake()
+
+    def _on_wakeup(self, reader: socket.socket) -> None:
+        # Each iteration of the loop gets one message, because the solo pool runs the task right here, and a shutdown
+        # must not wait for all prefetched tasks. The socket stays readable until none is left.
+        if not self._deliver_one():
+            with contextlib.suppress(BlockingIOError):
+                reader.recv(4096)
+            if self._deliver_one():
+                self.wake()
+
+    def _deliver_one(self) -> bool:
+        """Deliver one message, or return False. Signals go first, so that a revoke overtakes its task."""
+        channels = list(self.channels)
+        return any(each.deliver_signal() for each in channels) or any(each.deliver_task() for each in channels)
+
+    def drain_events(self, _connection: Self, timeout: float | None = None) -> None:
+        """Deliver one message, or raise TimeoutError. Programs without an event loop call this."""
+        deadline_s = monotonic() + (math.inf if timeout is None else timeout)
+        while True:
+            self._has_news.clear()
+            if self._deliver_one():
+                return
+            if (left_s := deadline_s - monotonic()) <= 0:
+                raise TimeoutError
+            self._has_news.wait(min(left_s, WATCH_S))
+
+
+def _after_fork() -> None:
+    _states.clear()
+    for transport in list(_transports):
+        transport.forget_parent()
+
+
+@atexit.register
+def _send_last_events() -> None:
+    for state in list(_states.values()):
+        state.signals.wait_for_events()
+
+
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_after_fork)

@@ -1,0 +1,216 @@
+"""Celery's producer and kombu's consumers in the test's process, against a real node."""
+
+import datetime as dt
+import json
+import socket
+import threading
+import uuid
+
+import pytest
+from kombu import Exchange, Queue
+from kombu.common import Broadcast
+from kombu.exceptions import ChannelError, OperationalError
+
+from kraft_log import Client, Refused, Unavailable
+from kraft_log.celery import signals
+from tests.cli.real_cluster import Cluster
+from tests.python.both_clients import configure
+from tests.waiting import wait_until
+
+CELERY = Queue("celery")
+
+
+def in_ci(test):
+    return pytest.mark.long(pytest.mark.ci(test))
+
+
+@pytest.fixture
+def connection(app):
+    with app.connection() as connection:
+        yield connection
+
+
+class Inbox:
+    def __init__(self, connection, *queues, **options):
+        self._connection, self._messages, self.channel = connection, [], connection.channel()
+        self.consumer = connection.Consumer([*queues], self.channel, on_message=self._messages.append, **options)
+        self.consumer.consume()
+
+    def next(self):
+        while not self._messages:
+            self._connection.drain_events(timeout=30)
+        return self._messages.pop(0)
+
+
+def tasks_in(kraft, topic):
+    return [record.json()["task"] for record in kraft.read(topic)]
+
+
+def test_verdicts_finish_repeat_or_bury_a_task_and_closing_gives_it_back(app, connection, kraft, name):
+    for task in ("done", "buried", "repeated"):
+        app.send_task(task, [1])
+    inbox = Inbox(connection, CELERY, prefetch_count=1)
+    inbox.next().ack()
+    inbox.next().reject()
+    inbox.next().requeue()
+    again = inbox.next()
+    assert ("repeated", [1], True) == (again.headers["task"], again.payload[0], again.delivery_info["redelivered"])
+    inbox.channel.close()
+    (job,) = kraft.api.list_share_group_jobs(name, state="waiting")["jobs"]
+    assert (2, 1) == (job["offset"], job["delivery_count"])
+    wait_until(lambda: ["buried"] == tasks_in(kraft, f"dlq.{name}"))
+
+
+@in_ci
+def test_foreign_records_become_dead_letters(app, connection, kraft, name):
+    values = [None, b"\xff", "[" * 100_000, [], {"properties": 1}, {"__type__": "decimal", "__value__": "x"}]
+    kraft.create_topic(f"{name}.celery")
+    kraft.send_many(f"{name}.celery", values)
+    app.send_task("real")
+    assert "real" == Inbox(connection, CELERY).next().headers["task"]
+    wait_until(lambda: len(values) == kraft.api.get_share_group(name)["dead_count"])
+
+
+@in_ci
+def test_far_etas_become_schedules_even_with_one_id_or_without_a_time_zone(app, kraft, name):
+    eta = dt.datetime.now(dt.UTC).replace(microsecond=0) + dt.timedelta(days=900)
+    for each in (eta, eta.replace(tzinfo=None)):
+        app.send_task("far", eta=each, task_id="order 7/ü")
+    app.send_task("near", countdown=5)
+    assert [eta, eta] == [schedule.due for schedule in kraft.schedules(f"{name}.celery")]
+    assert ["near"] == tasks_in(kraft, f"{name}.celery")
+
+
+@in_ci
+def test_purge_takes_only_its_queues_waiting_tasks(app, connection, kraft, name, caplog):
+    for queue in ("celery", "other"):
+        for countdown in (None, None, None, 10**8):
+            app.send_task("a", queue=queue, countdown=countdown)
+    kraft.schedule(f"{name}.celery", "an operator's", id="report", delay_s=10**8)
+    Inbox(connection, CELERY, prefetch_count=1).next()
+    assert 3 == connection.default_channel.queue_purge("celery")
+    assert ["report"] == [each.id for each in kraft.schedules(f"{name}.celery")]
+    assert ["running"] == [job["state"] for job in kraft.api.list_share_group_jobs(name)["jobs"]]
+    assert 3 == connection.default_channel.queue_declare("other", passive=True).message_count
+    configure(kraft, name, share_paused="true")
+    assert 1 == connection.default_channel.queue_purge("other")
+    assert "has left 3 tasks" in caplog.text
+
+
+@in_ci
+def test_large_task_arrives_and_a_larger_one_raises(app, connection):
+    for size, countdown in ((7 << 20, None), (20 << 20, None), (4 << 20, 3600)):
+        with pytest.raises(Refused, match=r"bytes|MiB"):
+            app.send_task("a", ["x" * size], countdown=countdown)
+    app.send_task("a", ["x" * (5 << 20)])
+    assert 5 << 20 == len(Inbox(connection, CELERY).next().payload[0][0])
+
+
+@in_ci
+def test_bindings_route_tasks_and_what_is_ignored_warns_once(app, connection, kraft, name, caplog):
+    Queue("europe", Exchange("orders", "topic"), "eu.#")(connection).declare()
+    for key in ("eu.de", "us", "us"):
+        app.send_task(key, exchange="orders", routing_key=key, priority=3)
+    Queue("europe")(connection.clone().default_channel).unbind_from(Exchange("orders"), "eu.#")
+    app.send_task("late", exchange="orders", routing_key="eu.fr")
+    assert ["eu.de"] == tasks_in(kraft, f"{name}.europe")
+    assert [1, 1, 1] == [caplog.text.count(text) for text in ("priority", "'us'", "'eu.fr'")]
+    with pytest.raises(ChannelError, match="direct, topic or fanout"):
+        Queue("a", Exchange("h", "headers"))(connection).declare()
+
+
+@in_ci
+def test_queues_that_only_look_private_keep_their_tasks(app, kraft, name):
+    for queue in (Queue(str(uuid.uuid4())), Queue(f"w-{uuid.uuid4()}", Exchange("w"), auto_delete=True)):
+        app.send_task("a", queue=queue)
+        assert ["a"] == tasks_in(kraft, f"{name}.{queue.name}")
+
+
+@in_ci
+def test_broadcast_reaches_each_queue_from_its_declaration_on(app, connection, caplog):
+    early = Inbox(connection, Broadcast("all"))
+    app.send_task("first", queue=Broadcast("all"))
+    late = Inbox(connection, Broadcast("all"))
+    app.send_task("second", queue=Broadcast("all"))
+    assert ["first", "second", "second"] == [inbox.next().headers["task"] for inbox in (early, early, late)]
+    assert "no queue is bound" not in caplog.text
+
+
+@in_ci
+@pytest.mark.parametrize("exchange", ["celeryev", "own-events"])
+def test_events_arrive_in_order(app, connection, exchange):
+    app.conf.event_exchange = exchange
+    inbox = Inbox(connection, app.events.Receiver(connection).queue)
+    with app.events.Dispatcher(connection) as dispatcher:
+        for number in range(5):
+            dispatcher.send("task-started", number=number)
+    assert [0, 1, 2, 3, 4] == [inbox.next().payload["number"] for _ in range(5)]
+
+
+def test_mailbox_of_an_ended_thread_expires(app, connection, monkeypatch):
+    own, ended, last = (Queue(str(uuid.uuid4()), auto_delete=True)(connection) for _ in range(3))
+    (thread := threading.Thread(target=ended.declare)).start()
+    thread.join()
+    own.declare()
+    mailboxes = connection.transport.process_state().signals.mailboxes
+    assert {own.name, ended.name} == mailboxes.keys()
+    monkeypatch.setattr(signals, "ABANDONED_S", 0)
+    last.declare()
+    assert {own.name, last.name} == mailboxes.keys()
+
+
+@in_ci
+def test_locks_are_renewed_after_a_cancel_and_after_basic_get(app, connection, kraft, name):
+    configure(kraft, name, share_record_lock_duration_ms=2000)
+    app.send_task("a")
+    app.send_task("b")
+    inbox = Inbox(connection, CELERY, prefetch_count=1)
+    messages = [inbox.next(), CELERY(connection).get()]
+    inbox.consumer.cancel()
+    assert [] == kraft.api.acquire_share_group_records(name, {"topics": [f"{name}.celery"], "timeout": 3000})["records"]
+    for message in messages:
+        message.ack()
+    wait_until(lambda: 0 == kraft.api.get_share_group(name)["lag"])
+
+
+@in_ci
+def test_deleted_topic_is_recreated_by_its_consumer(app, connection, kraft, name):
+    app.send_task("before")
+    inbox = Inbox(connection, CELERY, no_ack=True)
+    inbox.next()
+    kraft.api.delete_topic(f"{name}.celery")
+    wait_until(lambda: inbox.channel._feed.failure)
+    app.send_task("after")
+    assert "after" == inbox.next().headers["task"]
+
+
+def test_kombu_does_not_multiply_the_timeout_of_a_send(app, monkeypatch):
+    sends = []
+
+    def time_out(*arguments, **_):
+        sends.append(arguments)
+        raise Unavailable("no node responds")
+
+    app.send_task("a")
+    monkeypatch.setattr(Client, "send", time_out)
+    with pytest.raises(OperationalError, match="no node responds"):
+        app.send_task("a")
+    assert 1 == len(sends)
+
+
+def test_connection_to_a_closed_port_fails(app):
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        with pytest.raises(OperationalError, match="can't connect"):
+            app.connection(f"kraft://127.0.0.1:{unused.getsockname()[1]}").ensure_connection(max_retries=0)
+
+
+@in_ci
+def test_job_list_names_a_pickled_task(app, connection, kraft_cluster, name, tmp_path):
+    app.send_task("shop.größe", [b"x" * 10_000], serializer="pickle")
+    Inbox(connection, CELERY).next()
+    commands = Cluster(tmp_path)
+    commands.environment["KRAFT_BOOTSTRAP_SERVER"] = kraft_cluster.http_servers
+    assert ["shop.größe"] == [
+        job["task"] for job in json.loads(commands.run("group", "jobs", name, "--format", "json"))
+    ]
