@@ -80,7 +80,7 @@ async def test_jobs_and_dead_letters_show_their_task_and_settings_their_python_n
     create(node, "tasks")
     calls = [
         '{"task":"send_mail","kwargs":{"to":"alice@example.com"},"id":"7"}',
-        f'{{"task":"import_rows","kwargs":{{"rows":"{"x" * 100_000}"}}}}',
+        f'{{"task":"import_rows","headers":{{"argsrepr":"{"x" * 100_000}"}}}}',
         '{"args": [1], "task": "<img src=x>"}',
     ]
     write(node, "tasks", *({"value": text(call)} for call in calls * 2))
@@ -90,6 +90,7 @@ async def test_jobs_and_dead_letters_show_their_task_and_settings_their_python_n
     for table in ("Jobs", "Dead letters"):
         for name in ("send_mail", "import_rows", "<img src=x>"):
             await expect(row(tab, table, name).locator("strong")).to_have_text(name)
+        await expect(row(tab, table, 'import_rows {"argsrepr":"xxx')).to_be_visible()
         await button(row(tab, table, 'send_mail {"to":"alice@example.com"}'), "Details").click()
         await expect(tab.get_by_label("Task", exact=True).locator("pre")).to_have_text("send_mail")
         await button(tab.get_by_role("dialog"), "Close").click()

@@ -51,7 +51,7 @@ export function payloadCell(value) {
   const text = contentText(value);
   const name = taskName(text);
   if (!name) return textCell(text);
-  return element("span", { title: text }, element("strong", {}, name), " ", text.replace(/^\{"task":"[^"]*"(?:,"kwargs":|\}$)(.*?)(?:,"id":"[^"]*"\})?$/, "$1"));
+  return element("span", { title: text }, element("strong", {}, name), " ", text.replace(/^\{"task":"[^"]*"(?:,"(?:kwargs|headers)":|\}$)(.*?)(?:,"id":"[^"]*"\})?$/, "$1"));
 }
 
 export const taskSection = (value) => textSection("Task", taskName(contentText(value)));
