@@ -11,6 +11,7 @@ SEARCHES = {
         "retention",
     ],
     "start/install": ["pip install", "macOS"],
+    "guides/celery": ["Celery broker"],
     "guides/command-line": ["create topic", "list topics", "delete topic", "add partitions", "delete a message"],
     "guides/compaction": ["tombstone", "log compaction"],
     "guides/console": ["web UI"],

@@ -181,6 +181,12 @@ def test_a_true_webhook_is_stored_once_and_a_forged_one_never(application):
     assert output().endswith("[('push', 1)]\n")
 
 
+def test_celery_runs_a_task(application):
+    with application.running("-m", "celery", "-A", "celery_tasks", "worker") as output:
+        application.run("python", "-c", "from celery_tasks import add; add.delay(2, 3)")
+        wait_until(lambda: "2 + 3 = 5" in output())
+
+
 def test_faststream_answers(application):
     with application.kraft.client() as kraft:
         for topic in ("names", "greetings"):
