@@ -26,6 +26,7 @@ from uuid import UUID
 
 from broker.disks.burst_pace import CREATION_S, PACED_PARTITIONS_MIN, BurstPace
 from broker.disks.log_directories import LogDirectories
+from broker.disks.torn_logs import TornLogs
 from broker.event_log import logger
 from broker.peer_questions import BatchIdentity
 from broker.replication.divergence import last_record_epoch
@@ -156,6 +157,7 @@ class Reconciler:
         self._compared_epochs: dict[tuple[UUID, int], int] = {}
         """The leader epoch in which each log was last compared by content, or needed no comparison."""
         self._kept_copies = KeptCopies(directories)
+        self._torn_logs = TornLogs(broker_id, directories)
         self.comparisons = LogComparisons(quorum, on_compared=self._on_compared)
         self._stated_defaults = topic_defaults
         self.topic_defaults = topic_defaults
@@ -196,6 +198,7 @@ class Reconciler:
         Remove the folders that the image does not assign to this broker, and give all other replicas their roles.
         """
         self._broker_epoch = broker_epoch
+        self._torn_logs.truncate(self._image)
         self._directories.on_registered(self._image)
         for log in self._directories.logs():
             state = self._image.partition(*log.key)
@@ -210,6 +213,11 @@ class Reconciler:
         """Return the partitions that are assigned to this broker but have no folder here."""
         held = {log.key for log in self._directories.logs()}
         return [key for key in self._assigned_partitions() if key not in held]
+
+    def shortened_replicas(self) -> list[tuple[UUID, int]]:
+        """Return the partitions whose log loss must be reported before `on_registered` (G4)."""
+        shortened = self._directories.shortened_partitions(self.config_of)
+        return list(dict.fromkeys((*shortened, *self._torn_logs.choose(self._image))))
 
     def unregistered(self) -> None:
         """Stop leading and following all partitions, because this process has no valid broker epoch."""

@@ -378,7 +378,8 @@ def _classify(log: InspectedLog, found: InspectedBatch, offset: int, *, is_last:
         message += ": cut at the next start" if log.state is FolderState.LIVE else ""
         return Finding(Severity.NOTE, found.path, found.position, offset, message)
     message = f"{found.size_bytes} bytes are no intact batch: {found.reason}"
-    return Finding(Severity.DAMAGE, found.path, found.position, offset, message)
+    is_expected = log.state is FolderState.SET_ASIDE and "-hole" in log.folder.split("/")[-2]
+    return Finding(Severity.NOTE if is_expected else Severity.DAMAGE, found.path, found.position, offset, message)
 
 
 def _verify_indexes(storage: Storage, path: str, positions: dict[int, tuple[int, int]]) -> Iterator[Finding]:

@@ -90,6 +90,8 @@ class LogDirectory:
         self.logs: dict[PartitionKey, PartitionLog] = {}
         self.shortened_logs: frozenset[PartitionKey] = frozenset()
         """The logs that ended below their checkpointed high watermark when they were opened, or may lack their end."""
+        self.torn_logs: dict[PartitionKey, int] = {}
+        """The logs that were opened with a hole in their unsynced end, and the offset at which to truncate each."""
         self.missing_logs: tuple[PartitionKey, ...] = ()
         """Logs that have synced records according to the checkpoints, but no folder (S18)."""
         self.moved_starts: dict[PartitionKey, int] = {}
@@ -271,6 +273,7 @@ class LogDirectory:
         self.shortened_logs |= frozenset(here)
         for key in here:
             self.logs[key].mark_end_missing()
+            self.torn_logs.pop(key, None)
         if here or any(
             log.is_end_marked_missing and log.recovery_point != log.checkpointed_point for log in self.logs.values()
         ):
@@ -361,6 +364,7 @@ class LogDirectory:
             producers_end_offset=producers[0] if producers else None,
             has_transactions=any(producers[1:2]),
             tail_may_be_torn=tail_may_be_torn,
+            redone_bytes=self.redo.redone_bytes,
             may_have_holes=may_have_holes,
         )
         recovery, has_lost_end = self._recover(new_recovery, log_start_offset)
@@ -396,6 +400,8 @@ class LogDirectory:
         recover_indexes(log)
         if has_lost_end:
             log.mark_end_missing()
+        if recovery.torn_from is not None and recovery.torn_from == log.damaged_from:
+            self.torn_logs[log.key] = max(recovery.torn_from, log_start_offset)
         if recovery.unsynced and log.damaged_from is None:
             log.sync_segments(recovery.unsynced)
         return log

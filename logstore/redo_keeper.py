@@ -121,6 +121,8 @@ class RedoKeeper:
         self.is_allowed = False
         """Whether the cluster's metadata version allows the mark, after which there is no way back to 0.3.0."""
         self.replayed = Replayed()
+        self.redone_bytes: dict[str, int] = {}
+        """The position at which the last replayed entry of each segment file ends."""
         self.has_doubtful_frame = False
         """Whether a replay since the last `forget_doubt` has found a doubtful frame (`ring_reader.py`)."""
         self.on_replaced: Callable[[], object] = bool
@@ -195,6 +197,8 @@ class RedoKeeper:
             self._has_holes = True
             ring_file.release_space(storage, self.path, ring.unneeded_ranges(status.size_bytes))
         replay.replay(storage, directory, plan)
+        for path, patches in plan.patches.items():
+            self.redone_bytes[path] = max((position + len(content) for position, content in patches), default=0)
         size_bytes = sum(len(entry.content) for entries in ring.entries.values() for entry in entries)
         self.replayed = Replayed(size_bytes, frozenset(plan.lacking), ring.damage, ring.unreadable)
 

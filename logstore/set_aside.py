@@ -12,11 +12,13 @@ like a log directory.
 import contextlib
 from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
+from functools import partial
 from itertools import count
 from typing import Final, Literal, NamedTuple
 
 from logstore.files.checkpoints import PartitionKey
 from logstore.files.partition_folder import parse_folder_name
+from logstore.segments.batch_walk import find_intact_batch
 from logstore.segments.segment import LOG_SUFFIX
 from logstore.storage import Storage
 from wire.record_batch import HEADER_BYTES, RecordBatch
@@ -27,13 +29,14 @@ UNPLACED: Final = "unplaced"
 TAILS_KEPT_MS: Final = 7 * 24 * 3600 * 1000
 COUNTED_AT_ONCE: Final = 1_000
 
-Reason = Literal["cut", "unknown", "duplicate", "redo"]
+Reason = Literal["cut", "unknown", "duplicate", "redo", "hole"]
 """Why records are set aside, as the name of their folder shows it.
 
 - `cut`: the leader lacks these records.
 - `unknown`: the metadata has no such replica on this broker.
 - `duplicate`: another log directory of this broker has the same partition.
 - `redo`: the redo log had these records, but the log that they continue is missing or too short.
+- `hole`: after a crash, the partition's only replica had unwritten sectors before these records.
 """
 
 
@@ -102,9 +105,10 @@ def measure(storage: Storage, path: str) -> tuple[int, list[SegmentFile]]:
 def count_records(storage: Storage, file: SegmentFile) -> Iterator[int]:
     """Yield the numbers of records in a file, for `COUNTED_AT_ONCE` batches at a time. Markers do not count.
 
-    Only the headers are read, so the count ends at a header that is damaged. Raises OSError.
+    Only the headers are read, but after a damaged header the count continues at the next intact batch. Raises OSError.
     """
-    position = 0
+    stem = file.path.rpartition("/")[2].removesuffix(LOG_SUFFIX)
+    position, base_offset = 0, int(stem) if stem.isdecimal() else 0
     while position < file.size_bytes:
         handle, records_count = storage.open_read_only(file.path), 0
         try:
@@ -112,7 +116,9 @@ def count_records(storage: Storage, file: SegmentFile) -> Iterator[int]:
                 header = storage.pread(handle, HEADER_BYTES, position)
                 batch = RecordBatch(header, 0) if len(header) == HEADER_BYTES else None
                 if batch is None or not HEADER_BYTES <= batch.size_bytes <= file.size_bytes - position:
-                    position = file.size_bytes
+                    read_at = partial(storage.pread, handle)
+                    found = find_intact_batch(read_at, position + 1, file.size_bytes, base_offset)
+                    position = file.size_bytes if found is None else found[0]
                     break
                 records_count += 0 if batch.is_control else max(0, batch.record_count)
                 position += batch.size_bytes

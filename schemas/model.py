@@ -24,7 +24,7 @@ STORED_BYTES_MAX: Final = 256 * 1024 * 1024
 NUMBER_MAX: Final = 2**31 - 1
 """The highest schema id, and the highest version number."""
 SKIPPED_IDS: Final = VERSIONS_MAX
-"""How many ids the registry skips after a recovery or a restore.
+"""How many ids the registry skips after a log loss or a restore.
 
 The last registrations may be lost then, and records may still name their ids (C1).
 """

@@ -283,8 +283,11 @@ class LogDirectories:
         self._recovery.shutdown()
         self._owner_loop.begin()
         self._measure_set_aside()
+        torn = self.torn_logs()
         for log in self.logs():
-            if log.damaged_from is not None:
+            if log.key in torn:
+                self._log.warning("hole found in the unsynced end of a log", log=log.name, offset=log.damaged_from)
+            elif log.damaged_from is not None:
                 self._log.error(
                     "partition damaged: serving intact records, refusing writes",
                     topic=log.topic_name,
@@ -460,6 +463,10 @@ class LogDirectories:
             or not (directory.was_clean_shutdown or config_of(log.topic_id, log.topic_name).syncs_every_append)
         ]
 
+    def torn_logs(self) -> dict[tuple[UUID, int], int]:
+        """Return the partitions that were opened with a hole in their unsynced end, each with its offset (S18)."""
+        return {key: at for home in self._opened for key, at in home.torn_logs.items() if key in home.logs}
+
     def vanished_partitions(self) -> list[tuple[UUID, int]]:
         """Partitions that had records here and whose folder is missing (S18)."""
         missing = (key for directory in self._directories for key in directory.missing_logs)
@@ -528,9 +535,13 @@ class LogDirectories:
         if not log.size_bytes:
             directory.delete_log(*key)
             return
-        path = directory.set_log_aside(*key, permanent_folder(reason, self._clock.wall_ms()))
+        path = directory.set_log_aside(*key, self.set_aside_folder(reason))
         self._log.error("records set aside", log=log.name, end_offset=log.log_end_offset, place=path)
         self.on_set_aside()
+
+    def set_aside_folder(self, reason: Reason) -> str:
+        """Return the folder for records that are set aside now, relative to their log directory."""
+        return permanent_folder(reason, self._clock.wall_ms())
 
     def on_set_aside(self) -> None:
         """Note that records were set aside, so that their size is measured at the next tick."""

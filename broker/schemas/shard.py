@@ -73,12 +73,14 @@ class RegistryShard(Shard[RegistryCore]):
         """Skip the schema ids that lost records may have given out, so that no id is used twice (C1).
 
         If records were damaged, the shard skips as many ids as the log has offsets, because each registration takes at
-        least one offset. It also skips `SKIPPED_IDS` for each recovery since the log's last record, because a recovery
-        may have lost the end of the log. The leader epoch shows their number, since each adds `EPOCH_STEP` to it.
+        least one offset. It also skips `SKIPPED_IDS` for each log loss since the log's last record (G4), such as a
+        truncation at a hole. The image may lack some recoveries, but each has added `EPOCH_STEP` to the leader epoch.
         """
         log = self.replica.log
-        recoveries = (self.leader_epoch - max(last_record_epoch(log), 0)) // EPOCH_STEP
-        if count := recoveries * SKIPPED_IDS + (log.log_end_offset if self.has_lost_records else 0):
+        last_epoch, topic = max(last_record_epoch(log), 0), self._node.image.topics.get(log.topic_id)
+        losses = sum(epoch > last_epoch for epoch in topic.loss_epochs_of(log.partition)) if topic else 0
+        recoveries = (self.leader_epoch - last_epoch) // EPOCH_STEP
+        if count := max(losses, recoveries) * SKIPPED_IDS + (log.log_end_offset if self.has_lost_records else 0):
             self.registry.apply(HighestId(min(self.registry.next_id - 1 + count, NUMBER_MAX)))
             self._has_unwritten_skip = True
 

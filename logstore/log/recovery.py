@@ -7,6 +7,9 @@ Recovery must distinguish a torn write from damage (S18). When it meets bytes th
 an intact batch after them. If there is none, a crash has torn the tail, and recovery truncates it. If an intact batch
 follows, or if the log ends before its recovery point, the log is damaged. Nothing is truncated then, and the intact
 batches on both sides stay readable.
+
+A power failure can cause such damage too, because a disk may keep a later write and lose an earlier one. Recovery names
+such a *torn log* in `torn_from`, and the broker decides whether to truncate it (`broker/disks/torn_logs.py`).
 """
 
 from __future__ import annotations
@@ -25,13 +28,13 @@ from logstore.producers.replay import BrokenHeadersError
 from logstore.segments.aborted_transactions import TXNINDEX_SUFFIX
 from logstore.segments.batch_walk import OFFSET_SPAN, BrokenBatchError, find_intact_batch
 from logstore.segments.gaps import FILE_NAME as DAMAGE_FILE
-from logstore.segments.gaps import Gap, load_gaps, next_intact, save_gaps
+from logstore.segments.gaps import Gap, has_unwritten_sector, load_gaps, next_intact, save_gaps
 from logstore.segments.segment import LOG_SUFFIX, Segment
 from logstore.segments.segment_swap import CLEANED_SUFFIX, finish_swaps
 from logstore.segments.segments import discard_segments
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from logstore.files.disk import Disk
     from logstore.log.compaction_state import Basis
@@ -54,6 +57,7 @@ class Recovery:
         producers_end_offset: int | None = None,
         has_transactions: bool = False,
         tail_may_be_torn: bool,
+        redone_bytes: Mapping[str, int],
         may_have_holes: bool = False,
     ) -> None:
         """Take what the checkpoints say about the log.
@@ -64,6 +68,7 @@ class Recovery:
         - `has_transactions` says that the log may have a batch of a transaction.
         - `tail_may_be_torn` is False if the recovery points were lost. Recovery then truncates nothing, because a
           broken tail may have been acknowledged.
+        - `redone_bytes` has the end of the redo log's last entry for each segment file. All bytes before were durable.
         - `may_have_holes` says that the log is or was compacted.
         """
         self._disk = disk
@@ -72,6 +77,7 @@ class Recovery:
         self._may_have_holes = may_have_holes
         self._point = point
         self._tail_may_be_torn = tail_may_be_torn
+        self._redone_bytes = redone_bytes
         self._producers_end_offset = producers_end_offset
         self._has_transactions = has_transactions
         self.segments: list[Segment] = []
@@ -82,6 +88,8 @@ class Recovery:
         self.log_end_offset = 0
         self.recovery_point = point or RecoveryPoint(0, 0, 0)
         self.damaged_from: int | None = None
+        self.torn_from: int | None = None
+        """Equal to `damaged_from` if unsynced sectors that were never written can explain all damage."""
         self.basis: Basis | None = None
         self.scanned_bytes = 0
 
@@ -201,6 +209,7 @@ class Recovery:
         return True
 
     def _scan(self) -> None:
+        had_gaps = bool(self._gaps())
         first, position, offset = self._scan_start()
         self.leader_epochs = known_leader_epochs(self._disk.storage, self._folder, self.segments[: first + 1], offset)
         self.leader_epochs.truncate_from_end(offset)
@@ -227,8 +236,27 @@ class Recovery:
         self.unsynced = [segment for segment in self.segments[first:] if segment.size_bytes]
         if self._point is None and first == 0:
             self.recovery_point = RecoveryPoint(self.segments[0].base_offset, self.segments[0].base_offset, 0)
-        if self._gaps():
-            save_gaps(self._disk.storage, self._folder, self._gaps())
+        if not (gaps := self._gaps()):
+            return
+        # Stored gaps are damage for good. Those of a torn log are not stored, so that each start finds them anew.
+        if not had_gaps and all(map(self._may_be_unwritten, gaps)):
+            self.torn_from = gaps[0].offset
+        else:
+            save_gaps(self._disk.storage, self._folder, gaps)
+
+    def _may_be_unwritten(self, gap: Gap) -> bool:
+        """Return whether a gap has an unwritten sector, and nothing proves that its bytes were durable (S18).
+
+        A later segment is such a proof, because a roll syncs.
+        """
+        last = self.segments[-1]
+        return (
+            self._tail_may_be_torn
+            and gap.offset >= self.recovery_point.offset
+            and gap.segment_base_offset == last.base_offset
+            and gap.position >= self._redone_bytes.get(last.file.path, 0)
+            and has_unwritten_sector(last.read_at, gap)
+        )
 
     def _load_producers(self, segments: list[Segment], offset: int, position: int) -> None:
         """Load the producer state as it was at `offset`, where the scan begins.

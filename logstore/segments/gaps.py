@@ -1,17 +1,26 @@
 """Gaps, which are the damaged byte ranges of a segment (S18), and the file `damaged-ranges` that lists them.
 
-A gap is not a hole: a hole is a range of offsets without records in an intact log, as after compaction. `log/damage.py`
-finds gaps and marks the log as damaged.
+A gap differs from the holes of `may_have_holes`, which are offsets without records in an intact log, as after
+compaction. `log/damage.py` finds gaps and marks the log as damaged.
 """
 
 from typing import Final, NamedTuple
 
 from logstore.files.checkpoints import CheckpointError, parse_checkpoint, render_checkpoint
-from logstore.segments.batch_walk import BrokenBatchError, ReadAt, find_intact_batch, head_at, intact_batch_at
+from logstore.segments.batch_walk import (
+    BASE_OFFSET_BYTES,
+    BrokenBatchError,
+    ReadAt,
+    find_intact_batch,
+    head_at,
+    intact_batch_at,
+)
 from logstore.storage import TRANSIENT_ERRORS, Storage, read_whole_file, replace_file
 from wire.record_batch import HEADER_BYTES
 
 FILE_NAME: Final = "damaged-ranges"
+SECTOR_BYTES: Final = 512
+"""The smallest unit that a disk writes or loses. Larger sectors and pages are multiples of it."""
 
 
 class Gap(NamedTuple):
@@ -39,6 +48,21 @@ def next_intact(read_at: ReadAt, position: int, end: int, expected_offset: int) 
     if base_offset is not None:
         return after, base_offset
     return find_intact_batch(read_at, position + 1, end, expected_offset)
+
+
+def has_unwritten_sector(read_at: ReadAt, gap: Gap) -> bool:
+    """Return whether the gap's first batch has zeros from its start, or from a sector's start, to that sector's end."""
+    try:
+        size_bytes = head_at(read_at(HEADER_BYTES, gap.position), 0, gap.position, gap.end_position).size_bytes
+    except BrokenBatchError:
+        size_bytes = HEADER_BYTES
+    first_bytes = SECTOR_BYTES - gap.position % SECTOR_BYTES
+    # An intact batch begins with zeros too: the upper bytes of its base offset.
+    expects_zeros = gap.offset.to_bytes(BASE_OFFSET_BYTES).startswith(bytes(first_bytes))
+    if not expects_zeros and read_at(first_bytes, gap.position) == bytes(first_bytes):
+        return True
+    sectors = range(gap.position + first_bytes, gap.position + size_bytes, SECTOR_BYTES)
+    return any(read_at(SECTOR_BYTES, start) == bytes(SECTOR_BYTES) for start in sectors)
 
 
 def save_gaps(storage: Storage, folder: str, gaps: list[Gap]) -> None:

@@ -10,31 +10,12 @@ import pytest
 
 from api.http.settings import HttpSettings
 from broker.groups.log_losses import LogLosses
-from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition, first_error
-from broker.node import Node
-from broker.now_or_later import result_of
 from logstore.files.checkpoints import RECOVERY_POINT_FILE
 from metadata.requests import CreateTopicRequest, ElectLeadersRequest
+from tests.broker.groups.node_commits import GROUPS, T0, commit, starting_offset
 from tests.broker.nodes import leader_on, ready, send
 from tests.clusters import RealCluster, create
 from tests.waiting import until
-
-T0 = TopicPartition("t", 0)
-GROUPS = ("offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
-
-
-async def commit(node: Node, group_id: str, offset: int) -> None:
-    if not node.groups.has_topic:
-        await node.groups.make_topic()
-    await until(node.groups.loaded_shards)
-    offsets = OffsetsToCommit(group_id, "", None, -1, {T0: CommittedOffset(offset)})
-    assert not first_error(await result_of(node.groups.commit(offsets)))
-
-
-async def starting_offset(node: Node, group_id: str) -> int:
-    """The offset at which a consumer of the group would start."""
-    await until(lambda: node.groups.loaded_shards() and node.groups.stable_offsets(group_id, [T0]))
-    return node.groups.stable_offsets(group_id, [T0])[T0].offset
 
 
 @pytest.mark.sampled(1)
