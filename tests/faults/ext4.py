@@ -34,10 +34,10 @@ class Ext4:
 
     def mount(self) -> None:
         # The kernel frees the loop device when the file system is unmounted.
-        _run("mount", "-o", "loop", self._image, self.mount_point)
+        run("mount", "-o", "loop", self._image, self.mount_point)
 
     def sync(self) -> None:
-        _run("sync", "--file-system", self.mount_point)
+        run("sync", "--file-system", self.mount_point)
 
     def fail_power(self) -> None:
         """Lose all that is not durable, and mount what is left. No process may use the file system any more."""
@@ -47,11 +47,11 @@ class Ext4:
             fcntl.ioctl(handle, SHUTDOWN, struct.pack("I", WITHOUT_FLUSHING))
         finally:
             os.close(handle)
-        _run("umount", self.mount_point)
+        run("umount", self.mount_point)
         # A mount namespace that another test has made meanwhile keeps the dead file system alive, and `mount` would
         # bring that one back. A copy of the image gets a loop device of its own.
         copy = self._image.with_suffix(".copy")
-        _run("cp", "--sparse=always", self._image, copy)
+        run("cp", "--sparse=always", self._image, copy)
         copy.replace(self._image)
         self.mount()
 
@@ -68,7 +68,7 @@ def mounted_ext4(folder: Path) -> Iterator[Ext4]:
     mount_point.mkdir()
     image.touch()
     os.truncate(image, SIZE_BYTES)
-    _run("mkfs.ext4", "-q", "-E", "lazy_itable_init=0", image)
+    run("mkfs.ext4", "-q", "-E", "lazy_itable_init=0", image)
     disk = Ext4(image, mount_point)
     try:
         disk.mount()
@@ -78,10 +78,12 @@ def mounted_ext4(folder: Path) -> Iterator[Ext4]:
         yield disk
     finally:
         if mount_point.is_mount():
-            _run("umount", "--lazy", mount_point)
+            run("umount", "--lazy", mount_point)
     image.unlink()
 
 
-def _run(*words: str | Path) -> None:
+def run(*words: str | Path) -> str:
+    """Run a program that must succeed, and return what it prints."""
     answer = subprocess.run(words, capture_output=True, text=True, check=False)
     assert answer.returncode == 0, f"{words[0]}: {answer.stderr.strip()}"
+    return answer.stdout.strip()
