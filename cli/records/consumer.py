@@ -337,7 +337,8 @@ class TopicConsumer:
             entry = listed[partition]
             self._readable_ends[partition] = bounds[1]
             self._floors[partition] = max(bounds[0], start)
-            self.positions[partition] = min(self._floors[partition], bounds[1])
+            # If `start` is deleted, the first poll is refused, and `_skip_deleted` tells the user.
+            self.positions[partition] = min(start, bounds[1])
             if start > max(entry["log_end_offset"] or 0, bounds[1]):  # a new leader may still raise its high watermark
                 self.outside[partition] = f"{self.topic}-{partition} ends at {bounds[1]}, before offset {start}"
             if end is not None:
