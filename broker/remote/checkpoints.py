@@ -272,6 +272,9 @@ class Checkpoints:
         elif may_lack_results(checkpoint):
             checkpoint = hold_groups_back(checkpoint, await read_checkpoint(self._ownership.store, previous.number))
         checkpoint = await self._with_schemas(checkpoint, previous.number)
+        if not any(topic.has_records for topic in checkpoint.topics):
+            # Checkpoints end after the last tiered topic, so no later sweep would delete these schedules (E1).
+            schedules, schedules_reason = {}, ""
         sections = {**checkpoint.sections, **schedules}
         checkpoint = replace(checkpoint, sections=sections, earlier_schedules_reason=schedules_reason)
         await publish(context, self._ownership, checkpoint, is_new_store=False)
