@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from broker.batch_checks import Rests, is_quick_to_check
 from broker.copying.append_limits import BATCHES_MAX, BYTES_MAX, OFFSET_SPAN_MAX
+from broker.errors import OutcomeUnknownError
+from logstore.log_config import DAY_MS
 from runtime.background.client_threads import in_thread
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, build_marker
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
 
     from broker.controller.producer_ids import ProducerIds
     from broker.replication.replica import Replica
+    from logstore.partition_log import PartitionLog
 
 WAIT_MS: Final = 10_000
 """How long an append of copied batches waits for the in-sync replicas."""
@@ -76,7 +79,8 @@ def _invalid_reason(batch: RecordBatch, offset: int, *, first_offset: int) -> st
 async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: int) -> int:
     """Check and append copied batches, and return the log's end once they are committed.
 
-    Raise as `check_copied` and `Replica.append_copied` do.
+    Batches that span a long time take several appends. Raise as `check_copied` and `Replica.append_copied` do, but
+    OutcomeUnknownError for a refusal that comes after the first append (S15).
     """
     if is_quick_to_check(batches):
         checked = check_copied(batches, expected_offset=expected_offset)
@@ -85,7 +89,44 @@ async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: 
         checked = await in_thread(
             partial(check_copied, batches, expected_offset=expected_offset, rest=rest), is_batch_check=True
         )
-    return await replica.append_copied(bytearray(batches), checked, expected_offset=expected_offset, timeout_ms=WAIT_MS)
+    end_offset, start = expected_offset, 0
+    while True:
+        try:
+            count = _count_for_segment(replica.log, checked)
+            run, checked = checked[:count], checked[count:]
+            end = checked[0].position if checked else len(batches)
+            buffer = bytearray(memoryview(batches)[start:end])
+            run = list(iterate_batches(buffer)) if start else run  # for their positions in `buffer`
+            end_offset = await replica.append_copied(buffer, run, expected_offset=end_offset, timeout_ms=WAIT_MS)
+        except RefusedError as refused:
+            if not start:
+                raise
+            message = f"{replica.name}: the batches before offset {end_offset} were written; retry to continue"
+            raise OutcomeUnknownError(ErrorCode.REQUEST_TIMED_OUT, message) from refused
+        if not checked:
+            return end_offset
+        start = end
+
+
+def _count_for_segment(log: PartitionLog, batches: list[RecordBatch]) -> int:
+    """Return how many of the first batches are close enough in time for one append. Raises KAFKA_STORAGE_ERROR.
+
+    A log rolls only between appends, and retention counts from a segment's newest record. So a month of records in one
+    append would expire up to a month late (E1). An append may always span half a day, which limits the number of rolls.
+    """
+    if not batches or not log.config.deletes_old_segments:
+        return len(batches)
+    first_ms = batches[0].max_timestamp
+    for count, batch in enumerate(batches):
+        span_ms = batch.max_timestamp - first_ms
+        if span_ms > DAY_MS // 2 and (span_ms > log.config.roll_ms or _outlasts_active(log, batches[0], batch)):
+            return count
+    return len(batches)
+
+
+def _outlasts_active(log: PartitionLog, first: RecordBatch, later: RecordBatch) -> bool:
+    """Return whether an append that begins with `first` goes to the active segment, for which `later` is too new."""
+    return not log.is_closed and log.fits_active_segment([first]) and not log.fits_active_segment([later])
 
 
 async def end_log_at(
