@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 STEP_BYTES: Final = 256 << 10
 COPIED_PER_FREED_MAX: Final = 16
 """The most bytes that retention copies for each byte freed. Otherwise each expiring batch would cause a copy."""
+CLOCK_SLACK_MS: Final = 60_000
+"""How much earlier a record may expire by the leader's clock than by a follower's."""
 
 
 class ShorteningPoint(NamedTuple):
@@ -89,6 +91,26 @@ def is_expiring(log: PartitionLog, now_ms: int, *, within_ms: int) -> bool:
         return False
     try:
         return max(first_record_ms(first), newest_record_ms(first, log.config, now_ms) - within_ms) < now_ms - age_ms
+    except OSError as error:
+        raise read_refusal(first.file.path, error) from error
+
+
+def starts_after_expired_records(log: PartitionLog, now_ms: int, *, grace_ms: int) -> bool:
+    """Return whether a tiered log has only expired batches before its start, which may wait for their segment to go.
+
+    Such a log's start moves whenever an uploaded object expires. E1 gives expired records `segment.ms`, so the result
+    is False once the oldest has been expired for that time and `grace_ms`. Nothing records why a start has moved, so
+    batches that are both trimmed and expired count as expired. Raises KAFKA_STORAGE_ERROR.
+    """
+    first, age_ms = log.segments[0], log.config.total_retention.age_ms
+    if not log.config.is_tiered or age_ms < 0:
+        return False
+    try:
+        is_overdue = first_record_ms(first) < now_ms - age_ms - log.config.segment_ms - grace_ms
+        return not is_overdue and _offset_by_age(first, now_ms - age_ms + CLOCK_SLACK_MS) >= log.log_start_offset
+    except BrokenBatchError as broken:
+        note_damage(log, first, broken)
+        return False
     except OSError as error:
         raise read_refusal(first.file.path, error) from error
 

@@ -23,6 +23,7 @@ from logstore.shortening import (
     find_shortening_point,
     find_trimmed_point,
     is_expiring,
+    starts_after_expired_records,
     starts_within_segment,
 )
 from logstore.storage import TRANSIENT_ERRORS
@@ -191,6 +192,8 @@ class DiskSpace:
         try:
             if is_expiring(log, self._deletion_ms(), within_ms=DAY_MS // 2):
                 return  # as on a follower whose segments have other borders than those that its leader deletes
+            if starts_after_expired_records(log, self._deletion_ms(), grace_ms=DAY_MS):
+                return
             if (point := find_trimmed_point(log)) is None:
                 # Either no whole batch is trimmed, or all are and the start lies in a hole at the segment's end.
                 log.compaction.trimmed_offset = log.log_start_offset

@@ -106,3 +106,17 @@ async def test_a_segment_that_retention_deletes_soon_is_not_copied(owner, log, c
     commit(owner, log)
     log.delete_records_before(2)
     assert is_copied == (b"first" not in await check(log.config.retention_ms + 2000))
+
+
+@pytest.mark.parametrize(
+    ("start_offset", "day", "is_copied"),
+    [(2, 6, True), (2, 8, False), (5, 8, False), (6, 8, True), (2, 16, True)],
+    ids=["not expired", "expired", "all that expired", "trimmed beyond the expired", "expired for too long"],
+)
+async def test_a_tiered_log_is_not_copied_for_expired_records(owner, log, check, start_offset, day, is_copied):
+    log.config = replace(log.config, remote_storage_enable=True)
+    for _ in range(2):
+        append(log, [b"newer"], timestamp_ms=5 * DAY_MS, now_ms=5 * DAY_MS)
+    commit(owner, log)
+    log.delete_records_before(start_offset)
+    assert is_copied == (b"first" not in await check(day * DAY_MS))
