@@ -18,6 +18,8 @@ from archive.names import FileName
 PAGE_ENTRIES: Final = 1_000
 SHORTENING_INTERVAL_MS: Final = 24 * 3_600_000
 """The least time between two rewrites of a copy's first object, because some programs trim all the time (E1)."""
+LARGE_COPY_BYTES: Final = 1 << 20
+LARGE_RENEWAL_INTERVAL_MS: Final = 24 * 3_600_000
 
 
 class Entry(Struct, frozen=True, array_like=True, gc=False):
@@ -34,7 +36,10 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     head_bytes: int = 0
     """The size of the head with which an object's file begins. It is 0 in the entry of a page."""
     stored_ms: int = 0
-    """The wall time of the object's upload. Retention counts from it if `newest_ms` is missing or far ahead."""
+    """The wall time of the object's upload, or of the last backup that has compared it with the log and reused it.
+
+    Retention counts from it if `newest_ms` is missing or far ahead.
+    """
 
 
 class Page(Struct, frozen=True, kw_only=True):
@@ -78,6 +83,14 @@ class Manifest(Struct, frozen=True, kw_only=True):
         """Whether the first object begins below `start_offset`."""
         entries = self.pages or self.objects
         return bool(entries) and entries[0].base_offset < self.start_offset
+
+
+def renewal_age_ms(lag_ms: int, size_bytes: int) -> int:
+    """Return the age at which a compacted partition's copy is renewed, so that removed values leave it too.
+
+    `lag_ms` is `max.compaction.lag.ms`. A large copy waits at least a day, for which the two days of E1 leave room.
+    """
+    return lag_ms if size_bytes < LARGE_COPY_BYTES else max(lag_ms, LARGE_RENEWAL_INTERVAL_MS)
 
 
 def entries_from(entries: Sequence[Entry], offset: int) -> tuple[Entry, ...]:

@@ -170,6 +170,21 @@ def shorten_object(whole: ArchiveObject, start_offset: int) -> ArchiveObject:
     )
 
 
+def is_part_at(whole: ArchiveObject, position: int, part: ArchiveObject) -> bool:
+    """Return whether `part` is byte for byte the object that `whole` would give for the offsets of `part`.
+
+    `position` is where these offsets begin in the batches of `whole`. Equal CRCs would not prove that an erased value
+    is gone. Call this in a thread.
+    """
+    head = part.head
+    batches = bytes(whole.batches[position : position + head.size_bytes])
+    ends_with_hole = not head.blocks or head.blocks[-1].end_offset < head.end_offset  # `whole` may have a batch there
+    if ends_with_hole or not batches.startswith(part.batches):  # `==` is slow for a memoryview
+        return False
+    aborts = (one for one in whole.head.aborts if one.marker_offset >= head.base_offset)
+    return head.aborts == tuple(one for one in aborts if one.first_offset < head.end_offset)
+
+
 def decode_head(data: Buffer, *, label: str) -> ObjectHead:
     """Return the object's head at the start of `data`. Raises DamagedFileError or NewerFormatError."""
     return decode_frame(_KIND, ObjectHead, data, label=label)[0]

@@ -210,6 +210,8 @@ class LogCleaning:
                     is_wanted = is_current(log, cleaning.plan)
                 else:
                     is_wanted = replace_segments(log, cleaning.plan, done)
+                    if cleaning.totals.removed_records:  # counted now, because the cleaning may never complete
+                        log.compaction.removals_count += 1
                 if not is_wanted:
                     cleaning.discard()
                     return

@@ -40,9 +40,9 @@ class LedPartition:
     With it, a check of retention needs no request to the store until that object expires.
     """
     copied_clean_end: int = 0
-    """The offset up to which the cleaner had compacted the log when the last fresh copy of the log began."""
-    copied_cleanings: int = -1
-    """The log's `cleanings_count` at that moment, or -1 if no fresh copy was made in this leader epoch."""
+    """The offset up to which the cleaner had compacted the log when the present copy began."""
+    copied_removals: int = -1
+    """The log's `removals_count` at that moment, or -1 if it is not known, as after a restart or a failover."""
     renew_at_s: float = 0.0
     """The loop's time before which the copy is not replaced only for its age."""
     shorten_at_ms: float = -math.inf
@@ -90,6 +90,11 @@ class LedPartition:
     @property
     def has_lost_records(self) -> bool:
         return self.loss is not None and self.uploaded.start_offset < self.loss.end_offset
+
+    @property
+    def may_have_removed_records(self) -> bool:
+        """Whether the cleaner may have removed records since the copy began. A new leader must assume that it has."""
+        return self.log.compaction.removals_count != self.copied_removals
 
     @property
     def may_shorten(self) -> bool:

@@ -15,7 +15,7 @@ from typing import Final
 from msgspec.structs import asdict, replace
 
 from archive import objects
-from archive.manifests import Entry, Manifest
+from archive.manifests import Entry, Manifest, renewal_age_ms
 from archive.names import FileKind, Writer, parse_key
 from archive.objects import BLOCK_BYTES, ArchiveObject, build_object
 from archive.partition_files import PartitionFiles
@@ -107,7 +107,9 @@ def needs_fresh_copy(led: LedPartition, uploaded: UploadedPartition) -> bool:
         return True
     # If the cleaner has passed the copy's end, it may have removed a tombstone for a key that the copy still has.
     is_passed = log.compaction.clean_end_offset > max(uploaded.end_offset, led.copied_clean_end)
-    return is_passed or (log.config.compacts and uploaded.size_bytes > 2 * log.size_bytes)
+    if is_passed and led.may_have_removed_records:
+        return True
+    return log.config.compacts and uploaded.size_bytes > 2 * log.size_bytes
 
 
 def _can_copy_afresh(led: LedPartition, uploaded: UploadedPartition) -> bool:
@@ -122,7 +124,7 @@ def _can_copy_afresh(led: LedPartition, uploaded: UploadedPartition) -> bool:
 def _is_renewal_due(led: LedPartition, uploaded: UploadedPartition, now_ms: int) -> bool:
     """Return whether a fresh copy is due so that the values which compaction has removed leave the store too (E1).
 
-    It is if the copy is older than `max.compaction.lag.ms`, and the log may have been cleaned since. Unlike with
+    It is if the copy has its `renewal_age_ms`, and the cleaner may have removed records since. Unlike with
     `needs_fresh_copy`, nothing is wrong with the present copy, so checkpoints use it meanwhile.
     """
     config, compaction = led.log.config, led.log.compaction
@@ -130,8 +132,8 @@ def _is_renewal_due(led: LedPartition, uploaded: UploadedPartition, now_ms: int)
         return False
     if led.failures_count or led.context.now_s < led.renew_at_s:
         return False  # the new records go first
-    is_cleaned = compaction.clean_end_offset > 0 and compaction.cleanings_count != led.copied_cleanings
-    is_old = now_ms - led.oldest[1].stored_ms >= config.max_compaction_lag_ms
+    is_cleaned = compaction.clean_end_offset > 0 and led.may_have_removed_records
+    is_old = now_ms - led.oldest[1].stored_ms >= renewal_age_ms(config.max_compaction_lag_ms, uploaded.size_bytes)
     return is_cleaned and is_old and _can_copy_afresh(led, uploaded)
 
 
@@ -224,7 +226,7 @@ class Uploads:
         writer = self.writer()
         is_needed = needs_fresh_copy(led, uploaded)
         is_fresh = is_needed or _is_renewal_due(led, uploaded, self._context.node.clock_check.deletion_ms())
-        cleaned = log.compaction.clean_end_offset, log.compaction.cleanings_count
+        clean_end_offset, removals_count = log.compaction.clean_end_offset, log.compaction.removals_count
         if mended is None or is_fresh:
             draft = before = await self._first_draft(led, files, uploaded, is_fresh=is_fresh)
         else:
@@ -248,8 +250,9 @@ class Uploads:
         if name is not None:
             self._index.add(name, draft)
         await self._note_oldest(led, name, draft)
-        if is_fresh:
-            led.copied_clean_end, led.copied_cleanings = cleaned
+        # A first copy is as good as a fresh copy if it has all of the log's compacted part.
+        if is_fresh or (not uploaded.has_records and clean_end_offset <= draft.end_offset):
+            led.copied_clean_end, led.copied_removals = clean_end_offset, removals_count
         if shortens:
             led.postpone_shortening()
         change = NewManifest(

@@ -5,7 +5,7 @@ record after that batch. A removed record may have been the tombstone for a key 
 describes one history without gaps (R2).
 
 Deleted records must leave the backup too (E1). So the first object is written again after a trim, and the copy of a
-compacted topic begins again when it is older than the topic's `max.compaction.lag.ms`.
+compacted topic begins again at its `renewal_age_ms`. The new copy reuses the objects whose bytes have not changed.
 
 The *draft* is the manifest that is being built. It becomes the partition's copy when it is saved to the store.
 """
@@ -17,8 +17,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from archive.checkpoints import Gap, GapCause, PartitionCopy
-from archive.manifests import SHORTENING_INTERVAL_MS, Manifest
+from archive.manifests import SHORTENING_INTERVAL_MS, Entry, Manifest, renewal_age_ms
 from archive.names import Writer
+from archive.objects import ArchiveObject, is_part_at, shorten_object
 from archive.partition_files import PartitionFiles
 from archive.store import ArchivedFileError, DamagedFileError, MissingFileError
 from broker.copying.next_object import LastBatch, NextObject
@@ -56,7 +57,7 @@ class PartitionBackup:
     ) -> None:
         """With `may_be_archived`, every object of the earlier copy is tried before that copy is continued.
 
-        `now_ms` is the time of the backup by the cluster's clock. A copy that is `lag_ms` old begins again.
+        `now_ms` is the time of the backup by the cluster's clock. With `lag_ms`, an old copy begins again.
         """
         self.name = name
         self.copy = earlier or PartitionCopy()
@@ -77,6 +78,8 @@ class PartitionBackup:
 
         The log is still asked first whether it continues that copy, so that lost records are noticed (R8).
         """
+        self._reusable: dict[int, Entry] = {}
+        """The objects of a copy that begins again for its age, by base offset."""
         self._setbacks = 0
         self._wanted_offset = 0
         """The offset that a complete copy must reach: the high watermark in the leader's first answer (R5)."""
@@ -125,8 +128,7 @@ class PartitionBackup:
                 else:
                     if goal is None or found.is_cleaned or found.last_stable_offset < goal:
                         goal = found.last_stable_offset
-                    draft = await self._shorten_if_due(await self._extend(draft, found, goal), progress)
-                    progress.add(found.archived.head.size_bytes)
+                    draft = await self._shorten_if_due(await self._extend(draft, found, goal, progress), progress)
                     self._note_end(found)
                     is_cleaned |= found.is_cleaned or (is_refused and self._has_marked_last_batch(found))
                 # Free this object's memory before the next object arrives.
@@ -140,6 +142,7 @@ class PartitionBackup:
             if not replaces_copy and draft.end_offset > self.copy.end_offset:
                 await self._save(draft)
             raise
+        self._reusable.clear()
         if is_refused and draft.start_offset < self.copy.end_offset:
             # Compaction may have removed the copy's last batch, but it never makes a log end earlier.
             self.has_lost_records |= not is_cleaned or self._wanted_offset < self.copy.end_offset
@@ -164,7 +167,10 @@ class PartitionBackup:
                     await files.check_not_archived(manifest, copy.start_offset)
                 if self._lag_ms is not None:
                     oldest = (await files.read_page(manifest.pages[0]) if manifest.pages else manifest.objects)[0]
-                    self._begins_again = self._now_ms - oldest.stored_ms >= self._lag_ms
+                    if self._now_ms - oldest.stored_ms >= renewal_age_ms(self._lag_ms, copy.size_bytes):
+                        entries = files.objects_from(manifest, copy.start_offset)
+                        self._reusable = {entry.base_offset: entry async for entry in entries}
+                        self._begins_again = True
             except ArchivedFileError:
                 # Archived records are not lost. So before `run` begins a new copy, it must still ask whether the log
                 # continues this one, or else `--keep` could delete records that only this copy has (R8).
@@ -183,17 +189,48 @@ class PartitionBackup:
         """Whether compaction may have removed a tombstone for a key that the draft has from an earlier backup."""
         return self._is_continued and found.is_cleaned and found.log_start_offset < draft.end_offset
 
-    async def _extend(self, draft: Manifest, found: NextObject, goal: int) -> Manifest:
+    async def _extend(self, draft: Manifest, found: NextObject, goal: int, progress: CopyProgress) -> Manifest:
         """Return the draft with the new object added, and without the records that the log has deleted at its start."""
         if found.log_start_offset >= draft.end_offset:
             self._is_continued = False
         draft = await self._files.trim(draft, found.log_start_offset)
-        if found.archived.head.end_offset > draft.end_offset:
-            draft = await self._files.append(draft, found.archived, self._writer, now_ms=self._now_ms)
-            self._last_crc = found.last_crc
-        elif draft.end_offset < goal:
-            self._count_setback("its leader returns no records")
+        new = found.archived
+        if new.head.end_offset <= draft.end_offset:
+            if draft.end_offset < goal:
+                self._count_setback("its leader returns no records")
+            return draft
+        draft, reused_crc = await self._reuse_objects(draft, new)
+        if reused_crc is not None:
+            # If the next former object reaches beyond `new`, the next read begins where that object does.
+            if draft.end_offset == new.head.end_offset or draft.end_offset in self._reusable:
+                self._last_crc = reused_crc
+                return draft
+            new = await asyncio.to_thread(shorten_object, new, draft.end_offset)
+        draft = await self._files.append(draft, new, self._writer, now_ms=self._now_ms)
+        self._last_crc = found.last_crc
+        progress.add(new.head.size_bytes)
         return draft
+
+    async def _reuse_objects(self, draft: Manifest, new: ArchiveObject) -> tuple[Manifest, int | None]:
+        """Add the former objects with which `new` begins to the draft, up to the first that differs or is unreadable.
+
+        There may be many, because each backup of a growing table has added one. Return the draft, and the CRC of the
+        last reused batch or None. `--keep` leaves these objects, as it does all that a manifest names (R7).
+        """
+        position, last_crc = 0, None
+        while (entry := self._reusable.get(draft.end_offset)) and entry.end_offset <= new.head.end_offset:
+            del self._reusable[entry.base_offset]
+            try:
+                former = await self._files.read_object(entry)
+            except (ArchivedFileError, DamagedFileError, MissingFileError):
+                break
+            if not await asyncio.to_thread(is_part_at, new, position, former):
+                break
+            draft = await self._files.add_entry(draft, replace(entry, stored_ms=self._now_ms), self._writer)
+            draft = replace(draft, last_leader_epoch=former.head.last_leader_epoch)
+            *_, last_batch = iterate_batches(former.batches[former.head.blocks[-1].position :])
+            position, last_crc = position + entry.size_bytes, last_batch.crc
+        return draft, last_crc
 
     async def _shorten_if_due(self, draft: Manifest, progress: CopyProgress) -> Manifest:
         """Return the draft without the trimmed batches of its first object, unless that was done within a day."""

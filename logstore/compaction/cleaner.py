@@ -260,7 +260,6 @@ def complete(log: PartitionLog, cleaning: Cleaning) -> None:
     if not is_current(log, plan):
         return
     compaction.has_unsynced_names = False
-    compaction.cleanings_count += 1
     unread = {offset: due_ms for offset, due_ms in compaction.tombstones_due_ms.items() if not plan.covers(offset)}
     compaction.tombstones_due_ms = unread | cleaning.tombstones_due_ms
     if not plan.is_partial:

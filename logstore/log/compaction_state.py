@@ -63,8 +63,8 @@ class CompactionState:
     """A log start before which trimmed batches are left that no shortening can remove."""
     cleaned_start_offset: int = 0
     """The log start at the last full cleaning. A cleaning is due while this is below `trimmed_offset`."""
-    cleanings_count: int = 0
-    """The number of cleanings that this process has completed. A copy from before a cleaning may have more records."""
+    removals_count: int = 0
+    """Rises whenever this process's cleaner removes records. A copy from before that may still have those records."""
     stopped_by: str | None = None
     """The error that excludes this log from cleaning until a restart."""
     refused_hole: tuple[int, int] = (NO_OFFSET, NO_OFFSET)

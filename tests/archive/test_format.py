@@ -8,7 +8,7 @@ import pytest
 from archive import frames, manifests, objects
 from archive.checkpoints import Checkpoint, checkpoint_numbers, create_checkpoint, read_checkpoint
 from archive.names import FileKind, Writer, parse_key
-from archive.objects import build_object, decode_object
+from archive.objects import build_object, decode_object, is_part_at
 from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, NewerFormatError
 from wire.record_batch import build_batch, iterate_batches
@@ -50,6 +50,15 @@ def test_a_read_gets_only_the_aborts_of_its_range():
     head = an_object(10, 20, aborts=[(1, 2, 12), (2, 16, 40)]).head
     assert ((1, 2),) == head.aborted_transactions(12, 16)
     assert ((2, 16),) == head.aborted_transactions(13, 17)
+
+
+def test_an_object_is_part_of_another_only_with_equal_bytes_and_aborts(monkeypatch):
+    monkeypatch.setattr(objects, "crc32c", lambda *_: 0)  # all CRCs collide
+    whole, position = an_object(0, 6, aborts=[(1, 0, 1), (2, 2, 3), (3, 4, 5)]), len(batch(0))
+    assert is_part_at(whole, position, an_object(2, 4, aborts=[(2, 2, 3)]))
+    assert not is_part_at(whole, position, an_object(2, 4))
+    assert not is_part_at(whole, position, an_object(2, 4, [batch(2)[:-1] + b"?"], aborts=[(2, 2, 3)]))
+    assert not is_part_at(an_object(0, 6), 0, an_object(0, 4, [batch(0)])), "the part lacks a batch at its end"
 
 
 def test_every_changed_or_missing_byte_is_damage():

@@ -2,6 +2,7 @@
 
 import pytest
 
+from broker.clock import SystemClock
 from broker.remote import checkpoints, commits, leaders, ownership, reads, repairs
 from tests.api.kafka.raw_client import OPENED
 from tests.archive.stores import seaweed, store_url
@@ -33,6 +34,17 @@ async def quickly(monkeypatch, small_objects):
     yield
     while OPENED:
         OPENED.pop().close()
+
+
+@pytest.fixture
+def move_time(monkeypatch):
+    """Move the wall clock of all nodes forward."""
+
+    def move(by_ms):
+        wall_ms = SystemClock.wall_ms
+        monkeypatch.setattr(SystemClock, "wall_ms", lambda clock: wall_ms(clock) + by_ms)
+
+    return move
 
 
 @pytest.fixture

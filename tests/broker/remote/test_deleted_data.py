@@ -1,7 +1,11 @@
 """Deleted records leave all files of the nodes, of a backup and of remote storage, and no others do (E1)."""
 
 import asyncio
+import os
 import re
+import subprocess
+import sys
+from pathlib import Path
 from uuid import uuid4
 
 import pytest
@@ -10,10 +14,10 @@ from msgspec.structs import replace
 from archive.checkpoints import encode_checkpoint, read_checkpoint
 from archive.folder_store import FolderStore
 from archive.store import StoreError
-from broker.clock import SystemClock
 from broker.health.conditions import Condition
 from broker.remote.uploads import Uploads
 from broker.replication.log_comparison import batch_at
+from broker.replication.replica import Replica
 from cli.copying.earlier_backups import UNFINISHED
 from logstore.files.partition_folder import folder_name
 from logstore.log_config import DAY_MS
@@ -24,6 +28,7 @@ from tests.cli.copying.kept_checkpoints import check_all, numbers_in
 from tests.cli.copying.sites import records
 from tests.logstore.cleaning_harness import as_map, read_keyed
 from tests.waiting import until
+from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey
 from wire.record_batch import build_batch
 
@@ -35,17 +40,6 @@ LAGGING = {"cleanup_policy": "compact", "max_compaction_lag_ms": str(HOUR_MS)}
 @pytest.fixture(autouse=True)
 def short_ticks(monkeypatch):
     monkeypatch.setattr("broker.disks.log_directories.TICK_S", 0.05)
-
-
-@pytest.fixture
-def move_time(monkeypatch):
-    """Move the wall clock of all nodes forward."""
-
-    def move(by_ms):
-        wall_ms = SystemClock.wall_ms
-        monkeypatch.setattr(SystemClock, "wall_ms", lambda clock: wall_ms(clock) + by_ms)
-
-    return move
 
 
 @pytest.fixture
@@ -299,16 +293,18 @@ async def test_a_compacted_copy_begins_again_once_for_each_lag(tmp_path, folder,
         await until_gone(folder, site.checkpoint)
         second = await objects()
         assert {} == marks_in(backup)
-        site.replica().log.compaction.cleanings_count += 1
+        site.replica().log.compaction.removals_count += 1
         assert second == await objects(), "within the lag"
-        site.replica().log.compaction.cleanings_count -= 1
+        site.replica().log.compaction.removals_count -= 1
         move_time(DAY_MS)
         third = await objects()
-        assert second[0] == third[0], "without a cleaning"
+        assert second == third, "without a cleaning"
         move_time(DAY_MS)
         last = await read_checkpoint(FolderStore(str(backup)), numbers_in(backup)[-1])
         (backup / UNFINISHED).write_bytes(encode_checkpoint(replace(last, number=last.number + 1)))
-        assert third == await objects(), "after an interruption"
+        manifests = set(backup.rglob("*.manifest"))
+        assert third == await objects()
+        assert set() < manifests == set(backup.rglob("*.manifest")), "no renewal after an interruption"
 
 
 @pytest.mark.long
@@ -347,6 +343,137 @@ async def test_internal_topics_follow_a_shorter_default_and_load_when_wholly_com
         await site.start_again()
         await write_in_every_way(site, "t")
         await site.commit("group", 1)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_the_guides_recipe_erases_a_key_in_all_its_partitions(tmp_path, folder, move_time):
+    guide = (Path(__file__).parents[3] / "docs/guides/deleting-data.md").read_text()
+    recipe, check = re.search(r"(?s)customer-17:Alice[^\n]*\n(.*?)```.*?```sh\n(.*?)```", guide).groups()
+
+    async def run(block):
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        options = {"env": {**os.environ, "PATH": path, "KRAFT_BOOTSTRAP_SERVER": site.servers}, "cwd": tmp_path}
+        return await asyncio.to_thread(subprocess.check_output, ["bash", "-ec", block], text=True, **options)
+
+    async with tiered_site(tmp_path / "site", folder, settings=OFTEN) as site:
+        await site.create("customers", partitions=4, **LAGGING)
+        for partition in (0, 3):
+            await site.write(records(b"<gone-address>", key=b"customer-17"), "customers", partition)
+        await site.write(records(b"<kept-address>", key=b"customer-170"), "customers", 1)
+        await run(recipe)
+        assert [2, 1, 0, 2] == [site.replica("customers", partition).high_watermark for partition in range(4)]
+        assert "values left: 2\n" == await run(check)
+        move_time(2 * HOUR_MS)
+        await until_gone(tmp_path / "site")
+        assert "values left: 0\n" == await run(check)
+        assert {"kept-address"} == marks_in(tmp_path / "site").keys()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_a_restarted_leader_renews_a_copy_whose_log_was_cleaned_before(tmp_path, folder, move_time, monkeypatch):
+    monkeypatch.setattr("archive.manifests.LARGE_COPY_BYTES", 500)
+    async with tiered_site(tmp_path / "site", folder, settings=OFTEN) as site:
+        await site.create(**LAGGING)
+        for value in ("<gone-value>", "x" * 500):
+            await put(site, "key", value)
+        await site.checkpoint()
+        move_time(2 * HOUR_MS)
+        await until_gone(tmp_path / "site")
+        for _ in range(4):
+            await site.checkpoint()
+        assert "gone-value" in marks_in(folder), "a large copy waits for a day"
+        await site.cluster.members[1].stop()
+        move_time(22 * HOUR_MS)
+        await site.start_again()
+        await until_gone(folder, site.checkpoint)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_a_renewed_backup_reuses_only_intact_and_equal_objects(tmp_path, folder, backup, kraft, move_time):
+    async def renew():
+        move_time(DAY_MS)
+        await until(lambda: log.compaction.clean_end_offset == log.log_end_offset)
+        before = set(backup.rglob("*.batches"))
+        await kraft(site, "backup", backup, "--keep", 1)
+        await check_all(kraft, backup)
+        return before - set(backup.rglob("*.batches"))
+
+    async with tiered_site(tmp_path / "site", folder, settings=OFTEN) as site:
+        await site.create(**LAGGING)
+        log = site.replica().log
+        for day in range(5):  # the objects' borders differ from those of a copy that is made at once
+            for key in "ab":
+                await put(site, f"{key}{day}", ("<gone-value>" if (key, day) == ("a", 3) else "") + "x" * 300)
+            assert set() == await renew()
+        first = min(backup.rglob("*.batches"))
+        await put(site, "a3", None)
+        assert first not in await renew()
+        assert {} == marks_in(backup)
+        assert set() == await renew()
+        first.write_bytes(first.read_bytes()[:-1] + b"?")
+        assert first in await renew()
+        await kraft(site, "restore", backup, "--prefix", "back-")
+        assert await site.read() == await site.read("back-t")
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("refused_append", [None, 2])
+async def test_restored_records_expire_on_time(tmp_path, folder, backup, kraft, move_time, monkeypatch, refused_append):
+    append, offsets = Replica.append_copied, []
+
+    async def append_or_refuse(*given, expected_offset, **more):
+        offsets.append(expected_offset)
+        if len(offsets) == refused_append:
+            raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, "the disk is full")
+        return await append(*given, expected_offset=expected_offset, **more)
+
+    monkeypatch.setattr(Replica, "append_copied", append_or_refuse)
+    monkeypatch.setattr("cli.copying.archived_records.BLOCK_BYTES", 1 << 20)
+    async with tiered_site(tmp_path / "site", folder, 3, OFTEN) as site:
+        await site.create(replicas=3, retention_ms=str(40 * DAY_MS), remote_storage_enable="false")
+        for day in range(35):
+            await site.write(records(b"<gone-day>" if day < 7 else b"value", age_ms=(35 - day) * (DAY_MS + 1000)))
+        await kraft(site, "backup", backup)
+        await kraft(site, "restore", backup, "--prefix", "back-")
+        assert await site.read() == await site.read("back-t")
+        for node in site.cluster.running_nodes:
+            log = node.replica(node.image.topic_ids["back-t"], 0).log
+            assert [0, 7, 14, 21, 28] == [segment.base_offset for segment in log.segments]
+        move_time(12 * DAY_MS)
+        await until_gone(tmp_path / "site")
+        assert 7 == (await site.read("back-t"))[0]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_schedules_leave_remote_storage_after_the_last_tiered_topic(site, folder):
+    await site.create()
+    await site.create("plain", remote_storage_enable="false")
+    await site.http("POST", "/topics/plain/schedules", json={"delay_s": 10**6, **body("person", "<gone-pending>")})
+    await site.checkpoint()
+    assert {"gone-pending"} == marks_in(folder).keys()
+    await site.http("DELETE", "/topics/t")
+    checkpoints = site.node.remote.service.checkpoints
+    for _ in range(2):  # as the next two intervals would
+        await checkpoints.write_now()
+    await until(lambda: site.node.image.remote.is_swept)
+    assert {} == marks_in(folder)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_consume_warns_only_if_the_offset_that_it_was_given_is_deleted(site, kraft):
+    await site.create()
+    await site.fill(6)
+    await trim(site, 4)
+    warning = "kraft: t partition 0: offset 1 does not exist, continuing at 4\n"
+    for span, offsets in {"1:3": "", "1:5": "4", "1": "45", "4": "45", "start": "45", "-9": "45", "@-1h": "45"}.items():
+        ended = await kraft(site, "consume", "t", "-o", span, "-f", "%o")
+        assert (offsets, warning if span.startswith("1") else "") == (ended.out, ended.err), span
 
 
 async def test_health_reports_a_vanished_log_directory_until_it_is_back(site):
