@@ -21,6 +21,8 @@ class SlowProxy:
         self.stalls_at_bytes = math.inf
         """The connection that brings `passed_bytes` to this number passes nothing more."""
         self.connections_count = 0
+        self.uploading: set[socket.socket] = set()
+        """The clients' connections whose end the proxy has not reached."""
         self._port = port
         self._forgotten_count = 0
         self._is_closed = threading.Event()
@@ -54,6 +56,7 @@ class SlowProxy:
                 self._sockets.append(client := self._listener.accept()[0])
                 self._sockets.append(server := socket.create_connection(("127.0.0.1", self._port)))
                 self.connections_count += 1
+                self.uploading.add(client)
                 for ends in ((client, server), (server, client)):
                     threading.Thread(target=self._copy, args=(*ends, self.connections_count), daemon=True).start()
 
@@ -69,3 +72,4 @@ class SlowProxy:
                     return
                 sink.sendall(piece)
             sink.shutdown(socket.SHUT_WR)
+        self.uploading.discard(source)

@@ -11,7 +11,8 @@ import pytest
 from kraft_log import KraftError, Message, Refused
 from kraft_log.core.calls import Answer
 from kraft_log.core.links import sizes, uploads_ahead
-from kraft_log.core.requester import Requester
+from kraft_log.core.producer import Producer
+from kraft_log.core.requester import _LOOPBACK_PREFIXES, Requester
 from kraft_log.core.retries import NoAnswerError
 
 SEED = int(os.environ.get("KRAFT_TEST_SEED", "1"))
@@ -95,6 +96,48 @@ def test_the_progress_of_a_large_run_is_exact(kraft, kraft_cluster, has_keys):
     assert (bad, ()) == (progress.written_count, progress.in_doubt)
     assert [*range(bad), *progress.also_written] == sorted(itertools.chain(*stored))
     assert [*map(sorted, stored)] == [*stored]
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.usefixtures("far")
+@pytest.mark.parametrize(
+    ("link", "expected"), [("direct", [10, 40, 30]), ("tunnel", [10] * 8), ("timeout", [10, 40, 10, 10, 10])]
+)
+def test_runs_grow_only_on_a_direct_link_without_timeouts(connect, proxy, topic, monkeypatch, link, expected):
+    write_rows, counts = Producer.write_rows, []
+
+    def count_rows(producer, topic, rows, *arguments, **keywords):
+        counts.append(len(rows))
+        proxy.losses += ["/records?"] * (link == "timeout" and len(counts) == 2)
+        return write_rows(producer, topic, rows, *arguments, **keywords)
+
+    monkeypatch.setattr(Producer, "write_rows", count_rows)
+    if link == "tunnel":
+        monkeypatch.setattr("kraft_log.core.requester._LOOPBACK_PREFIXES", _LOOPBACK_PREFIXES)
+    connect(proxy.address, timeout_s=600).send_many(topic, range(80))
+    assert expected == counts
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.usefixtures("far")
+def test_a_large_batch_is_not_uploaded_again_while_its_quota_is_used_up(kraft, kraft_cluster, monkeypatch):
+    topic, send, uploads, refusals = kraft_cluster.create_topic(partitions=4), Requester._send, [], []
+
+    async def send_within_quota(requester, attempt):
+        if attempt.call.method == "POST" and "/records" in attempt.call.target:
+            uploads.extend([attempt] * attempt.call.is_write)
+            if len(uploads) > 1 and len(refusals) < 20:
+                refusals.append(Answer(429, {}, b'{"error_code": 429, "message": "above your quota"}'))
+                return refusals[-1]
+        return await send(requester, attempt)
+
+    monkeypatch.setattr(Requester, "_send", send_within_quota)
+    monkeypatch.setattr("kraft_log.core.retries.retry_after_s", lambda _: 0.001)
+    monkeypatch.setattr("kraft_log.core.runtime.JITTER_S_MAX", 0)
+    kraft.send_many(topic, range(50))
+    assert 20 == len(refusals)
+    assert len(uploads) <= 1 + 2 * 4
+    assert list(range(50)) == sorted(record.json() for record in kraft.read(topic))
 
 
 @pytest.mark.sampled(1)

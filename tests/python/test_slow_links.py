@@ -1,12 +1,17 @@
 """A transfer that moves is not given up (P6), a silent one is, and transfers adapt their size to the link."""
 
+import asyncio
 import itertools
+import json
 import math
 import re
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from kraft_log import OutcomeUnknown, Unavailable
+from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
 from kraft_log._clock import monotonic_with_sleep
 from kraft_log.core.calls import Answer, Call
 from kraft_log.core.links.sizes import TransferSize
@@ -17,6 +22,8 @@ from kraft_log.core.retries import Attempts, NoAnswerError
 from kraft_log.core.runtime import Attempt
 from kraft_log.core.session import CALLS
 from tests.distance.slow_proxy import SlowProxy
+from tests.python.refusing_proxy import MESSAGE
+from tests.waiting import wait_until
 
 VALUE = b"x" * 300_000
 SILENCE_S = 1.0
@@ -116,6 +123,66 @@ def test_a_run_that_has_grown_survives_a_link_that_slows_down(connect, link, top
         yield from [bytes(10_000)] * 40
 
     assert 190 == connect(link.servers, timeout_s=3).send_many(topic, messages())
+
+
+def assert_upload_stops(link):
+    """The link becomes fast, and still gets no more than its own small buffer has held."""
+    passed_bytes, link.bytes_per_s = link.passed_bytes, math.inf
+    wait_until(lambda: not link.uploading, "the client's connections have ended")
+    assert link.passed_bytes < min(passed_bytes + 50_000, len(VALUE))
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_a_write_that_has_timed_out_sends_nothing_more(connect, link, topic):
+    kraft = connect(link.servers, timeout_s=2)
+    link.bytes_per_s = 30_000
+    with pytest.raises(OutcomeUnknown):
+        kraft.send(topic, VALUE)
+    assert_upload_stops(link)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_a_cancelled_send_many_stops_and_the_client_stays_usable(link, topic):
+    link.bytes_per_s = 30_000
+    async with AsyncClient(link.servers) as kraft:
+        sending = asyncio.create_task(kraft.send_many(topic, [VALUE]))
+        await asyncio.to_thread(wait_until, lambda: link.passed_bytes > 15_000, "the upload has begun")
+        sending.cancel()
+        assert 0 == (await kraft.send(topic, "next")).offset
+    await asyncio.to_thread(assert_upload_stops, link)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_ctrl_c_stops_the_upload_of_send_many(link, topic, request):
+    def interrupt():
+        wait_until(lambda: link.passed_bytes > 15_000, "the upload has begun")
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+    earlier = signal.signal(signal.SIGINT, signal.default_int_handler)
+    request.addfinalizer(lambda: signal.signal(signal.SIGINT, earlier))
+    link.bytes_per_s = 30_000
+    threading.Thread(target=interrupt).start()
+    with pytest.raises(KeyboardInterrupt), Client(link.servers) as kraft:
+        kraft.send_many(topic, [VALUE])
+    assert_upload_stops(link)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_a_send_times_out_while_a_grown_run_is_still_moving(connect, link, topic, monkeypatch):
+    monkeypatch.setattr("kraft_log.core.producer.REQUEST_BYTES_MAX", 10_000)
+    kraft, link.bytes_per_s = connect(link.servers, timeout_s=2), 60_000
+    with ThreadPoolExecutor() as threads:
+        bulk = threads.submit(kraft.send_many, topic, [VALUE * 2])
+        wait_until(lambda: link.passed_bytes > 15_000, "the upload has begun")
+        with pytest.raises(Unavailable, match="behind earlier records"):
+            kraft.send(topic, "late")
+        assert link.passed_bytes < 2 * len(VALUE)
+        link.bytes_per_s = math.inf
+    assert bulk.result() == kraft.send(topic, "next").offset
 
 
 def test_connections_are_kept_but_not_over_a_sleep(connect, link, topic, monkeypatch):
@@ -221,3 +288,12 @@ def test_a_write_that_was_frozen_has_used_up_its_timeout():
     attempts = Attempts(Call("POST", "/", is_write=True), {}, servers_count=1, timeout_s=30, now_s=0)
     with pytest.raises(OutcomeUnknown):
         attempts.on_silence(timed_out(), 130)
+
+
+def test_an_unknown_outcome_does_not_quote_that_a_retry_has_changed_nothing():
+    attempts = Attempts(Call("POST", "/", is_write=True), {}, servers_count=1, timeout_s=30, now_s=0)
+    attempts.on_silence(timed_out(), 10)
+    refusal = json.dumps({"error_code": 429, "message": MESSAGE, "outcome": "not_written"}).encode()
+    with pytest.raises(OutcomeUnknown, match=r"may have been carried out.*this node is overloaded$") as failure:
+        attempts.on_refusal(Answer(429, {}, refusal), 30)
+    assert "unknown" == failure.value.details["outcome"]

@@ -1,8 +1,10 @@
 """A restore and a mirror do not give up a transfer that moves, unless `--timeout` says so (P6)."""
 
+import socket
+
 import pytest
 
-from cli.mirroring.source_connection import Address
+from cli.mirroring.source_connection import Address, _DistantConnection
 from kraft_log.core.calls import Answer
 from kraft_log.core.requester import Requester
 from tests.cli.copying.sites import records
@@ -72,3 +74,17 @@ async def test_a_mirror_waits_for_a_slow_fetch_and_a_slow_write(source, target, 
     assert await source.read() == await target.read()
     assert SIZE_BYTES < front.passed_bytes < 1.3 * SIZE_BYTES
     assert SIZE_BYTES < back.passed_bytes < 1.7 * SIZE_BYTES  # with the responses about topics and settings
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="not applicable: only Linux has this option")
+@pytest.mark.usefixtures("mirror")
+async def test_a_mirror_has_the_kernel_end_a_dead_connection(source, target, kraft, monkeypatch):
+    made, limits_ms = _DistantConnection.connection_made, []
+
+    def note_limit(connection, transport):
+        made(connection, transport)
+        limits_ms.append(transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT))
+
+    monkeypatch.setattr(_DistantConnection, "connection_made", note_limit)
+    await kraft(target, "mirror", "--from", source.cluster.bootstrap, "--once", "--timeout", 30)
+    assert 5_000 < min(limits_ms) <= max(limits_ms) < 15_000
