@@ -96,6 +96,11 @@ def _print_version(context: click.Context, _: click.Parameter, is_wanted: bool) 
 class _Root(LazyGroup):
     """The group `kraft`, which also takes `kraft version` for `kraft --version`."""
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Keep the arguments, for a command that says how to run it again."""
+        ctx.meta["kraft.arguments"] = tuple(args)
+        return super().parse_args(ctx, args)
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:

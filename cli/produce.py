@@ -9,6 +9,8 @@ import stat
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import reduce
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 import click
@@ -19,7 +21,7 @@ from cli.records.file_kinds import file_name_advice
 from cli.records.line_runs import Run, RunScale
 from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.producer import Acks, ProduceOptions, Producer, Receipts
-from cli.records.resumption import ResumePoint, Resumption, numbers_text
+from cli.records.resumption import ResumePoint, Resumption
 from cli.records.scheduling import parse_header, time_options, timing_of, with_distance
 from cli.records.text_encoding import check_encoding
 from cli.terminal.failure import ExitCode, Failure
@@ -31,6 +33,7 @@ from kraft_log.core.session import empty_write, lacks_right
 from wire.compression import Compression
 
 if TYPE_CHECKING:
+    from cli.records.resume_file import ResumeFile
     from cli.records.schema_encoding import SchemaEncoder
 
 FILE_INPUTS: Final = ("csv", "json")
@@ -181,6 +184,13 @@ def _parse_written(context: click.Context, parameter: click.Parameter, texts: Se
     "or nanos since 1970, yyyymmdd, or spreadsheet for the day numbers of Excel.",
 )
 @click.option(
+    "--resume",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="Find out what a failed command has written, and write the rest. That command has saved FILE, which works "
+    "once.",
+)
+@click.option(
     "--resume-at",
     callback=_parse_resume_point,
     metavar="N",
@@ -250,6 +260,7 @@ def produce(
     headers: tuple[str, ...],
     partition: int | None,
     by_key: bool,
+    resume: Path | None,
     resume_at: ResumePoint | None,
     also_written: list[ResumePoint],
     acks: Acks,
@@ -279,8 +290,8 @@ def produce(
     partitioner=murmur2_random. Batches of records without a key rotate over the partitions. With --acks all, the
     default, a record is acknowledged once all in-sync replicas have it on disk.
 
-    After a failure or a signal, it prints how many records were acknowledged, and a --resume-at option that resumes the
-    same input without duplicates.
+    After a failure or a signal, it prints how many records were acknowledged, and how to resume the same input
+    without duplicates.
     """  # noqa: D301 - click's mark for "keep these lines"
     invocation = current()
     reading = InputOptions(**of_input)
@@ -304,8 +315,7 @@ def produce(
     if value is None and value_subject and value_subject.startswith(("{", "[", '"')):
         value, value_subject = value_subject, ""
     began_s = time.monotonic()
-    for written in also_written:
-        resume_at = (resume_at or ResumePoint()).including(written)
+    saved = _read_resume_file(resume, has_other_start=bool(resume_at or also_written))
     # With a schema the runs stay small, because a node encodes each run in one request.
     source, scale = None, options.run_scale if value_subject is None and key_subject is None else RunScale()
     if reading.input_format in FILE_INPUTS:
@@ -316,21 +326,35 @@ def produce(
             parser = parser._replace(skips_blank_lines=True)
         source = _source(value, files, parser, reading, topic=topic, scale=scale)
     client = HttpClient.of(invocation)
+    start = reduce(ResumePoint.including, also_written, resume_at or ResumePoint())
     with naming_write_right(client, topic):
-        producer = _new_producer(client, options, resume_at or ResumePoint(), timing)
+        start = saved.find_start(client, topic) if saved else start
+        producer = _new_producer(client, options, start, timing)
     encoders = _encoders(client, options, {"key": key_subject, "value": value_subject})
     source = source or _file_source(reading, encoders, scale)
-    resumption = Resumption(resume_at or ResumePoint(), options.noun)
-    source = source._replace(runs=resumption.unwritten(source.runs))
+    resumption = Resumption(start, options.noun, saved.digest if saved else None)
+    unwritten = resumption.unwritten(source.runs)
+    source = source._replace(runs=saved.use_up(resume, unwritten) if saved and resume else unwritten)
     for encoder in encoders.values():
         source = source._replace(runs=encoder.encode_all(source.runs))
     with StatusLine(invocation, reads=source.descriptor) as status_line:
         _write_all(producer, source, status_line, options, resumption)
-    is_plain = reading.input_format not in FILE_INPUTS and resume_at is None
+    why_empty = "the input has no records" if reading.input_format in FILE_INPUTS or resume_at else "stdin was empty"
+    why_empty = "all records are written already" if saved or also_written else why_empty
     if due := getattr(producer, "first_due", None):
         _report_schedules(invocation, topic, producer.receipts, due)
     else:
-        _report(invocation, topic, producer.receipts, time.monotonic() - began_s, is_plain=is_plain)
+        _report(invocation, topic, producer.receipts, time.monotonic() - began_s, why_empty)
+
+
+def _read_resume_file(path: Path | None, *, has_other_start: bool) -> "ResumeFile | None":
+    if path is None:
+        return None
+    if has_other_start:
+        raise click.UsageError("--resume can't be combined with --resume-at or --also-written: use one way to resume.")
+    from cli.records.resume_file import ResumeFile  # noqa: PLC0415 - plain lines start sooner without it
+
+    return ResumeFile.read(path)
 
 
 def _new_producer(client: HttpClient, options: ProduceOptions, start: ResumePoint, timing: dict[str, Any]) -> Producer:
@@ -490,8 +514,10 @@ def _write_all(
                 if status_line.is_due:
                     status_line.show(_progress(options.topic, receipts, time.monotonic() - began_s, source.descriptor))
     except BaseException as ended:
+        from cli.records.failure_report import failure_report  # noqa: PLC0415 - plain lines start sooner without it
+
         status_line.clear()
-        state = "\nkraft: ".join(_state_lines(producer, resumption, options.noun))
+        state = failure_report(producer, resumption, options.noun, source.descriptor)
         if isinstance(ended, KeyboardInterrupt):
             raise Failure(f"interrupted; {state}", ExitCode.INTERRUPTED) from None
         if isinstance(ended, Failure):
@@ -500,37 +526,6 @@ def _write_all(
             raise Failure(f"the input can't be read: {ended.strerror or ended}\nkraft: {state}") from None
         ended.add_note(f"kraft: {state}")
         raise
-
-
-def _state_lines(producer: Producer, resumption: Resumption, noun: str) -> Iterator[str]:
-    """Yield the lines that say how many records are written, how to go on, and which records are in doubt."""
-    point, acknowledged = producer.resume_point(), f"{count(producer.receipts.records, 'record')} acknowledged"
-    if not producer.receipts.records and not producer.is_resumed:
-        yield acknowledged
-    elif point.later:
-        later = f"{count(len(point.later), 'later record')} already written"
-        option = f"--resume-at {resumption.text_of(point)}"
-        yield f"{acknowledged}; resume at {noun} {point.first}, without the {later} ({option})"
-    else:
-        yield f"{acknowledged}; resume at {noun} {point.first} (--resume-at {point})"
-    for partition, lines in sorted(producer.doubts.items()):
-        named = numbers_text(lines.numbers, noun)
-        if partition < 0:
-            yield (
-                f"{named} may or may not have been scheduled, each by itself, and the next attempt schedules them "
-                "again. `kraft schedule list` shows how many schedules the topic has"
-            )
-            continue
-        if len(producer.doubts) == 1:
-            advice = (
-                f"continue with --resume-at {resumption.text_of(producer.resume_point(with_doubtful=True))} instead"
-            )
-        else:
-            advice = f"add --also-written {resumption.text_of(ResumePoint(point.first, frozenset(lines.numbers)))}"
-        yield (
-            f"{named} may or may not have been written to partition {partition}, as one batch, which the next "
-            f"attempt sends again. If you find {noun} {lines.numbers[0]} in that partition, {advice}"
-        )
 
 
 def _progress(topic: str, receipts: Receipts, seconds: float, descriptor: int | None) -> str:
@@ -546,7 +541,7 @@ def _share_read(descriptor: int) -> str:
     return f"  {min(99, 100 * os.lseek(descriptor, 0, os.SEEK_CUR) // found.st_size)}%"
 
 
-def _report(invocation: Invocation, topic: str, receipts: Receipts, seconds: float, *, is_plain: bool) -> None:
+def _report(invocation: Invocation, topic: str, receipts: Receipts, seconds: float, why_empty: str) -> None:
     document = {
         "topic_name": topic,
         "records": receipts.records,
@@ -563,7 +558,7 @@ def _report(invocation: Invocation, topic: str, receipts: Receipts, seconds: flo
     }
     text = f"Wrote {count(receipts.records, 'record')} ({size(receipts.bytes)}) to {topic} in {seconds:.1f} s."
     if receipts.records == 0:
-        text = f"Nothing to write: {'stdin was empty' if is_plain else 'the input has no records'}."
+        text = f"Nothing to write: {why_empty}."
     if invocation.quiet and not invocation.is_machine_readable:
         return
     print_document(invocation, document, [text])

@@ -155,3 +155,11 @@ def near_clusters():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("kraft_log.core.requester.FAR_S", 1000)
         yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def own_state_home(tmp_path_factory):
+    """A `kraft produce` that fails must leave no file in the developer's home."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        yield

@@ -22,7 +22,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from cli.client.command_session import CommandSession, failure_of, run_or_fail
 from cli.client.concurrent_requests import AT_ONCE_FIRST, AT_ONCE_MAX, ConcurrentRequests
@@ -114,6 +114,16 @@ class Receipts:
         self.bytes += sum(lines.sizes())
 
 
+class SentBatch(NamedTuple):
+    """What a later command needs to find a batch in its partition."""
+
+    partition: int
+    stamp: Stamp
+    records_count: int
+    offset_min: int
+    """All offsets below this one were committed before the batch was sent."""
+
+
 class _RecordRefusal(Failure):
     """The cluster has refused the record with this line number, and would take others."""
 
@@ -142,6 +152,11 @@ class Producer:
         self._session = CommandSession(client)
         self._options = options
         listed = client.api.list_partitions(options.topic)["data"]
+        described = client.api.get_topic(options.topic)
+        self.ids = described["cluster_id"], described["topic_id"]
+        self._first_offsets = {entry["partition_id"]: entry["high_watermark"] or 0 for entry in listed}
+        self._stamps: dict[tuple[int, int], Stamp | None] = {}
+        """The numbers of each batch of the unfinished run, by its partition and its first line."""
         self._partitions_count = len(listed)
         self._count_due_s = time.monotonic() + COUNT_AGE_S
         self._partitions = self._choose(listed)
@@ -184,6 +199,7 @@ class Producer:
         If one record is refused, all records before it are written before its Failure is raised.
         """
         self._acknowledged.clear()
+        self._stamps.clear()
         self._unfinished = run
         earlier_bytes, began_s, parts = self.receipts.bytes, time.monotonic(), self._split_by_partition(run)
         self._uploads_ahead = pays_to_upload_ahead(self._options.run_scale.factor, len(parts))
@@ -217,6 +233,18 @@ class Producer:
             return self._finished
         parts = [*self._acknowledged, *(self.doubts.values() if with_doubtful else ())]
         return self._finished.after(self._unfinished.numbers, (number for part in parts for number in part.numbers))
+
+    def sent_batches(self) -> list[SentBatch] | None:
+        """Return the batches in `doubts` that may have left, or None if they have no numbers by which to find them."""
+        if self.doubts and self._identities is None:
+            return None
+        batches = []
+        for partition, lines in sorted(self.doubts.items()):
+            if stamp := self._stamps.get((partition, lines.numbers[0])):
+                receipt = self.receipts.partitions.get(partition, PartitionReceipt())
+                offset_min = max(self._first_offsets.get(partition, 0), receipt.last_offset + 1)
+                batches.append(SentBatch(partition, stamp, len(lines), offset_min))
+        return batches
 
     def _split_by_partition(self, run: Run) -> dict[int, Run]:
         """Divide the run by partition."""
@@ -329,6 +357,7 @@ class Producer:
         topic, acks = self._options.topic, self._options.acks
 
         def build(lines: Run, stamp: Stamp | None, timeout_ms: int | None) -> tuple[Call[object], dict[str, str]]:
+            self._stamps[partition, lines.numbers[0]] = stamp
             call = CALLS.produce_record_to_partition(topic, partition, {}, acks=acks, timeout=timeout_ms)
             return call._replace(body=self._build_batch(lines, stamp), content_type=RECORD_BATCH), {}
 

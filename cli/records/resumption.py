@@ -7,10 +7,12 @@ move to other lines. So the text also has a checksum of the last record that it 
 """
 
 import base64
+import math
 import re
 import zlib
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial, reduce
 from itertools import chain, groupby
 from typing import Final, NamedTuple
 
@@ -80,10 +82,38 @@ class ResumePoint(NamedTuple):
         return cls(first, frozenset(number for number in written if number > first))
 
 
+class InputDigest(NamedTuple):
+    """Checksums of all keys and all values up to line `last`. They do not depend on where the runs end."""
+
+    last: int = 0
+    keys: int = 0
+    values: int = 0
+
+    def after(self, run: Run, last: float = math.inf) -> "InputDigest":
+        """Return the digest with the next run added, as far as its lines are not above `last`."""
+        if run and run.numbers[-1] > last:
+            run = run[: bisect_right(run.numbers, last)]
+        if not run:
+            return self
+        keys, values = run.keys or (), run.values
+        if run.others is not None:
+            keys, values = [line.key or b"" for line in run], [line.value or b"" for line in run]
+        values_crc = zlib.crc32(b"\n".join(values), zlib.crc32(b"\n", self.values))
+        return InputDigest(run.numbers[-1], zlib.crc32(b"".join(keys), self.keys), values_crc)
+
+
+class ChangedInput(Failure):
+    """The input is not the one that the failed command has read."""
+
+
 class Resumption:
     """Leaves the written records out of an input, and gives the point for the next attempt its checksum."""
 
-    def __init__(self, start: ResumePoint, noun: str) -> None:
+    def __init__(self, start: ResumePoint, noun: str, expected: InputDigest | None = None) -> None:
+        """`expected` is what `digest_up_to` has returned to the failed command."""
+        self._expected = expected
+        self._digest, self._undigested = InputDigest(), Run(())
+        """The digest of the input before the present run, and that run with its written records too."""
         self._start = start
         self._noun = noun
         self._last_written = max(start.later, default=0)
@@ -92,14 +122,25 @@ class Resumption:
 
     def unwritten(self, runs: Iterator[Run]) -> Iterator[Run]:
         """Yield the runs without the records that are written. Raise Failure instead if those records have moved."""
-        first, later = self._start.first, self._start.later
-        rests = filter(None, (run if run and run.numbers[0] >= first else _from_line(run, first) for run in runs))
+        later, rests = self._start.later, self._from_start(runs)
         for run in chain(self._checked_runs(rests), rests):
-            self._present = run
+            self._digest = self._digest.after(self._undigested)
+            self._present = self._undigested = run
             if run.numbers[0] <= self._last_written:
                 self._present = run.select([index for index, number in enumerate(run.numbers) if number not in later])
             if self._present:
                 yield self._present
+
+    def _from_start(self, runs: Iterator[Run]) -> Iterator[Run]:
+        first = self._start.first
+        for run in filter(None, runs):
+            self._digest = self._digest.after(run, first - 1)
+            if rest := run if run.numbers[0] >= first else _from_line(run, first):
+                yield rest
+
+    def digest_up_to(self, last: int) -> InputDigest:
+        """Return the digest of the input up to a line of the run that is being written."""
+        return self._digest.after(self._undigested, last)
 
     def text_of(self, point: ResumePoint) -> str:
         """Return the value of `--resume-at` for a point in the run that is being written."""
@@ -108,16 +149,19 @@ class Resumption:
         return str(point._replace(checksum=checksum))
 
     def _checked_runs(self, runs: Iterator[Run]) -> list[Run]:
-        """Take the runs up to the last written record, and return them if that record is still in its line."""
-        if not self._last_written:
+        """Take the runs up to the last record that may be written, and return them unless the input has changed."""
+        expected = self._expected
+        if not (last := max(self._last_written, expected.last if expected else 0)):
             return []
         taken = []
         for run in runs:
             taken.append(run)
-            if run.numbers[-1] >= self._last_written:
+            if run.numbers[-1] >= last:
                 break
-        if not taken or _checksum(taken[-1], self._last_written) != self._start.checksum:
-            raise Failure(
+        if expected and expected != reduce(partial(InputDigest.after, last=expected.last), taken, self._digest):
+            raise ChangedInput(f"the input has changed in or before {self._noun} {expected.last}")
+        if self._last_written and self._start.checksum not in (_checksum(run, self._last_written) for run in taken):
+            raise ChangedInput(
                 f"--resume-at: {self._noun} {self._last_written} is not the record that was written from there, so "
                 "records would be skipped or written twice. Correct the input without adding or removing "
                 f"{self._noun}s, and leave the written records as they were"

@@ -177,6 +177,7 @@ class FakeCluster:
             "kind": "KafkaTopic",
             "metadata": {"self": "http://..."},
             "topic_name": name,
+            "cluster_id": "fake",
             "topic_id": "AAAAAAAAAAAAAAAAAAAAAA",
             "partitions_count": len(self.topics[name]),
             "replication_factor": 1,

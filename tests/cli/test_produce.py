@@ -154,7 +154,7 @@ def test_an_unknown_outcome_is_reported(kraft, cluster):
     ended = kraft("produce", "a", "--timeout", "2", stdin=b"x\ny\n")
     assert 5 == ended.code
     assert "the leader is gone" in ended.err
-    assert "lines 1 to 2 may or may not have been written to partition 0" in ended.err
+    assert "0 records acknowledged, 2 with an unknown outcome" in ended.err
 
 
 def test_a_producer_whose_topic_was_restored_gets_another_id(kraft, cluster):

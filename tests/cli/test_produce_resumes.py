@@ -21,6 +21,12 @@ UNKNOWN = (500, {"error_code": 500, "message": "internal error", "outcome": "unk
 TOO_LARGE = (413, {"error_code": 413, "message": "a record is too large", "outcome": "not_written"})
 
 
+@pytest.fixture(autouse=True)
+def no_resume_files(monkeypatch):
+    """The command can't save a file for `--resume`, so it prints the options that these tests follow."""
+    monkeypatch.setenv("XDG_STATE_HOME", os.devnull)
+
+
 def file_of(kind, rows):
     """Return the options and the input for rows of an id, a key and a text."""
     if kind == "csv":

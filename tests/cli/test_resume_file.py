@@ -1,0 +1,154 @@
+"""The command that a failed `kraft produce` prints writes each record once, or stops if it can't be sure (P7)."""
+
+import json
+import os
+import random
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from cli.records.failure_report import resume_command
+from cli.records.line_runs import Run
+from cli.records.resume_file import ResumeFile
+from cli.records.resumption import InputDigest
+from cli.terminal.failure import Failure
+from kraft_log.core.calls import Answer
+from kraft_log.core.requester import Requester
+
+SEED = int(os.environ.get("KRAFT_TEST_SEED", "1"))
+COUNT = 120
+LINES = b"".join(b"secret%d:%d\n" % (number % 17, number) for number in range(COUNT))
+
+
+def error(status, **more):
+    return Answer(status, {}, json.dumps({"error_code": status, "message": f"error {status}", **more}).encode())
+
+
+class Load:
+    """Loads LINES into a real cluster. `fates` has the fates of the next batches, and `on_fetch` changes responses."""
+
+    def __init__(self, kraft, cluster, client):
+        self.fates, self.on_fetch = [], lambda answer: answer
+        self.kraft = lambda *words, **more: kraft("-b", cluster.http_servers, *words, **more)
+        self._kraft, self._cluster, self._client = kraft, cluster, client
+
+    def begin(self, *fates, partitions=1):
+        self.topic, self.fates = self._cluster.create_topic(partitions=partitions), [*fates]
+        self.words = ["-b", self._cluster.http_servers, "produce", self.topic, "-K", ":"]
+        return self.resume()
+
+    def resume(self, *more, stdin=LINES):
+        ended = self._kraft(*self.words, *more, stdin=stdin)
+        if command := ended.err.partition("\n  kraft ")[2]:
+            self.words = shlex.split(command.partition(" < ")[0])
+        return ended
+
+    def stored(self):
+        return sorted(record.json() for record in self._client.read(self.topic) if record.key)
+
+
+@pytest.fixture
+def load(kraft, kraft_cluster, kraft_client, monkeypatch):
+    load, send = Load(kraft, kraft_cluster, kraft_client), Requester._send
+
+    async def send_with_fate(requester, attempt):
+        if attempt.call.accept.endswith("recordbatch"):
+            return load.on_fetch(await send(requester, attempt))
+        fate = load.fates.pop(0) if load.fates and attempt.call.content_type.endswith("recordbatch") else "fine"
+        answer = None if fate == "lost" else await send(requester, attempt)
+        return answer if fate == "fine" else error(500, outcome="unknown")
+
+    monkeypatch.setattr(Requester, "_send", send_with_fate)
+    monkeypatch.setattr("cli.records.resume_file.SETTLING_S", 0)
+    for module in ("line_runs", "line_source"):
+        monkeypatch.setattr(f"cli.records.{module}.RUN_RECORDS", 40)
+    return load
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("partitions", [1, 2, 5, 8])
+def test_the_printed_command_resumes_exactly_after_repeated_failures(load, partitions):
+    fates = random.Random(f"{SEED} {partitions}").choices(["fine", "lost", "written"], k=3 * partitions)
+    ended = load.begin("written", "lost", *fates, partitions=partitions)
+    assert b"secret" not in Path(load.words[-1]).read_bytes()
+    for _ in range(len(fates) + 2):
+        assert len(ended.err) < 700
+        ended = load.resume() if ended.code else ended
+    assert 0 == ended.code, ended.err
+    assert "works once" in load.resume().err
+    assert list(range(COUNT)) == load.stored()
+
+
+@pytest.mark.sampled(1)
+def test_the_search_waits_until_the_batch_is_committed(load):
+    load.begin("fine", "written")
+    load.on_fetch = lambda answer: answer._replace(body=b"", headers={**answer.headers, "stream-next-offset": "40"})
+    assert "not committed yet. Retry the same command" in load.resume("--timeout", "1").err
+    load.on_fetch = lambda answer: answer
+    assert 0 == load.resume().code
+    assert list(range(COUNT)) == load.stored()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_the_search_passes_over_other_producers_and_their_transactions(load, kraft_client):
+    load.begin("lost")
+    kraft_client.send_many(load.topic, range(40))  # the same epoch, sequence and size
+    with kraft_client.atomic() as batch:
+        batch.send(load.topic, "other")
+    assert 0 == load.resume().code
+    assert list(range(COUNT)) == load.stored()
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("change", ["early line", "doubtful line", "no input", "trim", "compaction", "acl", "topic"])
+def test_a_resume_that_can_not_be_sure_lists_the_batches_and_writes_nothing(load, change):
+    load.begin("fine", "written")
+    stdin = {
+        "early line": LINES.replace(b":3\n", b":4\n"),
+        "doubtful line": LINES.replace(b":50\n", b":51\n"),
+        "no input": b"",
+    }.get(change, LINES)
+    load.on_fetch = {"compaction": lambda answer: answer._replace(body=b""), "acl": lambda _: error(403)}.get(
+        change, load.on_fetch
+    )
+    if change == "trim":
+        assert 0 == load.kraft("topic", "trim", load.topic, "-o", "end", "-y").code
+    if change == "topic":
+        assert [0, 0] == [load.kraft("topic", verb, load.topic, "-y").code for verb in ("delete", "create")]
+    before, ended = load.stored(), load.resume(stdin=stdin)
+    assert "lines 41 to 80 may or may not have been written to partition 0" in ended.err
+    assert "continue with --resume-at 81" in ended.err
+    assert ended.code
+    assert before == load.stored()
+    assert Path(load.words[-1]).exists()
+
+
+def test_an_oversized_line_gets_the_command_that_raises_the_limit(load, kraft_topic):
+    ended = load.kraft("produce", kraft_topic, stdin=b"x" * 1_100_000)
+    assert f"kraft topic config {kraft_topic} -c max.message.bytes=2097152" in ended.err
+
+
+def test_a_digest_does_not_depend_on_the_runs():
+    chance = random.Random(SEED)
+    run = Run(range(1, 31), *([chance.randbytes(chance.randrange(3)) for _ in range(30)] for _ in range(2)))
+    assert 1 == len({InputDigest().after(run[:at], 25).after(Run.of([*run[at:]]), 25) for at in range(31)})
+
+
+def test_a_damaged_file_is_refused():
+    path = Path(ResumeFile(("c", "t"), "7", {}, InputDigest(), []).save())
+    whole = path.read_bytes()
+    for content in (whole.replace(b'"7"', b'"7:x"'), b"\xff", b"[]", *(whole[:at] for at in range(len(whole)))):
+        path.write_bytes(content)
+        with pytest.raises(Failure, match="is not a file that kraft produce has written"):
+            ResumeFile.read(path)
+
+
+def test_the_printed_command_gives_the_shell_the_same_arguments():
+    words = ["produce", "-K", "\t", "--resume-at=3", "-H", "a='$HOME'", "--also-written", "x", "--", "t"]
+    line = resume_command(words, "a b", None)
+    assert line.isprintable()
+    printed = subprocess.check_output(["bash", "-c", f"printf '%s|' {line}"], text=True)
+    assert "kraft|produce|-K|\t|-H|a='$HOME'|--resume|a b|--|t|" == printed
