@@ -3,6 +3,7 @@
 Each host is a network namespace with a real TCP stack (`tests/distance/network.py`).
 
 bulk: the rate of each bulk transfer at 150 ms and 50 Mbit, beside that of confluent-kafka.
+short: the same with a tenth of the data, so that each transfer takes a few seconds.
 thin: whether each transfer ends at 0.5 Mbit, and how often its data crosses the link.
 wide: the round trips that many partitions or topics add to a small operation.
 near: with `--against`, the same transfers on loopback beside the clients of another checkout, at the same node.
@@ -26,6 +27,7 @@ Part = Callable[[argparse.Namespace], Iterator[tuple[str, Sequence[Mapping[str, 
 
 PARTS: Final[dict[str, Part]] = {
     "bulk": clients.measure_bulk,
+    "short": clients.measure_short,
     "thin": clients.measure_thin,
     "wide": clients.measure_wide,
     "round-trips": round_trips.measure,
@@ -39,8 +41,10 @@ def main() -> None:
     options = parser(__doc__ or "")
     options.add_argument("--only", nargs="+", choices=PARTS, default=list(PARTS), help="the parts to run")
     options.add_argument("--kraft", default=KRAFT, metavar="PATH", help="the command `kraft` of another checkout")
-    options.add_argument("--transfers", default="", metavar="REGEX", help="only these rows of `bulk`, `thin`, `near`")
-    options.add_argument("--partitions", type=int, nargs="+", default=[1, 6], help="of the topics of `bulk`")
+    options.add_argument("--transfers", default="", metavar="REGEX", help="only the transfers with such a name")
+    options.add_argument(
+        "--partitions", type=int, nargs="+", default=[1, 6], help="of the topics of `bulk` and `short`"
+    )
     options.add_argument("--against", metavar="PATH", help="the other checkout of `near`, with its own .venv")
     options.add_argument("--pairs", type=int, default=5, help="how often `near` runs both sides")
     options.add_argument("--minutes", type=float, default=10.0, help="of `stability`")

@@ -21,6 +21,7 @@ Tables = Iterator[tuple[str, Sequence[Mapping[str, object]]]]
 LONG: Final = Link(round_trip_ms=150, mbit=50)
 THIN: Final = Link(round_trip_ms=150, mbit=0.5, queue_ms=300)
 BULK_RECORDS: Final = 50_000
+SHORT_RECORDS: Final = 5_000
 BULK_AT_ONCE: Final = 4
 """How many bulk transfers run side by side. Each has its own link, and mostly waits."""
 NEAR_RECORDS: Final = 30_000
@@ -101,23 +102,27 @@ def _chosen(options: argparse.Namespace) -> list[Transfer]:
     return [transfer for transfer in TRANSFERS if re.search(options.transfers, transfer.name)]
 
 
-def measure_bulk(options: argparse.Namespace) -> Tables:
+def measure_short(options: argparse.Namespace) -> Tables:
+    """Measure transfers of a few seconds, which end before their sizes have grown. They have no bound."""
+    return measure_bulk(options, SHORT_RECORDS)
+
+
+def measure_bulk(options: argparse.Namespace, count: int = BULK_RECORDS) -> Tables:
     peers = {transfer: transfer.peer for transfer in _chosen(options) if transfer.peer is not None}
-    size_mb = BULK_RECORDS * RECORD_BYTES / 1e6
+    size_mb = count * RECORD_BYTES / 1e6
     rows: list[dict[str, object]] = []
     with client_site(options, BULK_AT_ONCE) as site, ThreadPoolExecutor(BULK_AT_ONCE) as threads:
         for partitions in options.partitions:
-            _fill(site, partitions, BULK_RECORDS)
+            _fill(site, partitions, count)
             both = dict.fromkeys([*peers.values(), *peers])
-            outcomes = dict(
-                zip(both, threads.map(partial(_run, site, LONG, partitions, BULK_RECORDS), both), strict=True)
-            )
+            outcomes = dict(zip(both, threads.map(partial(_run, site, LONG, partitions, count), both), strict=True))
             for transfer, peer in peers.items():
                 own, other = outcomes[transfer], outcomes[peer]
                 ratio = other.seconds / own.seconds
                 row = {"transfer": transfer.name, "partitions": WIDE if peer is KEYED else partitions}
                 row |= {"MB/s": size_mb / own.seconds, "confluent-kafka MB/s": size_mb / other.seconds, "ratio": ratio}
-                rows.append(row | {"bound": own.error or other.error or bound(ratio, at_least=transfer.least_ratio)})
+                verdict = bound(ratio, at_least=transfer.least_ratio) if count == BULK_RECORDS else "none"
+                rows.append(row | {"bound": own.error or other.error or verdict})
             peers = {transfer: peer for transfer, peer in peers.items() if peer is not KEYED}
     yield f"{size_mb:g} MB at 150 ms and 50 Mbit, from the start of the process to its end", rows
 
