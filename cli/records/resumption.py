@@ -4,6 +4,7 @@ Records with keys go to several partitions, so a failure can leave records writt
 one. The text names each of them by its line. It therefore stays right if the operator corrects a key, or if the topic
 gets more partitions meanwhile. It would be wrong if the operator deleted the refused row, because the later rows then
 move to other lines. So the text also has a checksum of the last record that it names.
+`--resume` also compares a digest of all records up to the last doubtful one (P7).
 """
 
 import base64
