@@ -69,7 +69,9 @@ async def test_a_reset_of_all_offsets_needs_each_topic_of_the_group(api, node):
     await api.cluster.create("committed", 1, 1)
     await api.commit("reset", {("committed", 0): 0})
     await revoke_reading(node, "committed")
-    assert_lacks_read(await api("POST", f"{C}/consumer-groups/reset/offsets:reset", json={"to": "latest"}))
+    answer = await api("POST", f"{C}/consumer-groups/reset/offsets:reset", json={"to": "latest"})
+    assert_lacks_read(answer)
+    assert "committed" not in answer.body["message"], "the refusal reveals a topic that the client has not named"
 
 
 async def test_a_retry_of_a_chosen_dead_letter_needs_the_topic_of_its_job(api, node):

@@ -227,7 +227,9 @@ async def test_only_a_lasting_trouble_counts_and_a_new_coordinator_starts_again(
     monkeypatch.setattr(hanging, "LASTING_MS", 300_000)
     producer = await transactions.begin("long", "t")
     await transactions.write(producer, "t", 1)  # its coordinator does not know of this partition
+    transactions.node.hanging_watch._leadership_changed.clear()
     assert [] == await after(0) == await after(100_000)
+    assert not transactions.node.hanging_watch.is_unchecked, "only an inherited transaction leaves health unknown (H4)"
     assert ["orphaned"] == await after(600_000)
     assert ["orphaned", "overdue"] == await after(200_000)
     transactions.node.transactions.shard("long").resign()
