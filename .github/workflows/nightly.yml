@@ -34,3 +34,23 @@ jobs:
         with:
           name: results-${{ matrix.suite }}
           path: build/tests/
+
+  # The report is for finding untested branches. It has no threshold, because a branch that ran may still be unchecked.
+  coverage:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: scripts/test --coverage
+      - run: cat build/coverage/summary.md >>"$GITHUB_STEP_SUMMARY"
+        if: always()
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: coverage
+          path: build/coverage/html/
