@@ -5,6 +5,7 @@ from functools import partial
 from broker.access.authorizer import Authorizer
 from broker.calls.broker_calls import BrokerCalls
 from broker.controller.producer_ids import ProducerIds
+from broker.coordination.state_limits import StateUse
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.host import GroupHost
 from broker.groups.leaves import Leaves
@@ -47,6 +48,10 @@ class Coordinators:
         self.schedules = ScheduleHost(
             node, self.calls, authorizer=authorizer, producer_ids=self.producer_ids, schemas=self.schemas
         )
+
+    def state_uses(self) -> list[StateUse]:
+        """Return how near each kind of stored state is to its limit on this broker."""
+        return [self.groups.state_use(), self.transactions.state_use(), *self.schedules.state_uses()]
 
     def resign(self) -> None:
         """Stop coordinating, so that waiting clients look for the next coordinator."""

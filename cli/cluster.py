@@ -4,6 +4,7 @@ from typing import Final, TypedDict
 
 import click
 
+from broker.health.conditions import Condition
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.advice import START_AND_STOP
@@ -42,7 +43,7 @@ def upgrade() -> None:
 
     Do this when all nodes run the new release and it works for you. You can't roll back afterwards, because the
     previous release can't read the new metadata. Clients notice nothing, unless this command warns that nodes will
-    refuse their tokens.
+    refuse their tokens, or new groups, transactional ids or schedules.
     """
     invocation = current()
     client = HttpClient.of(invocation)
@@ -51,6 +52,7 @@ def upgrade() -> None:
         raise Failure(f"{_older_text(found)}: upgrade and restart first", ExitCode.CONFLICT)
     if found["version"] < found["latest_version"]:
         _warn_of_tokens(client, found["version"])
+        _warn_of_stored_state(client)
         invocation.confirm(
             f"Raise the metadata version from {found['version']} to {found['latest_version']}? "
             "You can't roll back to the previous release afterwards."
@@ -91,6 +93,17 @@ def _keeping_advice(client: HttpClient) -> list[str]:
         return []  # the upgrade has succeeded, and must not look as if it had failed
     is_off = {VOTERS_ADVICE: not keeping["wanted_voters"], REPLICAS_ADVICE: keeping["replica_moves"] == "off"}
     return [advice for advice in is_off if is_off[advice]]
+
+
+def _warn_of_stored_state(client: HttpClient) -> None:
+    """Warn of each node whose stored state is near or above a limit that metadata version 11 enforces."""
+    try:
+        found = client.api.get_health(limit=1).get("conditions", [])
+        warnings = [one["message"] for one in found if one["name"] == Condition.STATE_NEARLY_FULL.label]
+    except Failure as failure:
+        warnings = [f"can't check whether the stored state fits into node.memory.bytes: {failure.message}"]
+    for warning in warnings:
+        click.echo(f"kraft: warning: {warning}", err=True)
 
 
 def _warn_of_tokens(client: HttpClient, version: int) -> None:

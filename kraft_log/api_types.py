@@ -1278,6 +1278,10 @@ class BrokerRatesData(TypedDict):
     """The broker's rates for each 5 s, the oldest first. Null if the broker did not answer."""
     busy_percent: float | None
     """How full the broker's core was in the last seconds, from 0 to 100. Null if the broker did not say."""
+    memory_used_bytes: int | None
+    """The broker's memory that the kernel can't reclaim. Null if the broker did not say, or does not run on Linux."""
+    memory_limit_bytes: int | None
+    """The memory that the broker has (`node.memory.bytes`). Null if the broker did not say."""
 
 
 class Readiness(TypedDict):

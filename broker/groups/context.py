@@ -19,6 +19,22 @@ class GroupContext:
         self.journal = Journal(self.effects)
         self.groups: dict[str, Group] = {}
         self.on_note: Callable[[GroupNote], None] = lambda _: None
+        self.admits: Callable[[str], bool] = lambda _: True
+        """Returns whether the node has memory for a new group with this id (L10)."""
+        self.resized: set[str] = set()
+        """The ids of the groups that may have appeared, changed or gone since the last call of `memory_bytes`."""
+        self._counted_bytes: dict[str, int] = {}
+        self._memory_bytes = 0
+
+    def memory_bytes(self) -> int:
+        """Return the estimated memory of all groups. Only the groups in `resized` are counted again."""
+        for group_id in self.resized:
+            self._memory_bytes -= self._counted_bytes.pop(group_id, 0)
+            if (group := self.groups.get(group_id)) is not None:
+                self._counted_bytes[group.group_id] = size_bytes = group.memory_bytes()
+                self._memory_bytes += size_bytes
+        self.resized.clear()
+        return self._memory_bytes
 
     def note_when_appended(self, note: GroupNote) -> None:
         """Report a change that the caller writes to the journal, unless the log refuses it and so it is undone."""

@@ -75,7 +75,7 @@ class GroupCoordinator:
         if sum(len(one.metadata) + len(one.name) for one in request.protocols) > settings.member_metadata_bytes_max:
             return ErrorCode.INVALID_REQUEST
         if group is None:
-            return ErrorCode.UNKNOWN_MEMBER_ID if request.member_id else ErrorCode.NONE
+            return ErrorCode.UNKNOWN_MEMBER_ID if request.member_id else self.offsets.admission_error(request.group_id)
         if group.state is GroupState.DEAD:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         can_join = isinstance(group, ClassicGroup | ConsumerGroup)
@@ -135,6 +135,7 @@ class GroupCoordinator:
         # The removal must come first in the log. Otherwise a new coordinator could find the commits already moved but
         # the members still there, and would see no reason to remove the members.
         self.leave(group_id, [(member.member_id, member.instance_id) for member in group.members], now)
+        self.context.resized.add(group_id)
         self.offsets.log_losses.restarts[group_id] += 1
         self.offsets.move_to_losses(self.groups[group_id], losses)
 
@@ -191,6 +192,7 @@ class GroupCoordinator:
                 loaded.stored_count, group = 1, loaded
                 yield from loaded.load_in_steps(records, now())
             self.groups[group_id].start_sessions(now())
+            self.context.resized.add(group_id)
             yield len(self.groups[group_id].members)
         while self._departed:  # an interrupted write has deleted only the record of their group
             self.context.journal.repair(departure_tombstones(*self._departed.popitem()))
@@ -199,6 +201,7 @@ class GroupCoordinator:
 
     def _new(self, group_id: str, now: Now) -> ClassicGroup:
         group = self.groups[group_id] = ClassicGroup(group_id, self.context, wall_ms=now.wall_ms)
+        self.context.resized.add(group_id)
         return group
 
     def _active_group(self, group_id: str) -> tuple[ClassicGroup | ConsumerGroup | None, ErrorCode]:

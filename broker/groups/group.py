@@ -12,6 +12,7 @@ from enum import StrEnum
 from typing import Any, ClassVar, Final, Literal, NamedTuple, Protocol
 
 from broker.coordination.effects import LogRecord, Now
+from broker.coordination.state_limits import GROUP_BYTES, MEMBER_BYTES
 from broker.groups.offsets import GroupOffsets, OffsetsToCommit, TopicPartition
 from wire.errors import ErrorCode
 
@@ -132,6 +133,10 @@ class Group(ABC):
     def can_be_removed(self) -> bool:
         """Whether the coordinator may forget the group, because it has no members, no offsets and no stored records."""
         return self.state is GroupState.EMPTY and not self.stored_count and not self.offsets
+
+    def memory_bytes(self) -> int:
+        """Estimate the group's memory from running counts, in constant time. Each kind adds what only it has."""
+        return GROUP_BYTES + len(self.group_id) + self.offsets.memory_bytes + MEMBER_BYTES * len(self.members)
 
     @property
     def is_mixed(self) -> bool:

@@ -14,7 +14,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from broker.coordination.effects import Call
-from broker.coordination.host import CoordinatorHost, internal_topic
+from broker.coordination.host import internal_topic
+from broker.coordination.limited_host import LimitedHost
+from broker.coordination.state_limits import StateKind
 from broker.errors import OutcomeUnknownError
 from broker.groups.group import Group, GroupState, GroupType
 from broker.groups.held_commits import HeldCommits
@@ -59,8 +61,10 @@ Response = TypeVar("Response")
 T = TypeVar("T")
 
 
-class GroupHost(CoordinatorHost["GroupShard"]):
+class GroupHost(LimitedHost["GroupShard"]):
     """Reads and changes the groups that this broker coordinates. Used on the node's loop."""
+
+    kind = StateKind.GROUPS
 
     def __init__(self, node: NodeContext, settings: GroupSettings, *, has_transactions: Callable[[], bool]) -> None:
         topic = internal_topic(
@@ -293,7 +297,11 @@ class GroupHost(CoordinatorHost["GroupShard"]):
         shard = GroupShard(replica, self._node, self.settings)
         shard.offsets.log_losses.on_due, shard.offsets.log_losses.on_move = self.on_loss_due, self.on_move
         shard.core.context.on_note = self._rebalance_log.write
+        shard.core.context.admits = self.admits
         return shard
+
+    def _size_of(self, shard: GroupShard) -> tuple[int, int]:
+        return len(shard.groups), shard.core.context.memory_bytes()
 
     def _on_loaded(self, shard: GroupShard, seconds: float) -> None:
         self._topics_deleted.set()  # topics may have been deleted before this broker became the leader

@@ -97,6 +97,7 @@ class OffsetStore:
 
     def __init__(self, context: GroupContext, *, new_group: Callable[[str, Now], Group]) -> None:
         """`new_group` adds an empty group to the context. The store calls it for the offsets of an unknown group."""
+        self._context = context
         self._effects = context.effects
         self._settings = context.settings
         self._groups = context.groups
@@ -191,10 +192,14 @@ class OffsetStore:
         group = self._groups.get(commit.group_id)
         if group is None:
             unknown = ErrorCode.ILLEGAL_GENERATION if in_transaction else ErrorCode.GROUP_ID_NOT_FOUND
-            return unknown if commit.generation_id >= 0 else ErrorCode.NONE
+            return unknown if commit.generation_id >= 0 else self.admission_error(commit.group_id)
         if group.state is GroupState.DEAD:
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         return group.commit_error(commit, in_transaction=in_transaction)
+
+    def admission_error(self, group_id: str) -> ErrorCode:
+        """Return NONE if a group with this new id may be created (L10)."""
+        return ErrorCode.NONE if self._context.admits(group_id) else ErrorCode.POLICY_VIOLATION
 
     def _write_offsets(
         self,
@@ -427,7 +432,11 @@ class OffsetStore:
         return None if group is None or group.state is GroupState.DEAD else group
 
     def remove_if_unused(self, group: Group) -> None:
-        """Forget a group that has no members, offsets or records, unless it has a commit or transaction under way."""
+        """Forget a group that has no members, offsets or records, unless it has a commit or transaction under way.
+
+        This follows each change of offsets and each deadline, so it also has the group's memory counted again.
+        """
+        self._context.resized.add(group.group_id)
         can_be_removed = group.can_be_removed and not self.changing_partitions(group.group_id)
         if can_be_removed and self._groups.get(group.group_id) is group:
             del self._groups[group.group_id]

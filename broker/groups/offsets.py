@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 from uuid import UUID
 
+from broker.coordination.state_limits import OFFSET_BYTES, OFFSETS_TOPIC_BYTES
 from wire.errors import ErrorCode
 
 
@@ -72,10 +73,11 @@ def first_error(result: ChangeResult) -> ErrorCode:
 class GroupOffsets:
     """One group's offsets by topic and partition."""
 
-    __slots__ = ("_by_topic",)
+    __slots__ = ("_by_topic", "memory_bytes")
 
     def __init__(self) -> None:
         self._by_topic: dict[str, dict[int, CommittedOffset]] = {}
+        self.memory_bytes = 0
 
     def __len__(self) -> int:
         return sum(map(len, self._by_topic.values()))
@@ -96,14 +98,24 @@ class GroupOffsets:
         return self._by_topic.get(partition.topic, {}).get(partition.partition)
 
     def commit(self, partition: TopicPartition, committed: CommittedOffset) -> None:
-        self._by_topic.setdefault(partition.topic, {})[partition.partition] = committed
+        topic, index = partition
+        if topic not in self._by_topic:
+            self._by_topic[topic] = {}
+            self.memory_bytes += OFFSETS_TOPIC_BYTES + len(topic)
+        partitions = self._by_topic[topic]
+        if index not in partitions:
+            self.memory_bytes += OFFSET_BYTES + len(committed.metadata)
+        elif committed.metadata != partitions[index].metadata:
+            self.memory_bytes += len(committed.metadata) - len(partitions[index].metadata)
+        partitions[index] = committed
 
     def forget(self, partition: TopicPartition) -> None:
         """Remove an offset, if any."""
         partitions = self._by_topic.get(partition.topic)
-        if partitions is not None:
-            partitions.pop(partition.partition, None)
+        if partitions is not None and (former := partitions.pop(partition.partition, None)) is not None:
+            self.memory_bytes -= OFFSET_BYTES + len(former.metadata)
             if not partitions:
+                self.memory_bytes -= OFFSETS_TOPIC_BYTES + len(partition.topic)
                 del self._by_topic[partition.topic]
 
     def of_topics(self, names: Iterable[str]) -> list[TopicPartition]:

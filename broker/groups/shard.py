@@ -4,7 +4,7 @@ The coordinator does no I/O itself. This module loads its groups from the partit
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from broker.configuration.part_settings import GroupSettings
@@ -39,6 +39,7 @@ FINAL_CODES: Final = frozenset(
         ErrorCode.ILLEGAL_GENERATION,
         ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
         ErrorCode.NON_EMPTY_GROUP,
+        ErrorCode.POLICY_VIOLATION,
         ErrorCode.UNKNOWN_MEMBER_ID,
         ErrorCode.UNRELEASED_INSTANCE_ID,
     }
@@ -114,6 +115,14 @@ class GroupShard(Shard[GroupCoordinator]):
         self.offsets.forget_topics(self._deleted_topics)
 
     # ---- events
+
+    def ask(
+        self, key: str, call: Call[Answer], question: Callable[[GroupCoordinator, Now], None]
+    ) -> NowOrLater[Answer | ErrorCode]:
+        answer = super().ask(key, call, question)
+        if key in self.groups:
+            self.core.context.resized.add(key)
+        return answer
 
     def append_marker(self, marker: Marker, *, bumps_epoch: bool) -> AppendResult:
         """Append a transaction's marker as `Replica.append_marker` does.

@@ -112,6 +112,21 @@ class Condition(Enum):
         "An overloaded node has refused or delayed requests for over a minute.",
         "operate/overload.md",
     )
+    MEMORY_HIGH = (
+        "warning",
+        "A node has used over 85% of its memory for a minute.",
+        "operate/memory.md#a-node-uses-nearly-all-its-memory",
+    )
+    STATE_NEARLY_FULL = (
+        "warning",
+        "Groups, transactional ids or schedules take 80% of the memory that a node has for them.",
+        "operate/memory.md#too-many-groups-transactional-ids-or-schedules",
+    )
+    STATE_FULL = (
+        "critical",
+        "A node refuses new groups, transactional ids or schedules, because it has no memory for them.",
+        "operate/memory.md#too-many-groups-transactional-ids-or-schedules",
+    )
     REQUESTS_WAIT = (
         "critical",
         "Requests wait for memory that a node's clients hold.",

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from broker.calls.record_links import NoLinkError
 from broker.coordination.host import CoordinatorHost, internal_topic
+from broker.coordination.state_limits import StateKind, StateUse
 from broker.schedules.log_events import EVENTS
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import OVERDUE_NAMED_MAX, OverdueSchedules
@@ -161,6 +162,12 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
 
         shards = self.loaded_shards()
         return merge_summaries(one for shard in shards for one in summaries(shard, only_overdue=only_overdue))
+
+    def state_uses(self) -> list[StateUse]:
+        """Return the use of the fullest partition for each kind, because these limits hold for each partition."""
+        shards = self.loaded_shards()
+        kinds = (StateKind.SCHEDULES, StateKind.DEDUPLICATION_IDS) if shards else ()
+        return [max(shard.state_use(kind) for shard in shards) for kind in kinds]
 
     def findings(self) -> list[Finding]:
         """Return what health says about the schedules at this node's coordinators whose last run is in the future."""

@@ -9,16 +9,18 @@ from functools import cached_property
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from broker.configuration.memory_budgets import shrunk
 from broker.coordination.effects import Call, LogRecord, Now
 from broker.coordination.host import MAX_MESSAGE_BYTES
 from broker.coordination.shard import Shard, not_coordinator
+from broker.coordination.state_limits import StateKind, StateUse
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.node_context import NodeContext
 from broker.now_or_later import result_of
 from broker.replication.replica import Replica
 from broker.schedules.calls import ANSWER_S
-from broker.schedules.core import ScheduleCore
+from broker.schedules.core import SCHEDULES_MAX, ScheduleCore
 from broker.schedules.log_events import EVENTS
 from broker.schedules.records import ENTRY, RECEIPTS, Intent, content_in, time_in
 from broker.schedules.timetable import Cause
@@ -105,6 +107,10 @@ class ScheduleShard(Shard[ScheduleCore]):
         super().resign()
         self.tasks.cancel()
         self.releases.ring()
+
+    def state_use(self, kind: StateKind) -> StateUse:
+        count = self.core.count if kind is StateKind.SCHEDULES else len(self.core.timetables.get(RECEIPTS, ()))
+        return StateUse(kind, count, count / shrunk(SCHEDULES_MAX, self.node.config))
 
     def present(self) -> Present:
         """Return the present time, or raise a RefusedError that clients retry."""

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from broker.configuration.part_settings import TransactionSettings
 from broker.coordination.effects import Call, Effects, Now, Write
+from broker.coordination.state_limits import TRANSACTIONAL_ID_BYTES, USED_TRANSACTIONAL_ID_BYTES
 from broker.transactions import transitions
 from broker.transactions.calls import WAIT_MS, AbortTransaction, AddPartitions, AwaitEnd, EndTransaction, InitProducer
 from broker.transactions.records import transaction_record
@@ -82,6 +83,8 @@ class TransactionCoordinator:
     def __init__(self, settings: TransactionSettings, new_producer: transitions.NewProducer) -> None:
         self.effects: Effects[tuple[Timer, str]] = Effects()
         self.transactions: dict[str, Transaction] = {}
+        self.memory_bytes = 0
+        """The estimated memory of `transactions`."""
         self.decided: deque[Transaction] = deque()
         """Transactions with a durable decision. The driver has their markers written, and then calls
         `on_markers_written`."""
@@ -216,6 +219,7 @@ class TransactionCoordinator:
         elif is_before_loss:
             transaction = transitions.retire(transaction)
         self.transactions[transaction.transactional_id] = transaction
+        self.memory_bytes += _memory_bytes(transaction)
 
     def start(self, now: Now) -> None:
         """Resume the work of the previous coordinator, after all ids are loaded.
@@ -281,6 +285,7 @@ class TransactionCoordinator:
     def _enter(self, changed: Transaction, now: Now, *, is_new_state: bool) -> None:
         """Make a state that was appended to the log the id's current state, and set the timer that the state needs."""
         name = changed.transactional_id
+        self.memory_bytes += _memory_bytes(changed) - _memory_bytes(self.transactions.get(name))
         self.transactions[name] = changed
         if is_new_state:
             self._retiring.discard(name)
@@ -332,3 +337,10 @@ class TransactionCoordinator:
 
     def _set(self, timer: Timer, name: str, after_ms: float, now: Now) -> None:
         self.effects.deadlines.set((timer, name), now.monotonic_ms + after_ms)
+
+
+def _memory_bytes(transaction: Transaction | None) -> int:
+    if transaction is None or transaction.state is State.DEAD:
+        return 0
+    fixed_bytes = TRANSACTIONAL_ID_BYTES if transaction.state is State.EMPTY else USED_TRANSACTIONAL_ID_BYTES
+    return fixed_bytes + len(transaction.transactional_id) + len(transaction.receipt)

@@ -17,8 +17,10 @@ from broker.calls.messages import Answer, BrokerCall
 from broker.configuration.part_settings import TransactionSettings
 from broker.controller.producer_ids import ProducerIds
 from broker.coordination.effects import Call, Now
-from broker.coordination.host import CoordinatorHost, internal_topic
+from broker.coordination.host import internal_topic
+from broker.coordination.limited_host import LimitedHost
 from broker.coordination.shard import not_coordinator
+from broker.coordination.state_limits import StateKind
 from broker.node_context import NodeContext
 from broker.now_or_later import result_of
 from broker.producer import Producer
@@ -33,7 +35,7 @@ from broker.transactions.calls import (
 )
 from broker.transactions.coordinator import TransactionAnswer, TransactionCoordinator
 from broker.transactions.shard import TransactionShard
-from broker.transactions.transaction import ENDING, Transaction
+from broker.transactions.transaction import ENDING, POOL_ID_PREFIX, Transaction
 from broker.transactions.transitions import check_not_ending
 from metadata.versions import check_transactions
 from wire.errors import ErrorCode, RefusedError
@@ -58,11 +60,13 @@ producer's later epochs (S23)."""
 Request = TypeVar("Request", bound=InitProducer | AddPartitions | EndTransaction | AwaitEnd | AbortTransaction)
 
 
-class TransactionHost(CoordinatorHost[TransactionShard]):
+class TransactionHost(LimitedHost[TransactionShard]):
     """Serves the requests for the transactional ids that this broker coordinates, by passing each to its shard.
 
     Use it on the node's loop only. broker/transactions/calls.py describes the requests.
     """
+
+    kind = StateKind.TRANSACTIONAL_IDS
 
     def __init__(
         self, node: NodeContext, settings: TransactionSettings, calls: BrokerCalls, producer_ids: ProducerIds
@@ -95,6 +99,9 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
         core = TransactionCoordinator(self.settings, self._producer_ids.allocate_now)
         return TransactionShard(replica, core, self._node, self._calls, self.counts)
 
+    def _size_of(self, shard: TransactionShard) -> tuple[int, int]:
+        return len(shard.core.transactions), shard.core.memory_bytes
+
     def _on_loaded(self, shard: TransactionShard, seconds: float) -> None:
         if count := len(shard.core.transactions):
             self._log.info("transactions loaded", log=shard.replica.name, transactional_ids=count, seconds=seconds)
@@ -122,8 +129,13 @@ class TransactionHost(CoordinatorHost[TransactionShard]):
     # ---- as the coordinator
 
     async def init_producer(self, asked: InitProducer) -> Transaction:
-        if asked.transactional_id not in self._shard_of(asked.transactional_id).core.transactions:
+        name = asked.transactional_id
+        if name not in self._shard_of(name).core.transactions:
             await self._producer_ids.wait_until_available(timeout_s=PRODUCER_ID_WAIT_S)
+            shard = self._shard_of(name)
+            if not (name in shard.core.transactions or name.startswith(POOL_ID_PREFIX) or self.admits(name)):
+                await shard.confirm()  # a successor may know the id (S23)
+                raise self.kind.refusal()
         transaction = await self._ask(TransactionCoordinator.init_producer, asked)
         check_not_ending(transaction)
         return transaction

@@ -10,6 +10,8 @@ from broker.producer import Producer
 
 HTTP_ID_PREFIX: Final = "__http."
 """The prefix of the transactional ids with which nodes write atomic batches; clients cannot use such ids."""
+POOL_ID_PREFIX: Final = f"{HTTP_ID_PREFIX}node."
+"""The prefix of the few ids that each node uses for all batches without a `writer`. No limit refuses them (L10)."""
 NO_TIME: Final = -1
 
 

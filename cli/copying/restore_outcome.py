@@ -46,4 +46,6 @@ class RestoreOutcome:
             return text
         repeat = f"run this again with --checkpoint {self.attempted.number}, or " if can_repeat else ""
         commands = "".join(f"\n  {command}" for command in seek_commands(self.attempted, self.refused_groups))
-        return f"{text}\nkraft: once the groups are idle, {repeat}set their offsets yourself:{commands}"
+        lacks_memory = any("node.memory.bytes" in message for message in self.refused_groups.values())
+        once = "the nodes have memory for the groups" if lacks_memory else "the groups are idle"
+        return f"{text}\nkraft: once {once}, {repeat}set their offsets yourself:{commands}"

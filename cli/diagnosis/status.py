@@ -328,6 +328,17 @@ def _add_cluster_facts(document: Status, client: HttpClient) -> None:
             row["role"] = "leader"
     document["troubled_partitions"] = _troubled_partitions(document, client)
     _mark_draining(nodes, document["troubled_partitions"])
+    _add_memory(nodes, client)
+
+
+def _add_memory(nodes: list[NodeStatus], client: HttpClient) -> None:
+    """Add each node's memory. Older releases do not report it, and the rest of the status is useful without it."""
+    with contextlib.suppress(Failure):
+        rates = {one["broker_id"]: one for one in client.api.using(retry=False).list_broker_rates(seconds=1)["data"]}
+        for row in nodes:
+            if (own := rates.get(row["node_id"])) is not None:
+                row["memory_used_bytes"] = own.get("memory_used_bytes")
+                row["memory_limit_bytes"] = own.get("memory_limit_bytes")
 
 
 def _quorum_at_a_node_with_metadata(client: HttpClient) -> QuorumData:

@@ -22,6 +22,8 @@ class NodeStatus(TypedDict):
     replicas_count: int | None
     out_of_sync_replicas_count: int | None
     lag_offsets_total: int | None
+    memory_used_bytes: NotRequired[int | None]
+    memory_limit_bytes: NotRequired[int | None]
     certificate_ends: NotRequired[str]
 
 

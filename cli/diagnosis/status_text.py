@@ -47,6 +47,11 @@ def _behind(row: NodeStatus) -> str | None:
     return None if lag is None else f"{lag:,}"
 
 
+def _memory(row: NodeStatus) -> str | None:
+    used_bytes, limit_bytes = row.get("memory_used_bytes"), row.get("memory_limit_bytes")
+    return f"{used_bytes >> 20:,}/{limit_bytes >> 20:,} MiB" if used_bytes and limit_bytes else None
+
+
 NODES: Final[Columns[NodeStatus]] = (
     Column("NODE", lambda row: row["node_id"]),
     Column("STATE", lambda row: row["state"]),
@@ -54,6 +59,7 @@ NODES: Final[Columns[NodeStatus]] = (
     Column("LEADS", lambda row: row["leaders_count"]),
     Column("IN SYNC", _in_sync),
     Column("BEHIND", _behind),
+    Column("MEMORY", _memory, spare=1),
     Column("PID", lambda row: row["pid"], spare=1),
     Column("HTTP", lambda row: row["http"].removeprefix("http://")),
     Column("KAFKA", lambda row: row["kafka"], wide=True),
@@ -80,6 +86,7 @@ def lines(document: Status, *, wide: bool) -> Iterator[str]:
         yield from _wrap(reason, indent="  - ")
     yield ""
     columns = [column for column in NODES if document["data_dir"] or column.heading not in ("PID", "LOG")]
+    columns = [column for column in columns if column.heading != "MEMORY" or any(map(_memory, document["nodes"]))]
     silent = {node_id for reason in document["reasons"] for node_id in silent_nodes(reason)}
     nodes: list[NodeStatus] = [
         row | {"state": OFFLINE}

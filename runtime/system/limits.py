@@ -91,3 +91,9 @@ def resident_bytes() -> int:
 
     fields = ps_fields(os.getpid(), "rss=")
     return int(fields[0]) * 1024 if fields else 0
+
+
+def anonymous_bytes() -> int | None:
+    """Return the resident memory that the kernel can't reclaim without swap, or None if it is unknown, as on macOS."""
+    pages = _text_of(Path("/proc/self/statm")).split()
+    return (int(pages[1]) - int(pages[2])) * os.sysconf("SC_PAGE_SIZE") if pages else None

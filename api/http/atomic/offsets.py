@@ -149,7 +149,7 @@ async def _write(node: Node, instance: ConsumerInstance, asked: CommitConsumed, 
         asked.transactional_id, asked.producer, commit, adds=True, precondition=precondition
     )
     for code in filter(None, codes.values()):
-        if code is ErrorCode.INVALID_COMMIT_OFFSET_SIZE:
+        if code in (ErrorCode.INVALID_COMMIT_OFFSET_SIZE, ErrorCode.POLICY_VIOLATION):
             raise coordinator_error(code, instance.group_id)
         raise RefusedError(code, f"the group's coordinator has not taken the offsets ({code.name})")
 

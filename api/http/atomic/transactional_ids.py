@@ -22,7 +22,7 @@ from broker.errors import OutcomeUnknownError
 from broker.node import Node
 from broker.producer import Producer
 from broker.transactions.calls import AwaitEnd, EndTransaction, InitProducer
-from broker.transactions.transaction import HTTP_ID_PREFIX, State, Transaction
+from broker.transactions.transaction import HTTP_ID_PREFIX, POOL_ID_PREFIX, State, Transaction
 from runtime.background.slots import Slots
 from wire.errors import ErrorCode, RefusedError
 
@@ -95,7 +95,7 @@ class TransactionalIds:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._node = node = context.node
-        self._pool = [TransactionalId(node, f"{HTTP_ID_PREFIX}node.{node.broker_id}.{n}") for n in range(POOL_SIZE)]
+        self._pool = [TransactionalId(node, f"{POOL_ID_PREFIX}{node.broker_id}.{n}") for n in range(POOL_SIZE)]
         self._free = list(range(POOL_SIZE))
         """The numbers of the pool's free ids, as a heap.
 

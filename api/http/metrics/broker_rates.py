@@ -53,6 +53,10 @@ class BrokerRatesData(Resource, tag="KraftBrokerRates"):
     """The broker's rates for each 5 s, the oldest first. Null if the broker did not answer."""
     busy_percent: float | None
     """How full the broker's core was in the last seconds, from 0 to 100. Null if the broker did not say."""
+    memory_used_bytes: int | None
+    """The broker's memory that the kernel can't reclaim. Null if the broker did not say, or does not run on Linux."""
+    memory_limit_bytes: int | None
+    """The memory that the broker has (`node.memory.bytes`). Null if the broker did not say."""
 
 
 class BrokerRatesDataList(Listing, tag="KraftBrokerRatesList"):
@@ -62,6 +66,8 @@ class BrokerRatesDataList(Listing, tag="KraftBrokerRatesList"):
 class _Answered(Struct):
     samples: list[BrokerRates]
     busy_percent: float | None = None
+    memory_used_bytes: int | None = None
+    memory_limit_bytes: int | None = None
 
 
 _decoder: Final = msgspec.json.Decoder(_Answered)
@@ -95,6 +101,8 @@ def _resource(links: Links, broker: Broker, rates: _Answered | None) -> BrokerRa
         broker_id=broker.broker_id,
         samples=None if rates is None else rates.samples,
         busy_percent=None if rates is None else rates.busy_percent,
+        memory_used_bytes=None if rates is None else rates.memory_used_bytes,
+        memory_limit_bytes=None if rates is None else rates.memory_limit_bytes,
     )
 
 
@@ -102,7 +110,8 @@ async def _rates_of(context: Context, broker: Broker, seconds: int) -> _Answered
     if broker.broker_id == context.node.broker_id:
         has_internal = context.node.image.cluster_metadata_version >= METADATA_V9  # older nodes refuse the fields
         samples = [_rates(span, has_internal=has_internal) for span in context.node.traffic.recent_spans(seconds)]
-        return _Answered(samples, round(100 * context.node.load.busy_share(), 1))
+        busy_percent, memory = round(100 * context.node.load.busy_share(), 1), context.node.memory
+        return _Answered(samples, busy_percent, memory.used_bytes(), memory.limit_bytes)
     path = f"/brokers/{broker.broker_id}/rates"
     return await ask(context, broker, path, _decoder, {"seconds": str(seconds)})
 

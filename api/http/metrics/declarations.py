@@ -506,6 +506,16 @@ BY_SUBJECT: Final = {
         Metric("process_max_fds", Kind.GAUGE, "How many files and connections the process may have open."),
         Metric("process_cpu_seconds_total", Kind.COUNTER, "User and system CPU time."),
         Metric("process_resident_memory_bytes", Kind.GAUGE, "Memory in use."),
+        Metric("kraft_memory_used_bytes", Kind.GAUGE, "Memory in use that the kernel can't reclaim (Linux only)."),
+        Metric("kraft_memory_limit_bytes", Kind.GAUGE, "The memory that the node has: `node.memory.bytes`."),
+        Metric(
+            "kraft_stored_state_used_ratio",
+            Kind.GAUGE,
+            "The part of their limit that `groups`, `transactional_ids`, `schedules` or `deduplication_ids` take. From "
+            "1 on, the node refuses new ones.",
+            ["kind"],
+            page="docs/operate/memory.md",
+        ),
     ],
 }
 """The metrics by their heading in docs/reference/metrics.md."""

@@ -91,6 +91,7 @@ async def node_families(context: Context) -> list[Family]:
         forgotten_age,
         Family("kraft_log_sync_seconds").add_histogram(node.counts.log_syncs),
         *_load_families(node),
+        *_memory_families(node),
         Family("kraft_kafka_held_bytes").add(node.counts.request_bytes()),
         Family("kraft_fetch_cached_partitions").add(node.counts.kept_fetch_partitions()),
         Family("kraft_http_held_bytes").add(context.in_flight.held_bytes),
@@ -111,6 +112,14 @@ def _load_families(node: Node) -> list[Family]:
         Family("kraft_work_queue_wait_seconds").add_histogram(node.load.queue_waits),
         Family("kraft_overload_refusals_total").add(node.work_queue.refusals_count),
     ]
+
+
+def _memory_families(node: Node) -> list[Family]:
+    state = Family("kraft_stored_state_used_ratio")
+    for use in node.memory.state_uses():
+        state.add(use.ratio, labels_of(kind=use.kind.name.lower()))
+    sizes = {"kraft_memory_used_bytes": node.memory.used_bytes(), "kraft_memory_limit_bytes": node.memory.limit_bytes}
+    return [state, *(Family(name) if size is None else Family(name).add(size) for name, size in sizes.items())]
 
 
 def _time_families(node: Node) -> list[Family]:

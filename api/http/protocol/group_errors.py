@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from api.http.protocol.errors import RETRIABLE, TOO_LARGE, ApiError, Outcome, StaleRouteError, bad_request
+from broker.coordination.state_limits import StateKind
 from broker.errors import OutcomeUnknownError
 from wire.errors import ErrorCode, RefusedError
 
@@ -113,4 +114,5 @@ def coordinator_error(code: ErrorCode, group_id: str, *, members_count: int = 1)
     if code is ErrorCode.COORDINATOR_NOT_AVAILABLE:
         message = "the coordinator could not replicate it in time: it may or may not take effect; check, then retry"
         return ApiError(503, RETRIABLE, message, outcome=Outcome.UNKNOWN)
-    return bad_request(f"the coordinator refused: {code.name}")
+    is_full = code is ErrorCode.POLICY_VIOLATION
+    return bad_request(StateKind.GROUPS.refusal().message if is_full else f"the coordinator refused: {code.name}")

@@ -84,6 +84,9 @@ class ClassicGroup(ClassicFacts):
     def can_be_removed(self) -> bool:
         return not self._pending and super().can_be_removed
 
+    def memory_bytes(self) -> int:
+        return super().memory_bytes() + self.members.metadata_bytes
+
     def commit_error(self, commit: OffsetsToCommit, *, in_transaction: bool) -> ErrorCode:
         return commit_error(self, commit, in_transaction=in_transaction)
 

@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Final
 
 from broker.coordination.effects import LogRecord, Now
+from broker.coordination.state_limits import ASSIGNED_PARTITION_BYTES, GROUP_BYTES
 from broker.groups.assigning.assignors import ASSIGNORS
 from broker.groups.assigning.subscriptions import Partition, Topics
 from broker.groups.consumer import records
@@ -266,6 +267,11 @@ class ConsumerGroup(ConsumerFacts):
     def end_wait(self, member_id: str) -> None:
         """Stop the rebalance timeout that `await_member` has started."""
         self.context.effects.deadlines.clear(Deadline(Event.REVOCATION, self.group_id, member_id))
+
+    def memory_bytes(self) -> int:
+        """With its indexes of members, such a group has twice the fixed cost of a classic group."""
+        members_bytes = self.members.classic_bytes + ASSIGNED_PARTITION_BYTES * len(self.members.holders)
+        return super().memory_bytes() + GROUP_BYTES + members_bytes
 
     def on_deadline(self, deadline: Deadline, now: Now) -> None:
         member = self.members.get(deadline.member_id)

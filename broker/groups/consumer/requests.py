@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from broker.coordination.effects import Call, Now
+from broker.coordination.state_limits import StateKind
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.member import Joining
 from broker.groups.consumer import classic_members, heartbeats
@@ -83,6 +84,8 @@ class ConsumerRequests:
             raise heartbeats.unknown_member()
         if group is not None:
             return from_classic(group, self._context, now)
+        if not self._context.admits(request.group_id):
+            raise StateKind.GROUPS.refusal()
         group = ConsumerGroup(request.group_id, self._context, wall_ms=now.wall_ms)
         self._context.install(group)
         return group

@@ -19,6 +19,7 @@ from uuid import UUID
 from msgspec import structs
 
 from broker.coordination.effects import Call, Now
+from broker.coordination.state_limits import StateKind
 from broker.groups.context import GroupContext
 from broker.groups.share.group import HTTP_IDLE_MS, Assigned, EncodedState, ShareGroup, ShareMember, state_record
 from broker.groups.share.settings import Presets, presets_are_for_all, safe_presets
@@ -106,8 +107,14 @@ class ShareCoordinator:
             raise RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, f"there is no share group {group_id[:NAME_SHOWN_MAX]!r}")
         return group
 
+    def _check_admission(self, group_id: str) -> None:
+        """Refuse a new group at the node's limit (L10)."""
+        if group_id not in self.groups and not self.context.admits(group_id):
+            raise StateKind.GROUPS.refusal()
+
     def _find_or_add(self, group_id: str, now: Now) -> ShareGroup:
         if (group := self._find(group_id)) is None:
+            self._check_admission(group_id)
             group = ShareGroup(group_id, self.context, wall_ms=now.wall_ms)
             self._put(group_id, group)
             self.context.journal.write((), lambda _: self._put(group_id, None))
@@ -115,6 +122,7 @@ class ShareCoordinator:
         return group
 
     def _put(self, group_id: str, group: ShareGroup | None) -> None:
+        self.context.resized.add(group_id)
         if group is None:
             del self.groups[group_id], self.context.groups[group_id]
         else:
@@ -154,6 +162,7 @@ class ShareCoordinator:
             return False
         _check_heartbeat(request, self.context.settings.member_metadata_bytes_max)
         group = self._find(request.group_id)
+        self._check_admission(request.group_id)  # before the driver creates a topic for its dead letters
         return group is None or group.presets is None
 
     def _join(self, heartbeat: Heartbeat, now: Now) -> tuple[ShareGroup, ShareMember]:
@@ -210,7 +219,7 @@ class ShareCoordinator:
 
     # ---- HTTP workers
 
-    def enlist(self, group_id: str, topic_ids: Iterable[UUID], presets: Presets | None, now: Now) -> Presets | None:
+    def enlist(self, group_id: str, topic_ids: Sequence[UUID], presets: Presets | None, now: Now) -> Presets | None:
         """Add these topics to the group for HTTP workers, and return the group's presets (see `EnlistWorkers`).
 
         A group that is new or has no presets gets `presets`. If `presets` is None too, nothing changes and the result
@@ -220,6 +229,8 @@ class ShareCoordinator:
         if not all(topic_id in topics for topic_id in topic_ids):
             raise RefusedError(ErrorCode.UNKNOWN_TOPIC_ID, "the group's coordinator does not know a topic yet")
         if group is None or group.presets is None:
+            if topic_ids:
+                self._check_admission(group_id)  # before the caller creates a topic for its dead letters
             if presets is None:
                 return None
             group = self._find_or_add(group_id, now)
@@ -373,6 +384,7 @@ class ShareCoordinator:
         One call changes about `STATES_AT_ONCE` states of a topic. Return True if more may be left for another call.
         """
         topics = self.context.image().topics
+        self.context.resized.add(group.group_id)
         for topic_id in list(group.states) if self.groups.get(group.group_id) is group else ():
             if topic_id in topics:
                 group.add_topic(topics[topic_id], count_max=STATES_AT_ONCE)

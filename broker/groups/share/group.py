@@ -14,6 +14,7 @@ from uuid import UUID
 
 from archive.group_offsets import GroupOffset, QueueCopy, SealedLetters, UnfinishedJobs
 from broker.coordination.effects import LogRecord, Now
+from broker.coordination.state_limits import QUEUE_BYTES, QUEUE_PARTITION_BYTES, QUEUE_RANGE_BYTES
 from broker.groups.context import GroupContext
 from broker.groups.group import Deadline, Event, Group, GroupMember, GroupNote, GroupState, GroupType
 from broker.groups.kind import Kind, KindRecord, kind_record
@@ -121,6 +122,7 @@ class ShareGroup(Group):
         """How many jobs waited for their key or behind a full partition at that time, by the name of their topic."""
         self._context = context
         self._journal = context.journal
+        self._states_bytes = 0
         self._chains: dict[SharedPartition, Chain] = {}
         """The updates that follow a partition's snapshot in the log. Most partitions have none, and no entry."""
         self._started: dict[UUID, tuple[int, ...]] = {}
@@ -386,6 +388,8 @@ class ShareGroup(Group):
         former = self.states.get(topic_id, {})
 
         def put(states: dict[int, ShareState]) -> None:
+            self._states_bytes -= sum(map(_memory_bytes, self.states.get(topic_id, {}).values()))
+            self._states_bytes += sum(map(_memory_bytes, states.values()))
             self.states[topic_id] = states
             if not states:
                 del self.states[topic_id]
@@ -436,6 +440,7 @@ class ShareGroup(Group):
         topic_id, index = partition
         states = self.states.setdefault(topic_id, {})
         former = states.pop(index, None)
+        self._states_bytes += _memory_bytes(state) - _memory_bytes(former)
         if state is not None:
             states[index] = state
         else:
@@ -481,6 +486,9 @@ class ShareGroup(Group):
     def assignor(self) -> str:
         return ASSIGNOR
 
+    def memory_bytes(self) -> int:
+        return super().memory_bytes() + QUEUE_BYTES + self._states_bytes
+
     def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
         member, topics = self.members.get(member_id), self._context.image().topics
         assigned = () if member is None else member.assigned.items()
@@ -514,6 +522,13 @@ class ShareGroup(Group):
 
 
 SHARE_KIND: Final = Kind(records.VALUES, ShareGroup.load)
+
+
+def _memory_bytes(state: ShareState | None) -> int:
+    if state is None:
+        return 0
+    ranges_count = len(state.ranges) + len(state.waiting_letters)
+    return QUEUE_PARTITION_BYTES + (ranges_count and QUEUE_RANGE_BYTES * ranges_count + size_bytes(state))
 
 
 def _unlocked(stored: StoredRange, written_at_ms: int) -> UnfinishedJobs:

@@ -32,6 +32,7 @@ from broker.errors import ExpectedOffsetError
 from broker.health.cluster_health import PartitionSurvey, health_of
 from broker.health.follower_lag import FollowerLag
 from broker.health.node_load import NodeLoad
+from broker.health.node_memory import NodeMemory
 from broker.health.trouble_reasons import NodeView
 from broker.metrics import BrokerCounts, TopicCounts
 from broker.replication.replica import Fetched
@@ -252,6 +253,7 @@ class FakeNode:
             node_id=broker_id,
             num_partitions=1,
             stated={},
+            memory_bytes=2**31,
             topic_defaults=cluster.topic_defaults,
             socket_request_max_bytes=100 << 20,
             advertised_http=Listener("http", "127.0.0.1", 0),
@@ -280,6 +282,7 @@ class FakeNode:
         self.tasks = Tasks(self.fail)
         self.loop = loop
         self.load = NodeLoad(self)
+        self.memory = NodeMemory(self, list)
         self.follower_lag = FollowerLag(self)
         self.leader_changes = Alarm()
         self.unserved = UnservedClients()

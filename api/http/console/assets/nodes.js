@@ -15,6 +15,7 @@ export const title = "Nodes";
 
 const LOAD_MS = 5000;
 const BUSY_HINT = "How full the node's core was in the last seconds. At 100%, clients wait";
+const MEMORY_HINT = "The memory that the node uses, and the limit of its container or machine";
 const CHARTS = [
   ["records_in_per_s", { title: "Records written per second", format: rate }],
   ["requests_per_s", { title: "Requests per second", format: rate }],
@@ -27,7 +28,7 @@ export function open(root, route) {
   return node === null ? openList(root, route) : openNode(root, route, node);
 }
 
-/** Returns `{quorum, nodes}`: the brokers, each with `role`, `version`, `directories` and `busy`. */
+/** Returns `{quorum, nodes}`: the brokers, each with `role`, `version`, `directories`, `busy` and `memory`. */
 async function readNodes(signal) {
   const ask = (operation, values = {}) => call(operation, values, { signal });
   const [brokers, quorum, disks, versions, rates] = await Promise.all([ask("listKafkaBrokers"), ask("getKraftQuorum"), ask("listKraftLogDirectories"), ask("listKraftBrokerVersions"), ask("listKraftBrokerRates", { seconds: 1 })]);
@@ -36,7 +37,8 @@ async function readNodes(signal) {
     const isVoter = quorum.voters.some((one) => one.node_id === broker.broker_id);
     const role = broker.broker_id === quorum.leader_id ? "controller" : isVoter ? "voter" : "observer";
     const directories = disks.data.find(isIt)?.log_directories;
-    return { ...broker, role, directories, busy: rates.data.find(isIt)?.busy_percent ?? null, version: versions.data.find(isIt)?.version ?? (directories ? "before 0.2" : "–") };
+    const memory = { used: rates.data.find(isIt)?.memory_used_bytes, limit: rates.data.find(isIt)?.memory_limit_bytes };
+    return { ...broker, role, directories, memory, busy: rates.data.find(isIt)?.busy_percent ?? null, version: versions.data.find(isIt)?.version ?? (directories ? "before 0.2" : "–") };
   });
   return { quorum, nodes };
 }
@@ -70,6 +72,7 @@ function openList(root, route) {
       { title: "Replicas", cell: (one) => count(one.replicas_count), isNumber: true, isWide: true, width: "85px", order: (one) => one.replicas_count },
       { title: "Out of sync", cell: behindCell, isNumber: true, isWide: true, width: "100px", order: (one) => one.out_of_sync_replicas_count, hint: "Replicas that are not in sync" },
       { title: "Busy", cell: busyCell, isNumber: true, isWide: true, width: "65px", order: (one) => one.busy ?? -1, hint: BUSY_HINT },
+      { title: "Memory", cell: memoryCell, isNumber: true, isWide: true, width: "150px", order: (one) => one.memory.used ?? -1, hint: MEMORY_HINT },
       { title: "Disk", cell: (one) => diskCell(one.directories), width: "min(200px, 30vw)", hint: "Space used, over all log directories" },
     ],
   });
@@ -111,7 +114,7 @@ function openNode(root, route, id) {
     const node = (await readNodes(signal)).nodes.find((one) => String(one.broker_id) === id);
     if (!node) throw new RequestError(404, { message: `The cluster has no node ${id}.` });
     const facts = [["State", stateBadge(node)], ["Role", node.role], ["Version", node.version], ["Rack", node.rack ?? "–"]];
-    show(figures, tiles([...facts, ["Busy", busyCell(node), BUSY_HINT], ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Out of sync", behindCell(node), "Replicas that are not in sync"]]));
+    show(figures, tiles([...facts, ["Busy", busyCell(node), BUSY_HINT], ["Memory", memoryCell(node), MEMORY_HINT], ["Leads", count(node.leaders_count)], ["Replicas", count(node.replicas_count)], ["Out of sync", behindCell(node), "Replicas that are not in sync"]]));
     const listeners = [...Object.entries(node.listeners), ["HTTP", node.http], ["Peers", node.peer]];
     show(addresses, listeners.map(([name, at]) => [element("dt", {}, name), element("dd", { class: "mono" }, `${at.host}:${at.port}`)]));
     disks.setRows(node.directories ?? []);
@@ -152,6 +155,10 @@ function behindCell({ out_of_sync_replicas_count: behind }) {
 
 function busyCell({ busy }) {
   return busy === null ? "–" : element("span", { class: busy > 90 ? "bad-text" : busy > 60 && "warning-text" }, `${Math.round(busy)}%`);
+}
+
+function memoryCell({ memory: { used, limit } }) {
+  return used && limit ? element("span", { class: used > 0.85 * limit && "bad-text" }, `${bytes(used)} of ${bytes(limit)}`) : "–";
 }
 
 function diskCell(directories) {
