@@ -15,6 +15,7 @@ from typing import Final
 from broker.configuration.config_values import format_endpoint
 from broker.configuration.node_config import NodeConfig
 from logstore.storage import OUT_OF_SPACE
+from runtime.system.threads import NoThreadError
 
 FULL_BYTES: Final = 1 << 20
 """The free space below which a disk counts as full.
@@ -45,11 +46,15 @@ def cannot_join_quorum(error: OSError, config: NodeConfig) -> str:
     """Return the message for an OSError at the quorum's start, from the metadata's files or from the peer listener."""
     if (message := full_disk_message(error, config)) is not None:
         return message
+    if isinstance(error, NoThreadError):
+        return str(error)
     if error.errno == errno.EIO:
         return f"{error.filename or config.metadata_directory}: {error.strerror}; repair or replace the disk"
     # An error without a file name is taken to come from the listener's socket.
     if error.filename is None:
         return cannot_listen("peer", format_endpoint(*config.peer_listener), error)
+    if error.errno in {errno.ENOLCK, errno.EINVAL, errno.ENOTSUP, errno.ENOSYS}:
+        return f"{error.filename}: {error.strerror}; use a local file system that supports file locks and fsync"
     return f"{error.filename}: {error.strerror}; give the node a data directory that user {os.getuid()} may write to"
 
 

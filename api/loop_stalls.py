@@ -9,14 +9,16 @@ at its caller, which may be asyncio itself. So the log also names the loop's cal
 
 import asyncio
 import signal
-import threading
 from collections import Counter
+from contextlib import suppress
+from functools import partial
 from time import monotonic, thread_time
 from types import FrameType
 from typing import Final, NamedTuple
 
 from broker.event_log import logger
 from runtime.background.timer import Timer
+from runtime.system.threads import NoThreadError, start_thread
 
 CHECK_S: Final = 0.1
 STALL_S: Final = 0.1
@@ -73,10 +75,11 @@ class LoopStalls:
         self._locations[_location_of(frame)] += round(1000 * (now_s - self._sampled_s))
         self._sampled_s = now_s
         if now_s - self._due_s >= HANG_S and not self._is_hang_logged:
-            self._is_hang_logged = True
-            # The interrupted code may hold the log's lock, so this thread must not wait for that lock.
-            fields = self._fields(now_s)
-            threading.Thread(target=logger().error, args=("event loop hangs",), kwargs=fields, daemon=True).start()
+            # The interrupted code may hold the log's lock, so this thread must not wait for that lock. An exception
+            # would be raised in that code too.
+            with suppress(NoThreadError):
+                start_thread(partial(logger().error, "event loop hangs", **self._fields(now_s)), "hang-report")
+                self._is_hang_logged = True
 
     def _on_late(self) -> None:
         now_s = monotonic()

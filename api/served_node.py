@@ -14,7 +14,10 @@ from api.exit_messages import StartError, cannot_join_quorum, cannot_listen
 from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
 from broker.configuration.config_values import Listener
+from broker.health.conditions import Condition, Finding
 from metadata.image import Endpoint
+from runtime.background.job_threads import starved_pools
+from runtime.system.threads import LIMIT_ADVICE
 
 if TYPE_CHECKING:
     from api.http.listener import HttpListener
@@ -39,6 +42,7 @@ class ServedNode:
         self.node = kafka.node
         self.kafka = kafka
         self.node.reporter.add_source(partial(kafka.connections.findings, self.node.broker_id))
+        self.node.reporter.add_source(self._thread_findings)
         self.serving: asyncio.Task[None] | None = None
         """A task that ends when the node begins to answer Kafka clients. It is None until `start` has returned."""
         self._listeners: list[KafkaListener | HttpListener] = []
@@ -78,6 +82,12 @@ class ServedNode:
         await self.node.start(http=http, listeners=endpoints, replication_tls=replication_tls)
         self.node.listeners_open = True
         self.serving = self.node.tasks.start(self._serve_kafka_clients(first_users), "wait for the start of service")
+
+    def _thread_findings(self) -> list[Finding]:
+        if not (names := ", ".join(starved_pools())):
+            return []
+        text = f"node {self.node.broker_id} can't start threads, so their work waits ({names}): {LIMIT_ADVICE}"
+        return [Finding(Condition.THREADS_REFUSED, text)]
 
     async def _open(self, protocol: str, listener: "KafkaListener | HttpListener") -> None:
         try:

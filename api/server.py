@@ -59,6 +59,7 @@ from runtime.sockets.acceptor import Acceptor
 from runtime.sockets.host_names import known_addresses
 from runtime.system.allocator import keep_free_memory, release_memory_when_idle
 from runtime.system.limits import usable_memory_bytes
+from runtime.system.threads import watch_children_without_threads
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -268,6 +269,7 @@ class _Process:
         """
         self._node.tasks.start(GarbageCollection().run(), "garbage collection")
         self._tasks.start(release_memory_when_idle(), "release of free memory")
+        watch_children_without_threads(self._loop)
         self._loop.set_exception_handler(self._on_unhandled_exception)
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._on_signal, number)

@@ -13,12 +13,12 @@ import errno
 import os
 import secrets
 from collections.abc import AsyncIterator, Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, TypeVar
 
 from archive.store import StoreError, missing_file, truncated_file
 from logstore.storage import PosixStorage, write_fully
+from runtime.background.thread_pool import ThreadPool
 from runtime.system.syncs import sync_file
 from wire.record_batch import Buffer
 
@@ -32,7 +32,7 @@ _THREADS: Final = 8
 class FolderStore:
     def __init__(self, path: str) -> None:
         self._root = Path(path).absolute()
-        self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="folder-store")
+        self._threads = ThreadPool(_THREADS, "folder-store")
 
     @property
     def url(self) -> str:

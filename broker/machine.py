@@ -6,7 +6,7 @@ node on a simulated machine and loop.
 
 import uuid
 from collections.abc import Callable
-from concurrent.futures import Executor, ThreadPoolExecutor
+from concurrent.futures import Executor
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
@@ -16,12 +16,14 @@ from broker.clock import Clock, SystemClock
 from broker.cluster_image import ClusterImage
 from broker.configuration.meta_properties import Formation, MetaProperties, identify_directory
 from broker.configuration.node_config import NodeConfig
-from broker.job_threads import JobRunner, JobThreads
 from broker.location.node_location import Location, NodeLocation
 from broker.quorum_membership import quorum_for
 from kraft.quorum import MetadataQuorum
+from logstore.flusher import Job
 from logstore.storage import PosixStorage, Storage
+from runtime.background.job_threads import JobThreads
 from runtime.background.node_loop import queue_of_loop
+from runtime.background.thread_pool import ThreadPool
 from runtime.background.work_queue import WorkQueue
 
 if TYPE_CHECKING:
@@ -36,8 +38,16 @@ class IdentifyDirectory(Protocol):
 QuorumFor = Callable[[NodeConfig, MetaProperties, Formation | None, ClusterImage], MetadataQuorum]
 
 
-def _threads(count: int, name: str) -> Executor:
-    return ThreadPoolExecutor(count, thread_name_prefix=name)
+class JobRunner(Protocol):
+    """The part of an `Executor` that jobs need."""
+
+    def submit(self, task: Callable[[], None], /) -> Job: ...
+
+    def shutdown(self) -> None: ...
+
+
+def _job_threads(count: int, name: str) -> JobRunner:
+    return JobThreads(count, name, starts_now=True)
 
 
 def _open_store(url: str) -> "Store":
@@ -55,8 +65,8 @@ class Machine:
     storage: Callable[[], Storage] = PosixStorage
     identify_directory: IdentifyDirectory = identify_directory
     location_of: Callable[[NodeConfig], Location] = NodeLocation
-    threads: Callable[[int, str], Executor] = _threads
-    job_threads: Callable[[int, str], JobRunner] = JobThreads
+    threads: Callable[[int, str], Executor] = ThreadPool
+    job_threads: Callable[[int, str], JobRunner] = _job_threads
     has_kernel_syncs: bool = False
     """Whether the kernel runs small syncs (`KernelSyncs`), and large files are freed in steps (`Removals`).
 

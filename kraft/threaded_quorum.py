@@ -12,10 +12,9 @@ import asyncio
 import contextlib
 import heapq
 import itertools
-import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 from uuid import UUID
 
 import structlog
@@ -28,7 +27,11 @@ from kraft.peers.transport import PeerTransport
 from kraft.quorum_config import QuorumConfig
 from kraft.status import QuorumStatus, RoleChange
 from runtime.background.tasks import Tasks
+from runtime.system.threads import start_thread
 from wire.errors import ErrorCode, RefusedError
+
+if TYPE_CHECKING:
+    import threading
 
 MAX_OPEN_PROPOSALS: Final = 16_384
 SKIPPED_AT_ONCE: Final = 2_000
@@ -222,9 +225,7 @@ class ThreadedQuorum:
         self._to_node = LoopCallQueue(self._node_loop)
         self._started: asyncio.Future[None] = self._node_loop.create_future()
         self._ended: asyncio.Future[None] = self._node_loop.create_future()
-        name = f"metadata-quorum-{self._config.node_id}"
-        self._thread = threading.Thread(target=self._run_thread, name=name, daemon=True)
-        self._thread.start()
+        self._thread = start_thread(self._run_thread, f"metadata-quorum-{self._config.node_id}")
         await asyncio.shield(self._started)  # if the caller is cancelled, `stop` needs the future
         for node_id, (host, port) in self._endpoints.items():
             self.set_peer_endpoint(node_id, host, port)

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
 from runtime.system.durable_files import sync_folder
+from runtime.system.file_errors import naming_file
 from runtime.system.syncs import sync_data, sync_file
 
 Bytes = bytes | bytearray | memoryview
@@ -262,7 +263,12 @@ class PosixStorage:
         return FileStatus(found.st_size, found.st_mtime_ns // 1_000_000, stat.S_ISDIR(found.st_mode))
 
     def set_modified(self, handle: int, modified_ms: int, /) -> None:
-        os.utime(handle, ns=(modified_ms * 1_000_000, modified_ms * 1_000_000))
+        """Leave the time as it is if the mount refuses. That only delays the expiry of records without a valid time."""
+        try:
+            os.utime(handle, ns=(modified_ms * 1_000_000, modified_ms * 1_000_000))
+        except OSError as error:
+            if error.errno not in {errno.EPERM, errno.EACCES, errno.ENOTSUP, errno.ENOSYS}:
+                raise
 
     def free_bytes(self, path: str) -> int:
         found = os.statvfs(path)
@@ -275,7 +281,8 @@ class PosixStorage:
     def lock(self, path: str) -> int:
         handle = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         try:
-            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            with naming_file(path):
+                fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
             os.close(handle)
             raise
@@ -306,9 +313,10 @@ def read_whole_file(storage: Storage, path: str) -> bytes:
     try:
         chunks = []
         position = 0
-        while chunk := storage.pread(handle, 1 << 20, position):
-            chunks.append(chunk)
-            position += len(chunk)
+        with naming_file(path):
+            while chunk := storage.pread(handle, 1 << 20, position):
+                chunks.append(chunk)
+                position += len(chunk)
         return b"".join(chunks)
     finally:
         storage.close(handle)
@@ -340,9 +348,10 @@ def replace_file(storage: Storage, path: str, data: Bytes) -> None:
     temporary = path + ".tmp"
     handle = storage.open(temporary, create=True)
     try:
-        storage.truncate(handle, 0)
-        write_fully(storage, handle, data, 0)
-        storage.fsync(handle)
+        with naming_file(path):
+            storage.truncate(handle, 0)
+            write_fully(storage, handle, data, 0)
+            storage.fsync(handle)
     finally:
         storage.close(handle)
     storage.rename(temporary, path)

@@ -62,7 +62,7 @@ MODULES: Final = (
     "broker.fetches.kept_fetch_set",
     "broker.fetches.partition_fetches",
     "broker.fetches.refills",
-    "broker.job_threads",
+    "runtime.background.job_threads",
     "broker.purgatory",
     "broker.replication.divergence",
     "broker.replication.due_partitions",

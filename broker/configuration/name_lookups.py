@@ -3,9 +3,10 @@
 The system's resolver has no timeout that a caller can set. So each look-up runs in a thread that can be left behind.
 """
 
-import threading
 from collections.abc import Callable
 from typing import Final, TypeVar
+
+from runtime.system.threads import start_thread
 
 LOOKUP_TIMEOUT_S: Final = 60.0
 """How long a look-up may take.
@@ -30,9 +31,7 @@ def look_up(ask: Callable[[], Answer]) -> Answer:
         except (OSError, ValueError) as error:
             errors.append(error)
 
-    thread = threading.Thread(target=run, name="name-lookup", daemon=True)
-    thread.start()
-    thread.join(LOOKUP_TIMEOUT_S)
+    start_thread(run, "name-lookup").join(LOOKUP_TIMEOUT_S)
     if answers:
         return answers[0]
     raise errors[0] if errors else TimeoutError(f"the name server has not responded for {LOOKUP_TIMEOUT_S:g} s")

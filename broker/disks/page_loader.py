@@ -15,9 +15,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from broker.job_threads import JobThreads
 from logstore.log_answers import NotCachedError
 from logstore.storage import Storage
+from runtime.background.job_threads import JobThreads
 
 THREADS: Final = 8
 """A slow volume is usually far away rather than narrow, so it serves several reads in the time of one."""

@@ -34,6 +34,11 @@ class Condition(Enum):
         "A node is connected, but sends no heartbeats.",
         "operate/node-failures.md#a-node-hangs-or-is-unreachable",
     )
+    THREADS_REFUSED = (
+        "warning",
+        "Work waits, because the system allows a node no further thread.",
+        "operate/node-failures.md#a-node-cant-start-threads",
+    )
     NODE_REFUSED = (
         "critical",
         "The cluster refuses a node's directories.",

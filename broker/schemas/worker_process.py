@@ -115,7 +115,7 @@ class WorkerProcess:
                 process.stdin.write(len(data).to_bytes(LENGTH_BYTES) + data)
                 length = int.from_bytes(await process.stdout.readexactly(LENGTH_BYTES))
                 return msgpack.decode(await process.stdout.readexactly(length), type=JobAnswer)
-        except (OSError, EOFError) as error:
+        except (OSError, EOFError, RuntimeError) as error:  # the last: asyncio got no thread to watch the process
             status = await self._end(kills=not isinstance(error, EOFError))
             logger().warning("schema worker ended", worker=self._name, status=status, job=type(job).__name__)
             if status in (-signal.SIGPROF, -signal.SIGSEGV, -signal.SIGABRT, -signal.SIGBUS):

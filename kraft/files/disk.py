@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Protocol
 
 from runtime.system.durable_files import make_folder, sync_folder
+from runtime.system.file_errors import naming_file
 from runtime.system.syncs import sync_data
 
 NEW_SUFFIX = ".new"
@@ -83,21 +84,25 @@ def write_atomically(disk: Disk, name: str, data: bytes) -> None:
 class PosixFile:
     """A file descriptor in append mode."""
 
-    __slots__ = ("_descriptor",)
+    __slots__ = ("_descriptor", "_path")
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, descriptor: int, path: Path) -> None:
+        self._path = path
         self._descriptor = descriptor
 
     def append(self, data: bytes) -> None:
         rest = memoryview(data)
-        while rest:
-            rest = rest[os.write(self._descriptor, rest) :]
+        with naming_file(self._path):
+            while rest:
+                rest = rest[os.write(self._descriptor, rest) :]
 
     def sync(self) -> None:
-        sync_data(self._descriptor)
+        with naming_file(self._path):
+            sync_data(self._descriptor)
 
     def truncate(self, size_bytes: int) -> None:
-        os.ftruncate(self._descriptor, size_bytes)
+        with naming_file(self._path):
+            os.ftruncate(self._descriptor, size_bytes)
 
     def close(self) -> None:
         if self._descriptor >= 0:
@@ -119,7 +124,7 @@ class PosixDisk:
 
     def read(self, name: str) -> bytes | None:
         try:
-            with (self._directory / name).open("rb") as file:
+            with naming_file(self.path(name)), (self._directory / name).open("rb") as file:
                 if hasattr(os, "posix_fadvise"):
                     # Drop clean pages, so that the read comes from the disk.
                     os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
@@ -135,7 +140,8 @@ class PosixDisk:
 
     def _open(self, name: str, flags: int) -> File:
         self._check_not_replaced()
-        return PosixFile(os.open(self._directory / name, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC | flags, 0o600))
+        path = self._directory / name
+        return PosixFile(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC | flags, 0o600), path)
 
     def rename(self, old: str, new: str) -> None:
         self._check_not_replaced()
@@ -153,9 +159,11 @@ class PosixDisk:
         lock = os.open(self._directory / "lock", os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
+        except OSError as error:
             os.close(lock)
-            raise OSError(error.errno, "another process runs on this metadata directory", self.path("lock")) from error
+            is_taken = isinstance(error, BlockingIOError)
+            reason = "another process runs on this metadata directory" if is_taken else error.strerror
+            raise OSError(error.errno, reason, self.path("lock")) from error
         self._lock = lock
 
     def close(self) -> None:

@@ -23,6 +23,7 @@ from logstore.redo.frames import (
     encode_header,
 )
 from logstore.storage import aligned_buffer, parent_directory, write_durably
+from runtime.system.file_errors import naming_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -45,7 +46,8 @@ def _durable_writes(storage: Storage, path: str) -> Iterator[Callable[[bytes, in
         write_durably(storage, file, buffer[: len(blocks)], position)
 
     try:
-        yield write
+        with naming_file(path):
+            yield write
     finally:
         storage.close(file.handle)
 

@@ -6,11 +6,12 @@ iteration reads (L9). It uses only public names of asyncio.
 
 import asyncio
 import selectors
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Executor
 from time import perf_counter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar, TypeVarTuple
 
 from runtime.background.slots import Slots
+from runtime.background.thread_pool import ThreadPool
 from runtime.background.work_queue import ITERATION_S, WorkQueue
 
 if TYPE_CHECKING:
@@ -30,7 +31,10 @@ THREAD_JOBS_MAX: Final = 4
 
 The other jobs wait in rotation, so a small client waits for only so many checks of `compacted`.
 """
+DEFAULT_THREADS: Final = 6
 
+Arguments = TypeVarTuple("Arguments")
+Result = TypeVar("Result")
 Ready = list[tuple[selectors.SelectorKey, int]]
 _select: Final = selectors.DefaultSelector.select
 
@@ -76,7 +80,7 @@ class ClientThread:
 
     def __init__(self, queue: WorkQueue, purpose: str) -> None:
         self.slots = Slots(queue, THREAD_JOBS_MAX, purpose, is_for_thread=True)
-        self.executor = ThreadPoolExecutor(1, purpose)
+        self.executor = ThreadPool(1, purpose)
 
 
 class NodeLoop(asyncio.SelectorEventLoop):
@@ -85,11 +89,20 @@ class NodeLoop(asyncio.SelectorEventLoop):
         self.iterations = Iterations(self.work_queue)
         self.check_thread = ClientThread(self.work_queue, "checks of batches")
         self.computation_thread = ClientThread(self.work_queue, "long computations")
+        self._default_pool = ThreadPool(DEFAULT_THREADS, "default")
         super().__init__(self.iterations)
+        # This starts a thread, which can load the routes and serve the metrics that report a later lack of threads.
+        self.call_soon(self._default_pool.submit, lambda: None)
+
+    def run_in_executor(
+        self, executor: Executor | None, func: "Callable[[*Arguments], Result]", *args: *Arguments
+    ) -> asyncio.Future[Result]:
+        """Use a `ThreadPool` by default, which `set_default_executor` would not accept."""
+        return super().run_in_executor(executor or self._default_pool, func, *args)
 
     def close(self) -> None:
-        for thread in (self.check_thread, self.computation_thread):
-            thread.executor.shutdown(cancel_futures=True)
+        for pool in (self.check_thread.executor, self.computation_thread.executor, self._default_pool):
+            pool.shutdown(cancel_futures=True)
         super().close()
 
 

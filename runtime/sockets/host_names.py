@@ -18,7 +18,10 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from typing import Final, TypeVar
+
+from runtime.system.threads import NoThreadError, start_thread
 
 LOOKUP_TIMEOUT_S: Final = 12.0
 """The wait for a name without a known address. With glibc's defaults, each dead name server costs 5 s."""
@@ -63,8 +66,11 @@ class _Name:
             if self._lookup is None or (self._lookup.done() and not is_fresh):
                 lookup = Future[None]()
                 lookup.set_running_or_notify_cancel()  # so that a caller that gives up does not cancel it for all
-                # A daemon thread, because a look-up that hangs must not delay the end of the process.
-                threading.Thread(target=self._look_up, args=(lookup,), name="name-lookup", daemon=True).start()
+                try:
+                    start_thread(partial(self._look_up, lookup), "name-lookup")
+                except NoThreadError as error:
+                    self._failure = str(error)
+                    lookup.set_result(None)
                 self._lookup, self._began_s = lookup, time.monotonic()
             return self._lookup
 

@@ -8,11 +8,11 @@ import pytest
 
 from broker.disks.log_directories import THREADS
 from broker.disks.removals import Removals
-from broker.job_threads import JobThreads
 from logstore.flusher import Flusher
 from logstore.log_directory import LogDirectory
 from logstore.redo_keeper import IDENTITY_FILE, RedoSettings
 from logstore.storage import PosixStorage
+from runtime.background.job_threads import JobThreads
 from tests.logstore.owner import TOPIC_ID, append
 
 

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from broker.job_threads import JobThreads
+from runtime.background.job_threads import JobThreads
 
 
 def test_jobs_run_side_by_side_and_the_others_wait_for_a_thread():
