@@ -6,7 +6,8 @@
  *   reference serve PORT PATH   a server on 127.0.0.1 for one connection at a time. A request is a length of four bytes
  *                        and a batch, which it appends as above and answers with four zeros. The length 0 asks for the
  *                        next MiB of the file, and for its first MiB after the last. The length 1, with any byte, empties
- *                        the file.
+ *                        the file. After the length 2, with any two bytes, the connection's batches are answered only
+ *                        after an fdatasync, which covers all batches that have arrived by then.
  *
  * append and feed read the batch itself from the file named by BATCH in the environment.
  */
@@ -20,6 +21,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
@@ -195,7 +197,7 @@ static void feed(const uint8_t *batch, size_t size, long count)
 
 static void serve(int port, const char *path)
 {
-    static uint8_t buffer[MIB], answer[4];
+    static uint8_t buffer[MIB], answers[4096];
     struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(INADDR_LOOPBACK)}};
     int on = 1, listener = socket(AF_INET, SOCK_STREAM, 0), file = open(path, O_RDWR | O_CREAT | O_TRUNC, 0644);
     if (file < 0 || bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 8))
@@ -204,6 +206,8 @@ static void serve(int port, const char *path)
     uint64_t offset = 0, position = 0, read_position = 0;
     for (int client; (client = accept(listener, NULL, NULL)) >= 0; close(client)) {
         setsockopt(client, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+        int syncs = 0, unread_bytes;
+        size_t owed_bytes = 0;
         for (size_t size; receive(client, buffer, 4) && (size = read_32(buffer)) <= MIB && receive(client, buffer, size);) {
             if (!size) {
                 if (read_position + MIB > position)
@@ -219,11 +223,21 @@ static void serve(int port, const char *path)
                     fail("ftruncate");
                 continue;
             }
+            if (size == 2) {
+                syncs = 1;
+                continue;
+            }
             if (position >= KEPT_BYTES && ftruncate(file, position = MIB))
                 fail("ftruncate");
             offset = store(file, buffer, size, offset, position);
             position += size;
-            send_fully(client, answer, sizeof answer);
+            owed_bytes += 4;
+            if (syncs && owed_bytes < sizeof answers && !ioctl(client, FIONREAD, &unread_bytes) && unread_bytes)
+                continue;
+            if (syncs && fdatasync(file))
+                fail("fdatasync");
+            send_fully(client, answers, owed_bytes);
+            owed_bytes = 0;
         }
     }
     fail("accept");

@@ -1,9 +1,10 @@
 // The load of keyed_loads.py for Java's producer, which puts all waiting partitions of a broker into one request.
 //
 // Each line of the input asks for a run: the port, the topic, the records a second (0: as many as the servers take), the
-// seconds, the bytes of a value, and `acks`. The line that answers it has the number of records, the seconds until the
-// last answer, and the median, the 99th percentile and the highest of the latencies in ms. Runs share one JVM, so that
-// the client is as warm for one server as for the other. An empty line closes all producers, and has no answer.
+// seconds, the bytes of a value, `acks` (or "default", for no settings at all), and the number of producers that take
+// turns. The line that answers it has the number of records, the seconds until the last answer, and the median, the 99th
+// percentile and the highest of the latencies in ms. Runs share one JVM, so that the client is as warm for one server as
+// for the other. An empty line closes all producers, and has no answer.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -34,17 +35,20 @@ public class KeyedWrites {
                 continue;
             }
             String[] words = line.split(" ");
-            KafkaProducer<byte[], byte[]> producer =
-                producers.computeIfAbsent(words[0] + " " + words[5], key -> connect(words[0], words[5]));
+            List<KafkaProducer<byte[], byte[]>> used = new ArrayList<>();
+            for (int number = 0; number < Integer.parseInt(words[6]); number++) {
+                String name = words[0] + " " + words[5] + " " + number;
+                used.add(producers.computeIfAbsent(name, key -> connect(words[0], words[5])));
+            }
             byte[] value = randomBytes(Integer.parseInt(words[4]));
             int perSecond = Integer.parseInt(words[2]);
-            System.out.println(run(producer, words[1], value, perSecond, Double.parseDouble(words[3])));
+            System.out.println(run(used, words[1], value, perSecond, Double.parseDouble(words[3])));
         }
     }
 
     static KafkaProducer<byte[], byte[]> connect(String port, String acks) {
         // Each waiting batch takes 16 KiB of the buffer, however few records it has.
-        Map<String, Object> settings = Map.of(
+        Map<String, Object> settings = acks.equals("default") ? Map.of("bootstrap.servers", "127.0.0.1:" + port) : Map.of(
             "bootstrap.servers", "127.0.0.1:" + port, "acks", acks, "enable.idempotence", acks.equals("all"),
             "linger.ms", 1, "buffer.memory", 16_384L * RECORDS_IN_FLIGHT_MAX);
         return new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
@@ -56,9 +60,9 @@ public class KeyedWrites {
         return bytes;
     }
 
-    static String run(KafkaProducer<byte[], byte[]> producer, String topic, byte[] value, int perSecond, double seconds)
-            throws InterruptedException {
-        producer.partitionsFor(topic);
+    static String run(List<KafkaProducer<byte[], byte[]>> producers, String topic, byte[] value, int perSecond,
+            double seconds) throws InterruptedException {
+        producers.forEach(producer -> producer.partitionsFor(topic));
         int inFlightMax = Math.min(RECORDS_IN_FLIGHT_MAX, BYTES_IN_FLIGHT_MAX / value.length);
         List<Long> latencies = Collections.synchronizedList(new ArrayList<>());
         Semaphore free = new Semaphore(inFlightMax);
@@ -70,6 +74,7 @@ public class KeyedWrites {
                 LockSupport.parkNanos(due - System.nanoTime());
             }
             free.acquire();
+            KafkaProducer<byte[], byte[]> producer = producers.get((int) (count % producers.size()));
             producer.send(new ProducerRecord<>(topic, randomBytes(8), value), (written, error) -> {
                 if (error != null) {
                     System.out.println("a record was not written: " + error);

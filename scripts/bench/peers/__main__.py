@@ -25,7 +25,8 @@ from typing import Final
 
 from scripts.bench.nodes import KRAFT
 from scripts.bench.peers.comparison import WARM_UP_S_MAX, Line, Row, compare, markdown
-from scripts.bench.peers.rows import ONE_NODE, SERVERS, THREE_NODES, Servers
+from scripts.bench.peers.rows import ONE_NODE, THREE_NODES
+from scripts.bench.peers.servers import SERVERS, Servers
 
 LEGEND: Final = """\
 The figures are medians of {rounds} rounds. Above 1 their ratio favours Kraft; the extremes of single rounds follow it.

@@ -24,10 +24,21 @@ def c_loop(folder: Path) -> Iterator[Server]:
         yield Server(name="C loop", version="", pids=[process.pid], port=port)
 
 
-def write(server: Server, batch: bytes, *, records: int, in_flight: int, seconds: float, most: int = 1 << 62) -> Work:
-    """Append the batch, at most `most` times; returns the records."""
+def write(
+    server: Server,
+    batch: bytes,
+    *,
+    records: int,
+    in_flight: int,
+    seconds: float,
+    most: int = 1 << 62,
+    syncs: bool = False,
+) -> Work:
+    """Append the batch, at most `most` times; returns the records. With `syncs`, responses wait for fdatasync."""
     request, count = len(batch).to_bytes(4, "big") + batch, EqualFrames(bytes(4), ())
     with connect(server.port) as connection:
+        if syncs:
+            connection.sendall((2).to_bytes(4, "big") + bytes(2))
         done = pump(connection, request, count, in_flight=in_flight, seconds=seconds, requests_max=most)
     return Work(done.amount * records, done.seconds)
 

@@ -1,6 +1,7 @@
 """The loads for Kraft and Kafka: the same topics, bytes, client library and settings for both."""
 
 import contextlib
+import itertools
 import os
 import random
 import socket
@@ -143,38 +144,38 @@ def ask(connection: socket.socket, api: ApiKey, version: int, request: WireMessa
     return received, answer
 
 
+def batch_settings(batch_bytes: int, *, acks: int) -> dict[str, int]:
+    """Return librdkafka's settings for batches of this size."""
+    return {"acks": acks, "linger.ms": 5, "batch.size": batch_bytes, "queue.buffering.max.kbytes": 16 * 1024}
+
+
 def produce_by_library(
-    server: Server, topic: str, *, partitions: int, batch_bytes: int, value_bytes: int, acks: int, seconds: float
+    server: Server, topic: str, settings: Mapping[str, int], *, partitions: int = 1, producers: int = 1, seconds: float
 ) -> Work:
-    """Write with librdkafka, record by record; returns the records."""
+    """Write records of 1 KiB with librdkafka, through each of its `producers` in turn; returns the records."""
     failures: list[KafkaError] = []
 
     def on_delivery(error: KafkaError | None, _: Message) -> None:
         if error is not None:
             failures.append(error)
 
-    producer = Producer(
-        {
-            "bootstrap.servers": f"127.0.0.1:{server.port}",
-            "acks": acks,
-            "linger.ms": 5,
-            "batch.size": batch_bytes,
-            "queue.buffering.max.kbytes": 16 * 1024,
-            "delivery.report.only.error": True,
-            "on_delivery": on_delivery,
-        }
-    )
-    value, sent = os.urandom(value_bytes), 0
+    reports = {"delivery.report.only.error": True, "on_delivery": on_delivery}
+    clients = [
+        Producer({"bootstrap.servers": f"127.0.0.1:{server.port}", **reports, **settings}) for _ in range(producers)
+    ]
+    for producer in clients:
+        producer.list_topics(topic, timeout=TIMEOUT_S)  # so that the time does not include connecting
+    value, sent = os.urandom(1024), 0
     began_s = time.perf_counter()
     while time.perf_counter() - began_s < seconds:
-        for partition in range(partitions):
+        for producer, partition in itertools.product(clients, range(partitions)):
             for _ in range(50):
                 try:
                     producer.produce(topic, value, partition=partition)
                     sent += 1
                 except BufferError:  # the queue is full: the server is the slower one
                     producer.poll(0.001)
-    left = producer.flush(60)
+    left = sum(producer.flush(60) for producer in clients)
     if left or failures:
         fail(f"{server.name} did not take {left or len(failures)} records: {failures[:1]}")
     return Work(sent, time.perf_counter() - began_s)

@@ -80,11 +80,19 @@ class JavaClient:
         self._process = process
 
     def write(
-        self, port: int, topic: str, *, per_s: int | None, seconds: float, value_bytes: int = 1024, acks: str = "all"
+        self,
+        port: int,
+        topic: str,
+        *,
+        per_s: int | None,
+        seconds: float,
+        value_bytes: int = 1024,
+        acks: str = "all",
+        producers: int = 1,
     ) -> Run:
-        """As `write_by_library`, to the server with this Kafka port."""
+        """As `write_by_library`, to the server with this Kafka port. With `acks="default"`, nothing is configured."""
         assert self._process.stdout is not None
-        print(port, topic, per_s or 0, seconds, value_bytes, acks, file=self._process.stdin, flush=True)
+        print(port, topic, per_s or 0, seconds, value_bytes, acks, producers, file=self._process.stdin, flush=True)
         line = self._process.stdout.readline()
         try:
             records, took_s, p50_ms, p99_ms, longest_ms = map(float, line.split())

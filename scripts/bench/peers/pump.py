@@ -8,6 +8,7 @@ import itertools
 import socket
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple, NoReturn
 
 READ_BYTES: Final = 1 << 18
@@ -79,6 +80,13 @@ def repeat(one_pass: Callable[[], Work], seconds: float) -> Work:
         amount, took_s = one_pass()
         done = Work(done.amount + amount, done.seconds + took_s)
     return done
+
+
+def side_by_side(load: Callable[..., Work], count: int, *, seconds: float) -> Work:
+    """Run the load `count` times at once, each in a thread, and return the work of all."""
+    with ThreadPoolExecutor(count) as threads:
+        done = list(threads.map(lambda _: load(seconds=seconds), range(count)))
+    return Work(sum(one.amount for one in done), max(one.seconds for one in done))
 
 
 class EqualFrames:

@@ -1,11 +1,9 @@
 """The rows of the comparison: which load, on which servers."""
 
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from functools import cached_property, partial
-from pathlib import Path
+from functools import partial
 from typing import Final
 
 from scripts.bench.partitions.clients import LibraryClient
@@ -22,117 +20,20 @@ from scripts.bench.peers import (
 )
 from scripts.bench.peers.comparison import Measured, Row, Side
 from scripts.bench.peers.kafka_loads import KEPT_BYTES, MIB, NEVER, batch_of, compressed_batch_of, create_topic
-from scripts.bench.peers.processes import AbsentError, Server
-from scripts.bench.peers.pump import Work
+from scripts.bench.peers.processes import Server
+from scripts.bench.peers.pump import Work, side_by_side
+from scripts.bench.peers.servers import Servers
 from scripts.bench.report import bound
 from wire.record_batch import Compression
 
 KIB: Final = 1024
 IN_FLIGHT: Final = 5
+JAVA_WARM_UP_S: Final = 3
+"""For the JVM of the client, whose compilers would otherwise slow the first rounds."""
 BACKLOG: Final = 100_000
 """Records of 1 KiB that are read."""
 KEYED_PER_S: Final = {16: 2_000, 100: 2_000, 1_000: 1_000}
 """By the number of partitions, the steady rate at which latency is measured."""
-Starter = Callable[[Path], AbstractContextManager[Server]]
-OTHERS: Final[Mapping[str, Starter]] = {
-    "NATS": nats.nats,
-    "Redis": redis.redis,
-    "RabbitMQ": rabbitmq.rabbitmq,
-    "C loop": c_loop.c_loop,
-}
-SERVERS: Final = ["Kafka", *OTHERS]
-"""The servers beside which Kraft can be measured."""
-
-
-class Servers:
-    """The servers of some rows, started when the first row needs them; those that are absent are left out."""
-
-    def __init__(
-        self,
-        folder: Path,
-        nodes: int,
-        stack: ExitStack,
-        absent: dict[str, str],
-        *,
-        against: Path | None,
-        wanted: Collection[str],
-    ) -> None:
-        """`against`: another checkout of Kraft, which takes the place of all other servers.
-
-        `wanted` has the names of those `SERVERS` that may be started.
-        """
-        self._unwanted = {*SERVERS} - {*wanted}
-        self.against = against
-        self.folder = folder
-        self.nodes = nodes
-        self._stack = stack
-        self._absent = absent
-        self._running: dict[str, Server] = {}
-        self.of_row = ExitStack()
-        """What ends with the current row, so that it does not burden the next one."""
-        self._keyed_topics: dict[int, list[str]] = {}
-        self._of_keyed_topics = ExitStack()
-        """Deletes the keyed topics when a row needs others. The last ones go with the servers' folders."""
-
-    @cached_property
-    def java_client(self) -> keyed_loads.JavaClient | None:
-        """Java's producer, which comes from Kafka's jars; None without them."""
-        try:
-            kafka_servers.version()
-        except AbsentError as error:
-            self._absent["Kafka"] = str(error)
-            return None
-        return self._stack.enter_context(keyed_loads.java_client())
-
-    def kafka_protocol(self) -> list[Server]:
-        """Kraft, and the other checkout, or else Kafka if it is here."""
-        starters: dict[str, Starter] = {"Kraft": partial(kafka_servers.kraft, nodes=self.nodes)}
-        if self.against is None:
-            starters["Kafka"] = partial(kafka_servers.kafka, nodes=self.nodes)
-        else:
-            starters["Checkout"] = partial(kafka_servers.kraft, nodes=self.nodes, checkout=self.against)
-        return list(self._started(starters))
-
-    def with_tls(self) -> list[Server]:
-        """Return the same servers as `kafka_protocol` does, but as further single nodes with a listener for TLS."""
-        starters: dict[str, Starter] = {"Kraft": kafka_servers.kraft_with_tls}
-        if self.against is None:
-            starters["Kafka"] = kafka_servers.kafka_with_tls
-        else:
-            starters["Checkout"] = partial(kafka_servers.kraft_with_tls, checkout=self.against)
-        return list(self._started(starters, kind="-tls"))
-
-    @cached_property
-    def backlogs(self) -> list[reader_loads.Backlog]:
-        """A backlog on each server of `kafka_protocol`. Rows share them, because each has half a GB."""
-        return [reader_loads.Backlog(server) for server in self.kafka_protocol()]
-
-    def others(self, *names: str) -> list[Server]:
-        return [] if self.against else list(self._started({name: OTHERS[name] for name in names}))
-
-    def keyed_topics(self, partitions: int) -> list[str]:
-        """Return a topic for each server of `kafka_protocol`, and delete those with another number of partitions.
-
-        Rows share them, because Kafka is busy for a long time with creating or deleting a thousand partitions.
-        """
-        if partitions not in self._keyed_topics:
-            self._of_keyed_topics.close()
-            topics = [keyed_loads.keyed_topic(server, partitions) for server in self.kafka_protocol()]
-            self._keyed_topics = {partitions: [self._of_keyed_topics.enter_context(topic) for topic in topics]}
-        return self._keyed_topics[partitions]
-
-    def _started(self, starters: Mapping[str, Starter], kind: str = "") -> Iterator[Server]:
-        for name, start in starters.items():
-            key = name + kind
-            if key not in self._running and name not in self._absent and name not in self._unwanted:
-                folder = self.folder / f"{key.lower()}-{self.nodes}"
-                folder.mkdir()
-                try:
-                    self._running[key] = self._stack.enter_context(start(folder))
-                except AbsentError as error:
-                    self._absent[name] = str(error)
-            if key in self._running:
-                yield self._running[key]
 
 
 def _per_s(load: Callable[..., Work], bytes_each: float | None = None) -> Callable[[float], Measured]:
@@ -146,15 +47,14 @@ def _per_s(load: Callable[..., Work], bytes_each: float | None = None) -> Callab
 
 
 def _produced(
-    servers: Servers, batch: bytes, *, records: int, in_flight: int, acks: int, unit: float | None, flushes: int | None
+    servers: Servers, batch: bytes, *, records: int, in_flight: int, acks: int, unit: float | None, flushes: int
 ) -> list[Side]:
-    """Raw produces to a new topic; `flushes`: its flush.messages, or None for each server's default."""
+    """Raw produces to a new topic; `flushes`: its flush.messages."""
     sides = []
-    configs = {} if flushes is None else {"flush_messages": flushes}
     for server in servers.kafka_protocol():
-        topic = create_topic(server, f"t{time.time_ns()}", **configs)
+        topic = create_topic(server, f"t{time.time_ns()}", flush_messages=flushes)
         load = partial(kafka_loads.produce, server, topic, batch, records=records, acks=acks, in_flight=in_flight)
-        syncs = acks == -1 and (flushes == 1 or (flushes is None and server.name == "Kraft"))
+        syncs = acks == -1 and flushes == 1
         sides.append(Side(server=server, run=_per_s(load, unit), syncs=syncs))
     return sides
 
@@ -183,10 +83,46 @@ def synced(servers: Servers) -> Row:
     return Row(title="write, requests of 16 KiB, `acks=all`, `flush.messages=1`", unit="MB/s", sides=sides)
 
 
-def by_default(servers: Servers) -> Row:
-    batch = batch_of(16, KIB - 8)
-    sides = _produced(servers, batch, records=1, in_flight=IN_FLIGHT, acks=-1, unit=16 * KIB, flushes=None)
-    return Row(title="write, requests of 16 KiB, `acks=all`, defaults", unit="MB/s", sides=sides)
+def by_default(servers: Servers, *, producers: int) -> Row:
+    """The minimal client, whose producers all write to one partition."""
+    sides, batch = [], batch_of(16, KIB - 8)
+    for server in servers.kafka_protocol():
+        topic = create_topic(server, f"default-{producers}")
+        load = partial(kafka_loads.produce, server, topic, batch, records=1, acks=-1, in_flight=IN_FLIGHT)
+        run = _per_s(partial(side_by_side, load, producers), 16 * KIB)
+        sides.append(Side(server=server, run=run, syncs=server.name == "Kraft"))
+    for server in servers.others("C loop") if producers == 1 else ():  # it serves one connection
+        load = partial(c_loop.write, server, batch, records=1, in_flight=IN_FLIGHT, syncs=True)
+        sides.append(Side(server=server, run=_per_s(load, 16 * KIB), syncs=True))
+    return Row(title=f"write, requests of 16 KiB, {_defaults_text(producers)}", unit="MB/s", sides=sides)
+
+
+def library_by_default(servers: Servers, *, producers: int) -> Row:
+    sides = []
+    for server in servers.kafka_protocol():
+        topic = create_topic(server, f"default-library-{producers}")
+        load = partial(kafka_loads.produce_by_library, server, topic, {}, producers=producers)
+        sides.append(Side(server=server, run=_per_s(load, KIB), syncs=server.name == "Kraft"))
+    return Row(title=f"write with librdkafka, {_defaults_text(producers)}", unit="MB/s", sides=sides)
+
+
+def java_by_default(servers: Servers, *, producers: int) -> Row:
+    def run(java: keyed_loads.JavaClient, port: int, topic: str, seconds: float) -> Measured:
+        done = java.write(port, topic, per_s=None, seconds=seconds, acks="default", producers=producers)
+        return Measured(done.per_s * KIB / 1e6, done.records)
+
+    sides = []
+    if (java := servers.java_client) is not None:
+        servers.of_row.callback(java.close_producers)
+        for server in servers.kafka_protocol():
+            write = partial(run, java, server.port, create_topic(server, f"default-java-{producers}"))
+            write(JAVA_WARM_UP_S)
+            sides.append(Side(server=server, run=write, syncs=server.name == "Kraft"))
+    return Row(title=f"write with Java, {_defaults_text(producers)}", unit="MB/s", sides=sides)
+
+
+def _defaults_text(producers: int) -> str:
+    return "`acks=all`, defaults" + (f", {producers} producers" if producers > 1 else "")
 
 
 def library_writes(servers: Servers) -> Row:
@@ -194,15 +130,8 @@ def library_writes(servers: Servers) -> Row:
     sides = []
     for server in servers.kafka_protocol():
         topic = create_topic(server, "library", flush_messages=NEVER)
-        load = partial(
-            kafka_loads.produce_by_library,
-            server,
-            topic,
-            partitions=1,
-            batch_bytes=100 * KIB,
-            value_bytes=KIB,
-            acks=1,
-        )
+        settings = kafka_loads.batch_settings(100 * KIB, acks=1)
+        load = partial(kafka_loads.produce_by_library, server, topic, settings, partitions=1)
         sides.append(Side(server=server, run=_per_s(load, KIB)))
     return Row(title="write with librdkafka, batches of 100 KiB, `acks=1`", unit="MB/s", sides=sides)
 
@@ -398,15 +327,8 @@ def replicated(servers: Servers, *, batch_kib: int) -> Row:
     sides = []
     for server in servers.kafka_protocol():
         topic = create_topic(server, f"replicated-{batch_kib}", partitions=6, replicas=3)
-        load = partial(
-            kafka_loads.produce_by_library,
-            server,
-            topic,
-            partitions=6,
-            batch_bytes=batch_kib * KIB,
-            value_bytes=KIB,
-            acks=-1,
-        )
+        settings = kafka_loads.batch_settings(batch_kib * KIB, acks=-1)
+        load = partial(kafka_loads.produce_by_library, server, topic, settings, partitions=6)
         sides.append(Side(server=server, run=_per_s(load, KIB), syncs=server.name == "Kraft"))
     title = f"three nodes: write with librdkafka, batches of {batch_kib} KiB, `acks=all`, defaults"
     return Row(title=title, unit="MB/s", sides=sides)
@@ -463,7 +385,11 @@ ONE_NODE: Final[Mapping[str, Callable[[Servers], Row]]] = {
     "16k": small_batches,
     "single": single_records,
     "synced": synced,
-    "default": by_default,
+    **{
+        f"default{client}{suffix}": partial(row, producers=producers)
+        for client, row in (("", by_default), ("-library", library_by_default), ("-java", java_by_default))
+        for suffix, producers in (("", 1), ("-4", 4))
+    },
     "library-writes": library_writes,
     "library-reads": library_reads,
     "writes": writes,
