@@ -29,6 +29,7 @@ from logstore.files.checkpoints import (
 )
 from logstore.files.deletion import DELETED_SUFFIX
 from logstore.files.disk import Disk, Shortage, storage_refusal
+from logstore.files.folder_removal import FolderRemoval
 from logstore.files.partition_folder import (
     PartitionName,
     folder_name,
@@ -51,7 +52,7 @@ from logstore.segments.segments import Segments
 from logstore.set_aside import SET_ASIDE, TRUNCATED_TAILS, SegmentFile, expired_tails, free_path, measure, tails_of
 from logstore.storage import TRANSIENT_ERRORS, Storage, parent_directory, replace_file
 from logstore.sync_probe import SyncProbe
-from wire.identifiers import uuid_to_text
+from runtime.system.file_errors import naming_file
 
 LOCK_FILE: Final = ".lock"
 CHECKPOINT_BYTES: Final = 128 << 20
@@ -103,7 +104,6 @@ class LogDirectory:
         self._run_removal = run_removal
         self._unlink = unlink or (lambda path: storage.unlink(path))  # noqa: PLW0108 - tests replace the method
         self._lock_handle = -1
-        self._deletions = 0
         self._checkpoint_bytes = checkpoint_bytes
         self._checkpointed_bytes = 0
         self._disk = Disk(
@@ -122,6 +122,7 @@ class LogDirectory:
         self._checkpoints = CheckpointWriter(self._disk, self.logs, submit=flusher.submit, post=flusher.post)
         self.producer_expiry = ProducerExpiry(self._disk, self.logs)
         self.redo = RedoKeeper(self._disk, flusher, redo)
+        self.removal = FolderRemoval(self._disk, self._remove_later)
         self._probe = SyncProbe(self._disk, self.defaults)
         flusher.on_job_ended = self._checkpoint_if_due
 
@@ -234,18 +235,19 @@ class LogDirectory:
             if found is None:
                 continue
             key = found.topic_id, found.partition
-            self.logs[key] = self._load(
-                found,
-                f"{self.path}/{name}",
-                config=config_of(found.topic_id, found.topic_name) if config_of else self.defaults,
-                point=points.get(key),
-                producers=producers.get(key, ()),
-                tail_may_be_torn=tail_may_be_torn,
-                log_start_offset=start_offsets.get(key, moved_starts.get(key, 0)),
-                high_watermark=high_watermarks.get(key, 0),
-                # If the cleaner's file is lost, any log may have been compacted, so all logs must allow holes.
-                clean_end_offset=0 if clean_ends is None else clean_ends.get(key),
-            )
+            with naming_file(f"{self.path}/{name}"):
+                self.logs[key] = self._load(
+                    found,
+                    f"{self.path}/{name}",
+                    config=config_of(found.topic_id, found.topic_name) if config_of else self.defaults,
+                    point=points.get(key),
+                    producers=producers.get(key, ()),
+                    tail_may_be_torn=tail_may_be_torn,
+                    log_start_offset=start_offsets.get(key, moved_starts.get(key, 0)),
+                    high_watermark=high_watermarks.get(key, 0),
+                    # If the cleaner's file is lost, any log may have been compacted, so all logs must allow holes.
+                    clean_end_offset=0 if clean_ends is None else clean_ends.get(key),
+                )
         self.missing_logs = tuple(key for key, point in points.items() if point.offset and key not in self.logs)
         self._checkpoints.keys = frozenset({*points, *start_offsets, *high_watermarks, *(clean_ends or ())})
         self.shortened_logs = frozenset(
@@ -436,6 +438,8 @@ class LogDirectory:
         if log is not None:
             log.config = config
             return log
+        if (former := self.removal.refused.get((topic_id, partition))) is not None:
+            raise storage_refusal(f"{former} of a deleted replica can't be renamed yet: close the programs that use it")
         self.forget_deleted_log((topic_id, partition))
         name = PartitionName(topic_id, topic_name, partition)
         folder = f"{self.path}/{folder_name(topic_id, topic_name, partition)}"
@@ -469,15 +473,13 @@ class LogDirectory:
     def delete_log(self, topic_id: UUID, partition: int) -> bool:
         """Close a log, and delete its folder in the background. Return False if there is no such log.
 
-        This does not raise OSError. After an error the directory goes offline (S19), and the next start deletes the
-        folder.
+        This does not raise OSError. `folder_removal.py` says what follows an error.
         """
         log = self.logs.pop((topic_id, partition), None)
         if log is None:
             return False
         log.close()
-        with contextlib.suppress(OSError):
-            self._disk.attempt(partial(self._hide, log))
+        self.removal.begin(log.key, log.folder)
         return True
 
     def set_log_aside(self, topic_id: UUID, partition: int, destination: str) -> str:
@@ -491,6 +493,8 @@ class LogDirectory:
         log.finish_deletion()
         self._disk.void_redo(log.key)  # this syncs the log, which no replay will complete in its new folder
         try:
+            for segment in log.segments:
+                segment.close()  # a Windows drive renames no folder with an open file
             path = free_path(self.storage, self.path, destination, log.folder.rpartition("/")[2])
             self.storage.rename(log.folder, path)
         except OSError as error:
@@ -504,16 +508,6 @@ class LogDirectory:
     def measure_set_aside(self) -> tuple[int, list[SegmentFile]]:
         """Return the size of everything in `set-aside/`, and the segment files there. Raises OSError."""
         return measure(self.storage, f"{self.path}/{SET_ASIDE}")
-
-    def _hide(self, log: PartitionLog) -> None:
-        topic_id, partition = log.key
-        self._deletions += 1
-        hidden = f"{self.path}/{uuid_to_text(topic_id)}-{partition}.{self._deletions}{DELETED_SUFFIX}"
-        while self.storage.status(hidden) is not None:
-            self._deletions += 1
-            hidden = f"{self.path}/{uuid_to_text(topic_id)}-{partition}.{self._deletions}{DELETED_SUFFIX}"
-        self.storage.rename(log.folder, hidden)
-        self._remove_later(hidden)
 
     def _remove_later(self, folder: str) -> None:
         self._submit_removal(partial(self._remove_hidden, folder))
@@ -556,7 +550,8 @@ class LogDirectory:
 
         Call this only once. Raises OSError.
         """
-        return self._disk.proof.open()
+        with naming_file(self._disk.proof.path):
+            return self._disk.proof.open()
 
     def store_proof(self, content: bytes, *, syncs: bool) -> None:
         """Replace the directory's proof of how recent it is (S22).
@@ -568,11 +563,13 @@ class LogDirectory:
         if self._disk.failure is not None:
             self._disk.refuse_offline()
         try:
-            self._disk.proof.write(content)
+            with naming_file(self._disk.proof.path):
+                self._disk.proof.write(content)
         except OSError as error:
             self._disk.refuse_or_fail(error, f"no space to write {self._disk.proof.path}")
         if syncs:
-            self._disk.attempt(self._disk.proof.sync)
+            with naming_file(self._disk.proof.path):
+                self._disk.attempt(self._disk.proof.sync)
 
     # ---- durability
 
@@ -581,6 +578,8 @@ class LogDirectory:
         self._flusher.tick(now_ms)
         self.redo.wipe_if_due(now_ms)
         self.redo.tick()
+        if self.removal.refused:
+            self.removal.retry()
         self.producer_expiry.tick(now_ms)
 
     def unfinished_sync_ms(self) -> float | None:

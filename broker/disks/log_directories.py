@@ -43,6 +43,7 @@ from metadata.broker_reports import DiskSpeed, SetAsideRecords
 from metadata.image import METADATA_V6, Crash, Image
 from metadata.topic_names import INTERNAL_TOPICS
 from runtime.system import IS_LINUX
+from runtime.system.file_errors import naming_file
 from wire.errors import ErrorCode, RefusedError
 
 THREADS: Final = 6
@@ -257,7 +258,8 @@ class LogDirectories:
             moved_starts |= await self._loop.run_in_executor(self._recovery, directory.orphaned_starts)
         for directory in self._directories:
             directory.moved_starts = moved_starts
-            await self._loop.run_in_executor(self._recovery, directory.open, config_of)
+            with naming_file(directory.path):
+                await self._loop.run_in_executor(self._recovery, directory.open, config_of)
             self._opened.append(directory)
             self.proofs.open(directory)
             if self.proofs.is_given_up(directory):
@@ -484,7 +486,8 @@ class LogDirectories:
             usable = [directory for directory in self._directories if not directory.is_offline]
             if not usable:
                 raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, "every log directory of this broker is offline")
-            home = min(usable, key=lambda directory: len(directory.logs))
+            # A directory that still has a deleted folder of the partition refuses, so that there are never two.
+            home = min(usable, key=lambda directory: (key not in directory.removal.refused, len(directory.logs)))
             for other in usable:
                 if other is not home:
                     with contextlib.suppress(OSError, RefusedError):  # at worst, a crash causes a false alarm
@@ -508,6 +511,8 @@ class LogDirectories:
         home = self._homes.pop((topic_id, partition), None)
         if home is not None:
             home.delete_log(topic_id, partition)
+            if (folder := home.removal.refused.get((topic_id, partition))) is not None:
+                self._log.warning("partition folder not deleted yet, because a program uses it", path=folder)
 
     def remove_tails_soon(self, key: tuple[UUID, int]) -> None:
         """Delete all truncated tails of a partition. Call it only if the deletion of its topic is committed (S21)."""
