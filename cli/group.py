@@ -1,4 +1,4 @@
-"""`kraft group`: list, describe, configure, seek and delete groups."""
+"""`kraft group`: list, describe, configure and seek groups."""
 
 import contextlib
 import time
@@ -12,7 +12,6 @@ from cli.client.cluster_partitions import OfPartition, name_of, without_links
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.configs import change_or_show
-from cli.client.deletion import delete_each
 from cli.client.http_client import HttpClient
 from cli.client.node_servers import add_nodes
 from cli.terminal.failure import Failure
@@ -48,7 +47,7 @@ COMMANDS: Final = {
     "pause": ("cli.jobs.pause:pause", "Pause a queue, so that it delivers no jobs."),
     "resume": ("cli.jobs.pause:resume", "Resume a paused queue."),
     "retry": ("cli.jobs.retry:retry", "Count, retry or discard a queue's dead letters."),
-    "delete": (f"{_HERE}:delete", "Delete groups that have no members, with their offsets."),
+    "delete": ("cli.group_deletion:delete", "Delete groups that have no members, with their offsets."),
 }
 SHARE: Final = "SHARE"
 
@@ -515,20 +514,3 @@ def _parse_topics(client: HttpClient, texts: Sequence[str]) -> GroupOffsetReset:
     for name, listed in zip(topics, ask_each(client, client.api.list_partitions, topics), strict=True):
         partitions += [{"topic_name": name, "partition_id": one["partition_id"]} for one in listed["data"]]
     return {"partitions": partitions}
-
-
-# -- delete -----------------------------------------------------------------------------------------------------------
-
-
-@command()
-@click.argument("names", metavar="GROUP...", nargs=-1, required=True, shell_complete=complete_groups)
-@click.option("--if-exists", is_flag=True, help="Ignore groups that do not exist.")
-def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
-    """Delete groups with their committed offsets. Stop their consumers first. This can't be undone."""
-    delete_each(
-        "group",
-        names,
-        HttpClient.of(current()).api.delete_consumer_group,
-        field="consumer_group_id",
-        if_exists=if_exists,
-    )
