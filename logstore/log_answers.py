@@ -28,6 +28,8 @@ class AppendResult(Struct, frozen=True, gc=False):
 
 ALL_OFFSETS: Final = 1 << 61
 """The value of a read's `max_offsets` that means no limit on the number of offsets."""
+ANY_SIZE: Final = 1 << 61
+"""The value of a read's `batch_bytes_max` that allows every batch."""
 
 
 class LogSlice(Struct, frozen=True, gc=False):
@@ -40,6 +42,8 @@ class LogSlice(Struct, frozen=True, gc=False):
     data: bytes | memoryview
     base_offset: int
     next_offset: int
+    withheld_bytes: int = 0
+    """The size of the next batch if `data` is empty because of the read's `batch_bytes_max`, and otherwise 0."""
 
 
 class TimestampOffset(NamedTuple):

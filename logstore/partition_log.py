@@ -21,7 +21,7 @@ from logstore.log.replicated_append import check_replicated, start_of_whole_batc
 from logstore.log.retention import delete_records_before, delete_records_together
 from logstore.log.rolling import must_roll, roll
 from logstore.log.truncation import truncate_fully_and_start_at, truncate_to
-from logstore.log_answers import ALL_OFFSETS, AppendResult, LogSlice, OpenTransaction, TimestampOffset
+from logstore.log_answers import ALL_OFFSETS, ANY_SIZE, AppendResult, LogSlice, OpenTransaction, TimestampOffset
 from logstore.log_config import TimestampType
 from logstore.segments.segment import NO_TIMESTAMP, PlacedBatch, Segment
 from wire.errors import ErrorCode, RefusedError
@@ -258,6 +258,7 @@ class PartitionLog(LogState):
         max_bytes: int,
         upper_offset: int,
         at_least_one: bool = True,
+        batch_bytes_max: int = ANY_SIZE,
         check_crc: bool = True,
         skips_empty: bool = False,
         max_offsets: int = ALL_OFFSETS,
@@ -268,7 +269,8 @@ class PartitionLog(LogState):
 
         The first batch may begin below `offset`. Raise OffsetOutOfRangeError if `offset` is outside the log, and
         DamagedRangeError, which has the next intact offset, if it is in a damaged range.
-        - `at_least_one` returns the first batch even if it is larger than `max_bytes`.
+        - `at_least_one` returns the first batch even if it is larger than `max_bytes`. If it is also larger than
+          `batch_bytes_max`, the result has only its size.
         - `check_crc` costs 1 us per 16 KiB. Without it, the client must check the CRCs.
         - `skips_empty` leaves out the batches that compaction has emptied. It is meant for consumers.
         - `max_offsets` ends the read with the batch that reaches so many offsets beyond `offset`.
@@ -277,8 +279,9 @@ class PartitionLog(LogState):
         - `cached_only` raises NotCachedError instead of waiting for the disk.
         """
         request = ReadRequest(
-            offset, max_bytes, upper_offset, at_least_one, check_crc, skips_empty, max_offsets, is_shared, cached_only
-        )
+            offset, max_bytes, upper_offset, at_least_one, check_crc, skips_empty, max_offsets, is_shared, cached_only,
+            batch_bytes_max,
+        )  # fmt: skip
         return read_slice(self, request)
 
     @property

@@ -6,6 +6,7 @@ is not in `forwarding/`, because it uses the packages that build on that one.
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -15,11 +16,13 @@ from api.http.protocol.errors import (
     SERVER_ERROR,
     ApiError,
 )
+from api.http.protocol.in_flight import FETCH_BYTES_MIN, InFlightBytes, RequestBytes, count_request_bytes, request_bytes
 from api.http.reads.leader_reads import FetchedBatches, FetchRecords, fetch_batches
 from broker.appends.outside_transaction import AppendRecords, append_records, check_led_here
 from broker.appends.transaction_calls import AppendInTransaction, AwaitStable, append_in_transaction, await_stable
 from broker.event_log import logger
 from metadata.access.acls import Operation
+from runtime.background.client_tasks import current_request
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -41,7 +44,37 @@ def _serve_record_calls(context: Context) -> None:
     incoming = context.node.calls.records.incoming
     incoming.serve(AppendRecords, partial(append_records, context.node, context.in_flight))
     incoming.serve(FetchRecords, partial(answer_fetch, context))
-    incoming.on_backlog_change = context.in_flight.change_answers
+    incoming.on_backlog_change = _Backlog(context.in_flight).change
+    context.node.shares.context.answer_room = partial(_room_for_jobs, context.in_flight)
+
+
+class _Backlog:
+    """Counts the replies that wait on record links as answers, except for the bytes that their turns cover."""
+
+    def __init__(self, in_flight: InFlightBytes) -> None:
+        self._in_flight = in_flight
+        self._size_bytes = self._counted_bytes = 0
+
+    def change(self, count: int) -> None:
+        self._size_bytes += count
+        counted_bytes = max(self._size_bytes - self._in_flight.forwarded.held_bytes, 0)
+        self._in_flight.change_answers(counted_bytes - self._counted_bytes)
+        self._counted_bytes = counted_bytes
+
+
+def _room_for_jobs(in_flight: InFlightBytes) -> RequestBytes:
+    """Return the count for the jobs that the running task acquires, for a client of this node or of another."""
+    if current_request() is not None:
+        return request_bytes()
+    return _keep_until_sent(RequestBytes(in_flight, in_flight.forwarded))
+
+
+def _keep_until_sent(held: RequestBytes) -> RequestBytes:
+    """Release this count when the running call's task ends, which is when the link has taken its reply."""
+    task = asyncio.current_task()
+    assert task is not None
+    task.add_done_callback(lambda _: held.release())
+    return held
 
 
 def _serve_atomic_calls(context: Context, instances: Instances) -> None:
@@ -61,10 +94,11 @@ async def _commit_consumed(context: Context, instances: Instances, asked: Commit
 async def answer_fetch(context: Context, call: FetchRecords) -> FetchedBatches | RelayedError:
     """Fetch from a partition that this node leads, for another node. An ApiError is returned as a `RelayedError`."""
     topic = check_led_here(context.node, call.topic_id, call.partition, (call.client,), Operation.READ)
+    held, size_bytes = count_request_bytes(context.in_flight, context.in_flight.forwarded), 0
     try:
         found = await fetch_batches(context, topic, call.partition, call.wanted, may_forward=False)
-        in_flight = context.in_flight
-        in_flight.check(len(found.data), in_flight.answer_bytes, in_flight.answer_bytes_max)
+        held.reserve_answer(size_bytes := len(found.data))
+        held.set_answer(0)  # the link counts what it can't send at once
     except ApiError as error:
         return RelayedError.of(error)
     except (RefusedError, AssertionError):
@@ -72,6 +106,11 @@ async def answer_fetch(context: Context, call: FetchRecords) -> FetchedBatches |
     except Exception:  # noqa: BLE001 - as for a client's request, it costs this fetch and not the node
         logger(api="http").exception("unhandled error in forwarded fetch", topic=topic.name)
         return RelayedError.of(ApiError(500, SERVER_ERROR, "internal error: see the log of the partition's leader"))
+    finally:
+        if size_bytes > FETCH_BYTES_MIN:
+            _keep_until_sent(held)
+        else:
+            held.release()
     return FetchedBatches(
         memoryview(found.data),
         found.start_offset,

@@ -16,7 +16,7 @@ from api.http.access.rights import client_rights
 from api.http.protocol import json_guard
 from api.http.protocol.answers import Answer
 from api.http.protocol.bodies import read_body
-from api.http.protocol.in_flight import request_bytes
+from api.http.protocol.in_flight import request_bytes, reserve_expanded
 from api.http.protocol.media import (
     AVRO_V2,
     BINARY_V2,
@@ -345,4 +345,4 @@ async def get_records(
     )
     records, next_offset = await taken.take(batches, shape)
     body = _encode_msgpack(records) if media_type == MSGPACK else _encode(records)
-    return body_reply(body, content_type=media_type, headers=batches.headers(context, next_offset))
+    return body_reply(reserve_expanded(body), content_type=media_type, headers=batches.headers(context, next_offset))

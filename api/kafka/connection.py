@@ -52,6 +52,7 @@ from broker.calls.messages import CALLS_MECHANISM, RECORDS_MECHANISM
 from broker.event_log import logger
 from broker.fetches.fetch_set import FetchSet  # noqa: TC001 - the compiler needs it
 from broker.fetches.kept_fetch_set import KeptFetchSet
+from broker.fetches.large_batches import Turn  # noqa: TC001 - the compiler needs it
 from broker.fetches.rack_reader import RackReader  # noqa: TC001 - the compiler needs it
 from broker.fetches.refills import WINDOW_REQUESTS
 from broker.metrics import FOLLOWERS
@@ -145,6 +146,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._account, context.settings.request_bytes_max, buffers, self._queue, on_admitted=self._read_on
         )
         self._outgoing: OutgoingAnswers
+        self.turn: Turn
         self._transport: asyncio.Transport | None = None
         self._unhandled: deque[RequestFrame] = deque()
         self._pending: deque[PendingAnswer] = deque()
@@ -191,6 +193,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._transport = transport
         self._on_open(self)
         self._outgoing = OutgoingAnswers(transport, self._account, on_taken=self.resume)
+        self.turn = self._outgoing.turn
         self._outgoing.start()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's

@@ -25,6 +25,7 @@ from broker.fetches.fetch_sessions import EPOCH_MAX, FetchSessions
 from broker.fetches.fetch_set import FetchSet
 from broker.fetches.fetch_values import Follower
 from broker.fetches.kept_fetch_set import KeptFetchSet, KeptPartitions
+from broker.fetches.large_batches import Turn
 from broker.fetches.partition_fetches import PartitionFetches
 from broker.fetches.rack_reader import RackReader
 from broker.node import Node
@@ -214,6 +215,8 @@ class Caller(Protocol):
     record_checks: RecordChecks
     throttle: Throttle
     kept_fetch_set: KeptFetchSet
+    turn: Turn
+    """The connection's claim to memory for a large batch. It keeps its position from one fetch to the next."""
     rack_reader: RackReader | None
     """Decides where the consumer of this connection reads. It is None until a fetch names a rack."""
     last_long_poll: FetchSet | None

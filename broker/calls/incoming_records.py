@@ -60,6 +60,8 @@ class IncomingRecordCalls(CallHandlers):
             connection.queue((request.number, await self.handle_request(request)))
         except (RefusedError, OutcomeUnknownError) as error:
             connection.queue((request.number, None, failure_of(error)))
+        if not connection.is_writable.is_set():
+            await connection.is_writable.wait()  # a handler may count the memory of its reply until this task ends
 
     def _on_lost(self, lost: Connection) -> None:
         del self._connections[lost]

@@ -7,6 +7,7 @@ a compaction the log may lack that batch, and the copy must then begin again (R2
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from archive.objects import ArchiveObject, build_object
@@ -17,6 +18,7 @@ from wire.record_batch import Buffer, RecordBatch, iterate_batches
 if TYPE_CHECKING:
     from broker.replication.replica import Replica
 
+MakeRoom = Callable[[int], Awaitable[None]]
 LOOP_BYTES_MAX: Final = 64 << 10
 """The largest object that is built on the loop. A larger object is built in a thread."""
 
@@ -51,13 +53,14 @@ def oldest_open_producer(replica: Replica) -> int:
 
 
 async def read_next_object(
-    replica: Replica, offset: int, last: LastBatch | None, *, max_bytes: int
+    replica: Replica, offset: int, last: LastBatch | None, *, max_bytes: int, make_room: MakeRoom | None = None
 ) -> NextObject | None:
     """Return the object that continues a copy at `offset`, or at the partition's start if that is later.
 
     The object has at least one batch if there is any. `last` describes the copy's last batch, if there is a copy.
     Return None if the log does not have that batch just before `offset`, so that the copy can't be continued. Raise as
-    `Replica.fetch` and `Replica.latest_offset` do.
+    `Replica.fetch` and `Replica.latest_offset` do. `make_room` gets the size of a batch above `max_bytes` before that
+    batch is read.
     """
     log, start_offset, end_offset = replica.log, replica.earliest_offset, replica.latest_offset(committed_only=True)
     high_watermark, producer_id = replica.high_watermark, oldest_open_producer(replica)
@@ -66,7 +69,7 @@ async def read_next_object(
         return None
     if last is not None and offset > start_offset and not await _ends_with(replica, offset, last):
         return None
-    parts, aborts, position = await _read(replica, offset, end_offset, max_bytes)
+    parts, aborts, position = await _read(replica, offset, end_offset, max_bytes, make_room)
     was_compacted = log.config.compacts or log.compaction.clean_end_offset > 0
     later_end_offset = max(end_offset, log.readable_end_offset(committed_only=True)) if was_compacted else end_offset
 
@@ -98,7 +101,7 @@ async def _ends_with(replica: Replica, end_offset: int, last: LastBatch) -> bool
 
 
 async def _read(
-    replica: Replica, offset: int, end_offset: int, max_bytes: int
+    replica: Replica, offset: int, end_offset: int, max_bytes: int, make_room: MakeRoom | None
 ) -> tuple[list[Buffer], dict[tuple[int, int], int], int]:
     """Read about `max_bytes` of stable batches, from `offset` up to `end_offset` at most.
 
@@ -109,9 +112,17 @@ async def _read(
     aborts: dict[tuple[int, int], int] = {}
     size_bytes, leader_epoch = 0, replica.leader_epoch
     while offset < end_offset and size_bytes < max_bytes and replica.leader_epoch == leader_epoch:
-        fetched = await replica.fetch(offset, max_bytes=min(STEP_BYTES, max_bytes - size_bytes), committed_only=True)
+        fetched = await replica.fetch(
+            offset, max_bytes=min(STEP_BYTES, max_bytes - size_bytes), committed_only=True, batch_bytes_max=max_bytes
+        )
+        if fetched.slice.withheld_bytes and not parts:
+            if make_room is not None:
+                await make_room(fetched.slice.withheld_bytes)
+            if replica.leader_epoch != leader_epoch:
+                break
+            fetched = await replica.fetch(offset, max_bytes=1, committed_only=True)
         data, next_offset = fetched.slice.data, fetched.slice.next_offset
-        if next_offset == offset or (size_bytes and size_bytes + len(data) > max_bytes):
+        if next_offset == offset or fetched.slice.withheld_bytes or (size_bytes and size_bytes + len(data) > max_bytes):
             break
         parts.append(data)
         aborts |= dict.fromkeys(fetched.aborted, next_offset - 1)

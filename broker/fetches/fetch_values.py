@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from broker.fetches.large_batches import Turn
 from broker.replication.replica import Fetched
 from wire.errors import RefusedError
 
@@ -33,6 +34,8 @@ class FetchBounds:
     max_bytes: int
     min_bytes: int
     max_wait_ms: int
+    turn: Turn | None = None
+    """The turn of a consumer's connection, with which it gets large batches. A follower needs none."""
 
 
 class AnswerMemory:

@@ -17,7 +17,8 @@ wait can outlive the ACLs that allowed it. Invariants:
   `ISOLATED_WAIT_S`, because Java's consumer asks again at once.
 - If a partition has more records than its answer can hold, the fetch does not wait for `min_bytes`.
 - If any partition has records, the answer has at least one batch, whatever `max_bytes` says, so that clients make
-  progress.
+  progress. A consumer gets a batch that is too large for the free memory only in its turn (`LargeBatches`). It waits
+  for that turn as it does for the disk.
 - A follower's replicas that are catching up share a budget, so that they hardly delay its other replicas (`CatchUp`).
 - A partition is skipped only if nothing has happened to it since its last read. All partitions are checked at least
   every `read_all_s`, because some changes cause no event, as when retention moves the log start.
@@ -42,12 +43,13 @@ from broker.errors import IsolatedLeaderError
 from broker.fetches.catch_up import CatchUp
 from broker.fetches.fetch_set import FetchedPartition, FetchSet, FetchWait
 from broker.fetches.fetch_values import AnswerMemory, FetchBounds, FetchResult
+from broker.fetches.large_batches import Turn
 from broker.fetches.rack_reader import REDIRECT_PAUSE_S
 from broker.replication.fetch_settings import IDLE_WAIT_MS
 from broker.replication.leader_sync_wait import LEADER_SYNC_S_MAX
-from broker.replication.replica import Replica
+from broker.replication.replica import Fetched, Replica
 from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES
-from logstore.log_answers import LogSlice
+from logstore.log_answers import ANY_SIZE, LogSlice
 from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 
@@ -160,10 +162,12 @@ class PartitionFetches:
         max_bytes: int,
         at_least_one: bool,
         is_read_again: bool = False,
+        batch_bytes_max: int = ANY_SIZE,
     ) -> FetchResult:
         """Read one partition for a consumer or follower, and return its records or its refusal.
 
-        `is_read_again` says that the same request has read before and has been waiting since.
+        `is_read_again` says that the same request has read before and has been waiting since. `batch_bytes_max`
+        limits the batch that a consumer gets because of `at_least_one`.
         """
         follower, rack_reader = fetched.follower, fetched.rack_reader
         position = partition.position
@@ -173,6 +177,7 @@ class PartitionFetches:
         read_bytes = min(allowed_bytes, PARTITION_BYTES_MAX)
         # `PARTITION_BYTES_MAX` must not keep a larger batch from a client whose own limits allow that batch.
         takes_first = at_least_one or read_bytes < allowed_bytes
+        batch_bytes_max = batch_bytes_max if at_least_one else allowed_bytes
         try:
             replica = partition.replica
             if replica is None or not replica.is_leader:
@@ -184,6 +189,7 @@ class PartitionFetches:
                     position,
                     max_bytes=read_bytes,
                     at_least_one=takes_first,
+                    batch_bytes_max=batch_bytes_max,
                     committed_only=fetched.committed_only,
                 )
             if in_rack is not None:
@@ -193,6 +199,7 @@ class PartitionFetches:
                     offset,
                     max_bytes=read_bytes,
                     at_least_one=takes_first,
+                    batch_bytes_max=batch_bytes_max,
                     current_leader_epoch=current_leader_epoch,
                     last_fetched_epoch=last_fetched_epoch,
                     committed_only=fetched.committed_only,
@@ -232,6 +239,7 @@ class _Reading:
     """Collects the results of one fetch, over one or more reads of its partitions."""
 
     __slots__ = (
+        "_batch_bytes_max",
         "_fetches",
         "_has_read",
         "_held_bytes",
@@ -263,6 +271,7 @@ class _Reading:
         """The partitions that the last `read` has left for the next `read`, because its step was over."""
         self._has_read = False
         self._is_full = False
+        self._batch_bytes_max = ANY_SIZE
         self._size_bytes = 0
         self._held_bytes = 0
         """The bytes that this fetch has counted toward the limit on memory."""
@@ -288,7 +297,8 @@ class _Reading:
     def hold_memory(self) -> None:
         """Count the records that have been read so far toward the limit on memory."""
         if self._size_bytes != self._held_bytes:
-            self._hold(self._size_bytes)
+            turn = self.bounds.turn
+            self._hold(self._size_bytes if turn is None else max(self._size_bytes - turn.used_bytes, 0))
 
     def release_memory(self) -> None:
         """Stop counting the records, because the fetch was cancelled or its connection now counts the answer."""
@@ -327,7 +337,7 @@ class _Reading:
 
     @property
     def _is_loading(self) -> bool:
-        """Whether a partition has given no records because a thread is loading them."""
+        """Whether a partition has given no records because a thread is loading them, or because they need a turn."""
         return any(one.fetched is not None and one.fetched.loading is not None for one in self.answers.values())
 
     @property
@@ -346,7 +356,8 @@ class _Reading:
         """
         fetched, max_bytes = self.fetched, self.bounds.max_bytes if takes_records else 0
         if fetched.follower is None:
-            max_bytes = self._fetches.memory.bound(max_bytes)  # other answers have grown since the last step
+            self._batch_bytes_max = self._fetches.memory.bound(ANY_SIZE)  # other answers have grown since the last step
+            max_bytes = min(max_bytes, self._batch_bytes_max)
         partitions = self.rest or list(fetched.unread)
         count = step_bytes = 0
         for partition in partitions:
@@ -367,13 +378,19 @@ class _Reading:
         if before is not None and before.fetched is not None:
             self._size_bytes -= len(before.fetched.slice.data)
         left = max(max_bytes - self._size_bytes, 0)
-        answered = self.answers[partition] = self._fetches.read(
+        is_first = takes_records and not self._size_bytes
+        answered = self._fetches.read(
             partition,
             fetched,
             max_bytes=left,
-            at_least_one=takes_records and not self._size_bytes,
+            at_least_one=is_first,
             is_read_again=self._has_read,
+            batch_bytes_max=self._batch_bytes_max,
         )
+        turn, found = self.bounds.turn, answered.fetched
+        if turn is not None and found is not None and (found.slice.withheld_bytes or turn.subject is not None):
+            answered = self._read_in_turn(partition, found, turn, is_first=is_first)
+        self.answers[partition] = answered
         found = answered.fetched
         if found is None or found.diverging is not None or found.preferred_id >= 0:
             rack_reader = fetched.rack_reader
@@ -388,8 +405,7 @@ class _Reading:
             # The partition stays unread, so that the next request tries it again.
             fetched.on_read(partition, had_its_turn=True, has_more=True)
             return 0
-        if is_follower and partition.awaits(found.high_watermark):
-            self.must_answer = True
+        self.must_answer = (is_follower and partition.awaits(found.high_watermark)) or self.must_answer
         size_bytes = len(found.slice.data)
         self._size_bytes += size_bytes
         readable_end = found.last_stable_offset if fetched.committed_only else found.high_watermark
@@ -401,11 +417,23 @@ class _Reading:
             fetched.unread.setdefault(partition)  # a follower's progress counts with its next request
         if found.loading is not None:
             partition.wake_after(found.loading)
-        elif has_more and not size_bytes:
+        if has_more and not size_bytes and (found.loading is None or found.slice.withheld_bytes):
             # A read whose first batch does not fit returns nothing, but has read as much as it was allowed to.
             allowed_bytes = min(left, partition.position.max_bytes)
             return allowed_bytes if fetched.catch_up is None else fetched.catch_up.bound(partition, allowed_bytes)
         return size_bytes
+
+    def _read_in_turn(self, partition: FetchedPartition, found: Fetched, turn: Turn, *, is_first: bool) -> FetchResult:
+        """Read the batch that `found` withholds if it is this consumer's turn, and otherwise ask for that turn."""
+        if found.slice.data and turn.subject is partition.replica:
+            turn.release()  # enough memory has become free for a read without a turn
+        size_bytes = found.slice.withheld_bytes
+        if not (size_bytes and is_first):
+            return FetchResult(found, None)
+        if not turn.take(size_bytes):
+            return FetchResult(replace(found, loading=turn.ask(size_bytes, partition.replica)), None)
+        self._is_full = True  # others may wait for this memory, so the fetch does not wait for `min_bytes`
+        return self._fetches.read(partition, self.fetched, max_bytes=0, at_least_one=True)
 
     def _add_moved(self) -> None:
         """Add results without records for the partitions in `moved`, of which the follower lacks only new offsets.

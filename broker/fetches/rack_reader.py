@@ -53,7 +53,14 @@ class RackReader:
         return is_known and self._config.current.follower_reads_enable
 
     def read(
-        self, replica: Replica, position: ReadPosition, *, max_bytes: int, at_least_one: bool, committed_only: bool
+        self,
+        replica: Replica,
+        position: ReadPosition,
+        *,
+        max_bytes: int,
+        at_least_one: bool,
+        committed_only: bool,
+        batch_bytes_max: int,
     ) -> Fetched | None:
         """Return a follower's records, or a leader's result that names a follower. Raise if the follower's disk fails.
 
@@ -65,7 +72,11 @@ class RackReader:
         if replica.is_leader:
             return self._name_follower(replica, position.fetch_offset)
         return replica.fetch_from_follower(
-            position.fetch_offset, max_bytes=max_bytes, at_least_one=at_least_one, committed_only=committed_only
+            position.fetch_offset,
+            max_bytes=max_bytes,
+            at_least_one=at_least_one,
+            committed_only=committed_only,
+            batch_bytes_max=batch_bytes_max,
         )
 
     def _has_same_history(self, replica: Replica, position: ReadPosition) -> bool:

@@ -127,6 +127,8 @@ class TieredReads:
             )
             if not data:
                 break
+            if len(data) > max(wanted.max_bytes, wanted.batch_bytes_max):
+                return TieredSlice(LogSlice(b"", wanted.offset, wanted.offset, len(data)))
             parts.append(data)
             left_bytes -= len(data)
             for one in chunk.aborts:

@@ -45,6 +45,7 @@ from broker.steps import Pace
 from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import (
     ALL_OFFSETS,
+    ANY_SIZE,
     AppendResult,
     LogSlice,
     NotCachedError,
@@ -309,12 +310,14 @@ class Replica(ReplicaRole):
         timeout_ms: int = 0,
         committed_only: bool = False,
         max_offsets: int = ALL_OFFSETS,
+        batch_bytes_max: int = ANY_SIZE,
     ) -> Fetched:
         """Return whole batches, starting with the batch that holds `offset`. Return at least one if there is any.
 
         Wait up to `timeout_ms` for `min_bytes`, unless a maximum or the end of a segment limits the answer. Records
         that are only in the store are waited for even without a timeout, because an empty answer would look like the
-        end of the partition. The same holds for records that a thread must load from the disk first.
+        end of the partition. The same holds for records that a thread must load from the disk first. Of a batch
+        above both `max_bytes` and `batch_bytes_max`, return only the size (`LogSlice.withheld_bytes`).
 
         Raise RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds), NOT_LEADER_OR_FOLLOWER
         (also as `IsolatedLeaderError`), KAFKA_STORAGE_ERROR, or `StoreUnavailableError`.
@@ -324,11 +327,12 @@ class Replica(ReplicaRole):
         began_ms = self._context.clock.monotonic_ms()
         while True:
             fetched = self.fetch_now(
-                offset, max_bytes=max_bytes, committed_only=committed_only, max_offsets=max_offsets, cached_only=True
-            )
+                offset, max_bytes=max_bytes, committed_only=committed_only, max_offsets=max_offsets, cached_only=True,
+                batch_bytes_max=batch_bytes_max,
+            )  # fmt: skip
             if fetched.loading is not None:
                 await self._wait_for_load(fetched.loading)
-            elif fetched.slice.next_offset <= offset < self.log.log_start_offset:
+            elif fetched.slice.next_offset <= offset < self.log.log_start_offset and not fetched.slice.withheld_bytes:
                 await self._wait_for_download(began_ms + STORE_WAIT_MS)
             else:
                 break
@@ -346,8 +350,9 @@ class Replica(ReplicaRole):
             if not await self._wait_for_more(threshold, left_ms):
                 break
             fetched = await self.fetch(
-                offset, max_bytes=max_bytes, min_bytes=0, committed_only=committed_only, max_offsets=max_offsets
-            )
+                offset, max_bytes=max_bytes, min_bytes=0, committed_only=committed_only, max_offsets=max_offsets,
+                batch_bytes_max=batch_bytes_max,
+            )  # fmt: skip
         return fetched
 
     def refuses_reader_at(self, offset: int, *, committed_only: bool) -> bool:
@@ -421,6 +426,7 @@ class Replica(ReplicaRole):
         *,
         max_bytes: int,
         at_least_one: bool = True,
+        batch_bytes_max: int = ANY_SIZE,
         current_leader_epoch: int = NO_EPOCH,
         last_fetched_epoch: int = NO_EPOCH,
         committed_only: bool = False,
@@ -451,7 +457,7 @@ class Replica(ReplicaRole):
             found, aborted = self.store.read(
                 TieredRead(
                     log, leader.leader_epoch, offset, max_bytes, upper_offset, at_least_one, max_offsets,
-                    self.announce_change,
+                    self.announce_change, batch_bytes_max,
                 )
             )  # fmt: skip
             if found.data or found.next_offset < log.log_start_offset:
@@ -469,13 +475,14 @@ class Replica(ReplicaRole):
             lists_aborted=committed_only,
             is_consumer=True,
             max_offsets=max_offsets,
+            batch_bytes_max=batch_bytes_max,
             cached_only=cached_only,
         )
         fetched.log_start_offset = earliest
         return fetched
 
     def fetch_from_follower(
-        self, offset: int, *, max_bytes: int, at_least_one: bool, committed_only: bool
+        self, offset: int, *, max_bytes: int, at_least_one: bool, committed_only: bool, batch_bytes_max: int = ANY_SIZE
     ) -> Fetched | None:
         """Return this follower's committed records from `offset` on, or None if the consumer must ask the leader (S31).
 
@@ -495,6 +502,7 @@ class Replica(ReplicaRole):
             lists_aborted=committed_only,
             is_consumer=True,
             cached_only=True,
+            batch_bytes_max=batch_bytes_max,
         )
         fetched.log_start_offset = earliest
         return fetched
@@ -649,6 +657,7 @@ class Replica(ReplicaRole):
         check_crc: bool = True,
         lists_aborted: bool = False,
         is_consumer: bool = False,
+        batch_bytes_max: int = ANY_SIZE,
         max_offsets: int = ALL_OFFSETS,
     ) -> Fetched:
         log = self.log
@@ -664,6 +673,7 @@ class Replica(ReplicaRole):
                         max_bytes=max_bytes,
                         upper_offset=upper_offset,
                         at_least_one=at_least_one,
+                        batch_bytes_max=batch_bytes_max,
                         check_crc=check_crc,
                         skips_empty=is_consumer,
                         max_offsets=max_offsets,

@@ -10,7 +10,7 @@ a restore, the leader gives up its log and the store's records stay.
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
-from logstore.log_answers import LogSlice, TimestampOffset
+from logstore.log_answers import ANY_SIZE, LogSlice, TimestampOffset
 from logstore.partition_log import PartitionLog
 from metadata.remote.remote_state import UNKNOWN_CRC, RemoteState, UploadedPartition
 from wire.errors import ErrorCode, RefusedError
@@ -38,6 +38,7 @@ class TieredRead(NamedTuple):
     max_offsets: int
     on_download: Callable[[], None]
     """Called when the read should be repeated."""
+    batch_bytes_max: int = ANY_SIZE
 
 
 class TieredSlice(NamedTuple):

@@ -1,6 +1,9 @@
 """The limits of one answer with jobs."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 SPANS_MAX: Final = 2_000
 """The most separate ranges of offsets that a request locks in one iteration of the event loop.
@@ -8,6 +11,8 @@ SPANS_MAX: Final = 2_000
 The limit is on ranges and not on records, because a single retried record costs as much as a range of new records. In
 an ordered queue, reading keys and blocking jobs are charged to it too.
 """
+UNCOUNTED_BYTES_MAX: Final = 64 * 1024
+"""An answer up to this size needs no memory of the node's limit before it is sent."""
 
 
 class Budget:
@@ -21,8 +26,11 @@ class Budget:
         "must_run_alone",
         "records",
         "renews_first",
+        "reserve",
         "size_bytes",
         "spans",
+        "taken_bytes",
+        "withheld_bytes",
     )
 
     def __init__(self, records: int, size_bytes: int, *, is_plain: bool = False, is_busy: bool = False) -> None:
@@ -34,6 +42,11 @@ class Budget:
         self.records = records
         self.size_bytes = size_bytes
         self.spans = SPANS_MAX
+        self.taken_bytes = 0
+        self.reserve: Callable[[int], bool] | None = None
+        """Gets the answer's new size before records are locked, and returns whether the node has that memory."""
+        self.withheld_bytes = 0
+        """The size that `reserve` has refused, or 0."""
         self.is_plain = is_plain
         self.is_busy = is_busy
         self.renews_first = False
@@ -43,6 +56,17 @@ class Budget:
         """Whether the answer has a record that must run alone, which is then its only record."""
         self.last_delivery_waits = False
         """Whether a record that must run alone was left out of the answer because the worker is busy."""
+
+    def take_bytes(self, size_bytes: int) -> bool:
+        """Count the bytes of more records, or return False if they do not fit. The first may exceed `size_bytes`."""
+        total = self.taken_bytes + size_bytes
+        if size_bytes > self.size_bytes and self.has_records:
+            return False
+        if total > UNCOUNTED_BYTES_MAX and self.reserve is not None and not self.reserve(total):
+            self.withheld_bytes = total
+            return False
+        self.size_bytes, self.taken_bytes = self.size_bytes - size_bytes, total
+        return True
 
     def after_pause(self) -> None:
         """Allow `SPANS_MAX` further ranges of offsets, after a pause in which other requests have had their turn."""

@@ -2,10 +2,12 @@
 
 import asyncio
 from collections import defaultdict
+from typing import TYPE_CHECKING, Protocol
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import Answer, BrokerCall
 from broker.configuration.memory_budgets import shrunk
+from broker.fetches.large_batches import Turn
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
 from broker.node_context import NodeContext
@@ -21,6 +23,19 @@ from metadata.image import (
 )
 from wire.errors import ErrorCode, RefusedError
 
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+class AnswerRoom(Protocol):
+    """The memory of one response to an HTTP worker, which stays counted until the response is sent."""
+
+    @property
+    def turn(self) -> Turn: ...
+
+    def try_answer(self, total: int) -> bool:
+        """Count `total` bytes for the response, or return False if it must wait for its turn."""
+
 
 class ShareContext:
     """Gives the parts of share groups on one broker their node, their tasks and their calls to other brokers.
@@ -33,6 +48,8 @@ class ShareContext:
         self.groups = groups
         self.calls = calls
         self.tasks = node.tasks.child()
+        self.answer_room: Callable[[], AnswerRoom] | None = None
+        """Returns the memory for the response of the running task. The HTTP API sets it."""
         self.tracebacks = Tracebacks(shrunk(KEPT_MAX, node.config))
         self.delivery_totals = defaultdict[tuple[str, str], DeliveryTotals](DeliveryTotals)
         """The deliveries that have ended at this broker, by group and topic."""

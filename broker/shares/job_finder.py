@@ -118,7 +118,7 @@ class JobFinder:
             return first
         if batch.plain_bytes > plain_bytes:
             self.log.count_plain(batch.plain_bytes)
-        if size_bytes > budget.size_bytes and budget.has_records:
+        if not budget.take_bytes(size_bytes):
             budget.records = 0
             return first
         order = self.core.order if first == self.core.next_offset else None
@@ -126,7 +126,6 @@ class JobFinder:
         if order is not None:
             self.core.note_keys(order, first, batch.keys(first, fitting))
         budget.records = budget.records - (fitting - first) if fitting == end else 0
-        budget.size_bytes -= size_bytes
         budget.has_records = True
         return fitting
 

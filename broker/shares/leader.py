@@ -53,7 +53,7 @@ from broker.shares.calls import (
     Unsettled,
     WorkerName,
 )
-from broker.shares.context import ShareContext
+from broker.shares.context import AnswerRoom, ShareContext
 from broker.shares.dead_letters import append_letters, read_letters
 from broker.shares.deliveries import forget_unused
 from broker.shares.job_log import KeptReads
@@ -213,19 +213,32 @@ class ShareLeader:
     async def acquire_jobs(self, call: AcquireJobs) -> Acquisition:
         queues = await self._queues_for_http(call.group_id, call.partitions, call.presets, call.worker)
         deadline_s = self._context.node.loop.time() + DISK_WAIT_S
+        room: AnswerRoom | None = None
+
+        def reserve(size_bytes: int) -> bool:
+            nonlocal room
+            if room is None and self._context.answer_room is not None:
+                room = self._context.answer_room()
+            return room is None or room.try_answer(size_bytes)
+
         while True:
             if queues and queues[0].settings.rate_per_s is not None:
                 await queues[0].permits.fetch(queues, call.max_records, PERMIT_WAIT_S)
-            found = await self._acquire_cached(queues, call)
+            budget = Budget(call.max_records, call.max_bytes, is_plain=True, is_busy=call.is_busy)
+            budget.has_records, budget.renews_first, budget.reserve = call.has_records, call.renews_first, reserve
+            found = await self._acquire_cached(queues, call, budget)
             if found.jobs or call.has_records:
                 return found
             # To a worker that does not wait, an empty answer would look like an empty queue.
-            if not await wait_for_loads((queue.loading for queue in queues), deadline_s=deadline_s):
+            if room is not None and budget.withheld_bytes:
+                left_s = deadline_s - self._context.node.loop.time()
+                if left_s <= 0 or not await room.turn.wait(budget.withheld_bytes, left_s):
+                    reason = f"a job of {budget.withheld_bytes} bytes must wait until other clients have read theirs"
+                    raise RefusedError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, f"{reason}: retry soon")
+            elif not await wait_for_loads((queue.loading for queue in queues), deadline_s=deadline_s):
                 return found
 
-    async def _acquire_cached(self, queues: list[Queue], call: AcquireJobs) -> Acquisition:
-        budget = Budget(call.max_records, call.max_bytes, is_plain=True, is_busy=call.is_busy)
-        budget.has_records, budget.renews_first = call.has_records, call.renews_first
+    async def _acquire_cached(self, queues: list[Queue], call: AcquireJobs, budget: Budget) -> Acquisition:
         taken: list[tuple[Queue, Acquired, int]] = []
         try:
             for queue in in_rotation(queues):

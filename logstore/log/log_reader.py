@@ -88,6 +88,7 @@ class ReadRequest:
     max_offsets: int
     is_shared: bool
     cached_only: bool
+    batch_bytes_max: int
 
 
 def read_slice(log: LogState, request: ReadRequest) -> LogSlice:
@@ -129,7 +130,8 @@ def _takes_whole(request: ReadRequest, shared: LogSlice) -> bool:
     if size_bytes <= request.max_bytes and shared.next_offset <= request.offset + request.max_offsets:
         return True
     is_one_batch = _announced_bytes(shared.data) == size_bytes
-    return is_one_batch and (request.at_least_one or size_bytes <= request.max_bytes)
+    may_exceed = request.at_least_one and size_bytes <= request.batch_bytes_max
+    return is_one_batch and (may_exceed or size_bytes <= request.max_bytes)
 
 
 Answer = TypeVar("Answer")
@@ -165,6 +167,8 @@ def _read_segment(log: LogState, segment: Segment, request: ReadRequest) -> LogS
             return None
         position = first.position
     data, (size_bytes, next_offset, epoch, has_empty) = _read_batches(segment, request, position, first)
+    if size_bytes == 0 and request.at_least_one and _announced_bytes(data) > max(len(data), request.batch_bytes_max):
+        return LogSlice(b"", offset, offset, _announced_bytes(data))
     if size_bytes == 0 or (size_bytes > max_bytes and not request.at_least_one):
         return LogSlice(b"", offset, offset)
     if epoch is None or not has_known_epoch(log, epoch, offset, next_offset):
@@ -209,7 +213,8 @@ def _read_batches(
         data_bytes = min(GROWTH * data_bytes, bytes_max)
         data = read_at(data_bytes, position)
     # The first batch is larger than `max_bytes`. Read it whole, or the reader could never get past it.
-    if size_bytes == 0 and request.at_least_one and (first_bytes := _announced_bytes(data)) > len(data):
+    first_bytes = _announced_bytes(data) if size_bytes == 0 and request.at_least_one else 0
+    if len(data) < first_bytes <= request.batch_bytes_max:
         data = read_at(first_bytes, position)
         if len(data) < first_bytes:
             raise BrokenBatchError(position, f"{len(data)} bytes of a batch of {first_bytes} can be read")

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 
 from api.http.protocol import sending
-from api.http.protocol.in_flight import InFlightBytes
+from api.http.protocol.in_flight import InFlightBytes, count_request_bytes
 from api.http.reads import many_partitions
 from api.http.reads.isolation import READ_COMMITTED
 from api.http.reads.leader_reads import Batches, RecordsLeft
@@ -93,6 +93,7 @@ async def test_an_http_client_that_reads_fast_gets_its_answer_in_steps():
 
 async def test_an_http_read_of_many_partitions_takes_steps_and_counts_its_bytes_meanwhile(monkeypatch):
     context, held = SimpleNamespace(in_flight=InFlightBytes(256 * MIB)), []
+    count_request_bytes(context.in_flight)
 
     async def fetch(_context, _at, wanted, _deadline):
         held.append(context.in_flight.answer_bytes)

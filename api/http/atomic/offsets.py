@@ -176,7 +176,7 @@ async def _find_skipped(context: Context, instance: ConsumerInstance, consumed: 
     if (topic := context.node.image.topic(consumed.topic_name)) is None:
         raise topic_not_found(consumed.topic_name)
     REQUESTER.set(Identity(node_principal(context.node.broker_id), "", is_node=True))
-    count_request_bytes(context.in_flight)
+    held = count_request_bytes(context.in_flight)
     while at < consumed.start:
         query = FetchQuery(at, None, GAP_FETCH_BYTES, 1, 0, instance.settings.isolation, max_records=1)
         try:
@@ -187,6 +187,8 @@ async def _find_skipped(context: Context, instance: ConsumerInstance, consumed: 
                 raise RefusedError(ErrorCode.REQUEST_TIMED_OUT, error.message) from None
             # Deleted records do not count as skipped, so go on at the log's start. Damage counts as a record.
             runs, following = [], error.details.get("earliest_offset", at)
+        finally:
+            held.end_turn()
         if runs:
             offset = runs[0][1][0].offset
             return offset if offset < consumed.start else None

@@ -36,7 +36,7 @@ from api.http.protocol.errors import (
     bad_request,
     topic_not_found,
 )
-from api.http.protocol.in_flight import request_bytes
+from api.http.protocol.in_flight import request_bytes, reserve_expanded
 from api.http.protocol.media import BINARY_V2, JSON, JSON_V2, MSGPACK, WITH_SCHEMA_V2, negotiate
 from api.http.protocol.query import REQUIRED_IN_DOCUMENT
 from api.http.protocol.replies import body_reply
@@ -366,7 +366,7 @@ def _reply(instance: ConsumerInstance, shape: AnswerFormat, parts: list[Part]) -
     answer: Any = [record for part in parts for record in part.records]
     if shape.form is not None:
         answer = {"partition_data_list": [_in_v3(part) for part in parts]}
-    body: bytes = (_encode_msgpack if shape.media_type == MSGPACK else _encode)(answer)
+    body = reserve_expanded((_encode_msgpack if shape.media_type == MSGPACK else _encode)(answer))
     for part in parts:
         instance.deliver(part.partition, part.next_offset)
     return body_reply(body, content_type=shape.media_type)

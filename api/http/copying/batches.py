@@ -4,6 +4,7 @@ Any node forwards both requests to the leader. A repeated write does no harm, be
 that it expects.
 """
 
+from functools import partial
 from typing import Annotated, Final
 
 import msgspec
@@ -22,7 +23,7 @@ from api.http.protocol.media import RECORD_BATCH, STORE_FILE, content_type, medi
 from api.http.protocol.node_headers import TOPIC_ID
 from api.http.protocol.query import Query
 from api.http.protocol.replies import Reply, body_reply, json_reply
-from api.http.reads.leader_reads import HIGH_WATERMARK, LAST_STABLE_OFFSET, LOG_START_OFFSET
+from api.http.reads.leader_reads import HIGH_WATERMARK, LAST_STABLE_OFFSET, LOG_START_OFFSET, take_turn
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import route
 from api.http.routing.path_templates import PARTITION
@@ -157,7 +158,9 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     held = request_bytes().separate()
     held.reserve_answer(2 * max_bytes)  # what is read, and the object made of it
     try:
-        found = await read_next_object(replica, query.offset, last, max_bytes=max_bytes)
+        found = await read_next_object(
+            replica, query.offset, last, max_bytes=max_bytes, make_room=partial(take_turn, context)
+        )
     finally:
         held.release()
     if found is None:

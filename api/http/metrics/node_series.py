@@ -94,7 +94,9 @@ async def node_families(context: Context) -> list[Family]:
         *_memory_families(node),
         Family("kraft_kafka_held_bytes").add(node.counts.request_bytes()),
         Family("kraft_fetch_cached_partitions").add(node.counts.kept_fetch_partitions()),
-        Family("kraft_http_held_bytes").add(context.in_flight.held_bytes),
+        Family("kraft_http_held_bytes").add(
+            context.in_flight.held_bytes + context.in_flight.large.held_bytes + context.in_flight.forwarded.held_bytes
+        ),
         Family("kraft_requests_wait_seconds").add(max(0.0, node.reporter.requests_wait_ms() / 1000)),
         unmet,
         *_time_families(node),

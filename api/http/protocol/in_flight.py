@@ -3,6 +3,7 @@
 A request that would exceed the limit is refused with 429 and Retry-After. Bodies are checked before they are read, and
 fetched records before they are encoded. Answers may use at most half of the limit, and the fuller that half is, the
 less one fetch returns. So clients that do not read their answers can block neither writes nor other readers.
+A batch that is larger than one fetch may be is read in its turn (`LargeBatches`).
 
 Invariant: a request releases its bytes when it ends, in every case. The bytes that its client has not read by then are
 counted for the connection instead (`listener.py`).
@@ -14,6 +15,8 @@ from contextvars import ContextVar
 from typing import Final
 
 from api.http.protocol.errors import THROTTLED, ApiError
+from broker.fetches.large_batches import LargeBatches, Turn
+from broker.steps import PARTITION_BYTES_MAX
 from wire.errors import ErrorCode, RefusedError
 
 FETCH_BYTES_MIN: Final = 64 * 1024
@@ -25,7 +28,15 @@ FETCH_PARTS: Final = 8
 class InFlightBytes:
     """The count of all bytes of requests and answers that one node holds, and the limits of that count."""
 
-    __slots__ = ("_alone_bytes_max", "answer_bytes", "answer_bytes_max", "bytes_max", "held_bytes")
+    __slots__ = (
+        "_alone_bytes_max",
+        "answer_bytes",
+        "answer_bytes_max",
+        "bytes_max",
+        "forwarded",
+        "held_bytes",
+        "large",
+    )
 
     def __init__(self, bytes_max: int, *, alone_bytes_max: int = 0) -> None:
         self._alone_bytes_max = alone_bytes_max
@@ -34,26 +45,26 @@ class InFlightBytes:
         self.answer_bytes_max = bytes_max // 2
         self.answer_bytes = 0
         """The part of `held_bytes` that belongs to answers."""
+        self.large = LargeBatches(self.answer_bytes_max, lambda: self.answer_bytes + self.forwarded.held_bytes)
+        self.forwarded = LargeBatches(self.answer_bytes_max // 2, lambda: 0)
+        """The turns of other nodes' calls. In one queue with the clients, two nodes could wait for each other."""
 
     @property
     def fetch_bytes_max(self) -> int:
         """The most bytes that the next fetch may return. The number shrinks as more answers wait in memory."""
-        return max((self.answer_bytes_max - self.answer_bytes) // FETCH_PARTS, FETCH_BYTES_MIN)
+        return max(
+            (self.answer_bytes_max - self.answer_bytes - self.large.claimed_bytes) // FETCH_PARTS, FETCH_BYTES_MIN
+        )
 
     @property
     def is_pressed(self) -> bool:
-        """Whether answers use over three quarters of their limit, so that unread answers will soon block readers."""
-        return 4 * self.answer_bytes > 3 * self.answer_bytes_max
+        """Whether answers use over three quarters of their limit, or a reader waits for its turn."""
+        return 4 * self.answer_bytes > 3 * self.answer_bytes_max or bool(self.large.waiting)
 
-    def check(self, count: int, held_bytes: int, bytes_max: int, own_bytes: int = 0) -> None:
-        """Raise ApiError (429) if `count` more bytes would exceed a limit. This does not count the bytes.
-
-        `held_bytes + count` must fit `bytes_max`, and the node's total must also fit the node's own limit. `own_bytes`
-        is what the request holds already.
-        """
-        is_above = held_bytes + count > bytes_max or self.held_bytes + count > self.bytes_max
-        if is_above and not self._passes_alone(count, own_bytes):
-            raise ApiError(429, THROTTLED, _above_limit(held_bytes, bytes_max))
+    def check(self, count: int, own_bytes: int) -> None:
+        """Raise ApiError (429) if `count` more bytes of a request that holds `own_bytes` would exceed the limit."""
+        if self.held_bytes + count > self.bytes_max and not self._passes_alone(count, own_bytes):
+            raise ApiError(429, THROTTLED, _above_limit(self.held_bytes, self.bytes_max))
 
     def _passes_alone(self, count: int, own_bytes: int) -> bool:
         """Whether a request may exceed a shrunk limit. Others may hold an eighth of it, as a node is seldom idle."""
@@ -86,10 +97,15 @@ def _above_limit(held_bytes: int, bytes_max: int) -> str:
 class RequestBytes:
     """The bytes in flight of one request. Every change is also applied to the node's `InFlightBytes`."""
 
-    __slots__ = ("_account", "answer_bytes", "body_bytes")
+    __slots__ = ("_account", "_counted_bytes", "_is_released", "_large", "_turn", "answer_bytes", "body_bytes")
 
-    def __init__(self, account: InFlightBytes) -> None:
+    def __init__(self, account: InFlightBytes, large: LargeBatches | None = None) -> None:
         self._account = account
+        self._large = large or account.large
+        self._turn: Turn | None = None
+        self._is_released = False
+        self._counted_bytes = 0
+        """The part of `answer_bytes` that the turn does not cover."""
         self.body_bytes = 0
         self.answer_bytes = 0
 
@@ -105,7 +121,7 @@ class RequestBytes:
     def reserve_body(self, count: int) -> None:
         """Count `count` more bytes of the body. Raises ApiError (429) if they exceed the node's limit."""
         account = self._account
-        account.check(count, account.held_bytes, account.bytes_max, self.body_bytes + self.answer_bytes)
+        account.check(count, self.body_bytes + self._counted_bytes)
         account.held_bytes += count
         self.body_bytes += count
 
@@ -122,32 +138,83 @@ class RequestBytes:
         self._account.held_bytes += count
         self.body_bytes += count
 
+    @property
+    def turn(self) -> Turn:
+        """The request's claim to memory for large batches. Its bytes are a part of `answer_bytes`."""
+        if self._turn is None:
+            self._turn = Turn(self._large)
+        if self._is_released:
+            self._turn.close()
+        return self._turn
+
+    def end_turn(self) -> None:
+        """Give up the turn, if there is one, because the request no longer holds its large batches."""
+        if self._turn is not None:
+            self._turn.release()
+
+    def try_answer(self, total: int) -> bool:
+        """Set the counted size of the answer to `total`, or return False if the node has no memory for that now.
+
+        An answer that would take most of the free memory needs a turn, so that it leaves that memory to small reads.
+        """
+        account, count = self._account, total - self._counted_bytes
+        free_bytes = min(account.answer_bytes_max - account.answer_bytes, account.bytes_max - account.held_bytes)
+        if self._turn is not None:
+            count -= self._turn.used_bytes
+        fits = 2 * count <= free_bytes or count <= min(free_bytes, PARTITION_BYTES_MAX)
+        if not (fits or (total > FETCH_BYTES_MIN and self.turn.take(total))):
+            return False
+        self.set_answer(total)
+        return True
+
     def reserve_answer(self, count: int) -> None:
         """Count `count` more bytes of the answer. Raises ApiError (429) if they exceed a limit."""
         account = self._account
-        account.check(count, account.answer_bytes, account.answer_bytes_max, self.body_bytes + self.answer_bytes)
-        account.held_bytes += count
-        account.answer_bytes += count
-        self.answer_bytes += count
+        if self._turn is None and account.held_bytes + 2 * count <= account.answer_bytes_max:  # the usual case
+            account.held_bytes += count
+            account.answer_bytes += count
+            self.answer_bytes = self._counted_bytes = self.answer_bytes + count
+        elif not self.try_answer(self.answer_bytes + count):
+            raise no_memory_error(self.answer_bytes + count)
 
     def set_answer(self, total: int) -> None:
         """Set the counted size of the answer to `total`, without checking a limit."""
-        self._account.change_answers(total - self.answer_bytes)
-        self.answer_bytes = total
+        counted_bytes, turn = total, self._turn
+        if turn is not None and turn.used_bytes:
+            counted_bytes = 0 if turn.take(total) else total - turn.used_bytes
+        self._account.change_answers(counted_bytes - self._counted_bytes)
+        self.answer_bytes, self._counted_bytes = total, counted_bytes
 
     def release(self) -> None:
         self._account.held_bytes -= self.body_bytes
-        self.body_bytes = 0
+        self.body_bytes, self._is_released = 0, True
         if self.answer_bytes:
             self.set_answer(0)
+        if self._turn is not None:
+            self._turn.close()
+
+
+def no_memory_error(size_bytes: int) -> ApiError:
+    message = (
+        f"this node has no memory for a response of {size_bytes} bytes until other clients have read theirs: retry"
+        " soon, or raise queued.max.request.bytes"
+    )
+    return ApiError(429, THROTTLED, message)
+
+
+def reserve_expanded(body: bytes) -> bytes:
+    """Return the body of a read. Raises ApiError (429) if decompression or encoding has made it too large to keep."""
+    if len(body) > PARTITION_BYTES_MAX and not request_bytes().try_answer(len(body)):
+        raise no_memory_error(len(body))
+    return body
 
 
 _current: Final[ContextVar[RequestBytes]] = ContextVar("held")
 
 
-def count_request_bytes(account: InFlightBytes) -> RequestBytes:
+def count_request_bytes(account: InFlightBytes, large: LargeBatches | None = None) -> RequestBytes:
     """Start a new count of bytes for the current task's request, which `request_bytes` returns from then on."""
-    held = RequestBytes(account)
+    held = RequestBytes(account, large)
     _current.set(held)
     return held
 

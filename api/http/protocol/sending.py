@@ -25,7 +25,7 @@ LARGE_BYTES: Final = 64 * 1024
 A smaller answer counts only until it is built.
 """
 PIECE_BYTES: Final = 256 * 1024
-"""How much is written to a TLS connection at a time. Encrypting it blocks the event loop for about 0.25 ms."""
+"""How much is written to a connection at a time. Encrypting it blocks the event loop for about 0.25 ms."""
 TLS_HIGH_WATER_BYTES: Final = 64 * 1024
 """The limit of a TLS connection's write buffer. By default, aiohttp would buffer half a MiB for each connection."""
 PRESSED_DEADLINE_S: Final = 5.0
@@ -40,17 +40,18 @@ async def send(request: web.Request, response: web.Response) -> None:
     await response.prepare(request)
     transport = request.transport
     is_encrypted = transport is not None and transport.get_extra_info("ssl_object") is not None
-    if (is_encrypted or len(body) > PARTITION_BYTES_MAX) and request.method != "HEAD":
-        # The body is written in pieces, because encrypting or copying all of it at once would block the event loop. It
+    is_long = is_encrypted or len(body) > PARTITION_BYTES_MAX
+    if (is_long or len(body) > PIECE_BYTES) and request.method != "HEAD":
+        # The body is written in pieces, because the transport copies all that the socket does not take, which would
+        # double the memory of an unread answer. Encrypting all of it at once would also block the event loop. The body
         # is taken out of the response so that `write_eof` does not send it a second time.
         response.body = None
-        piece_bytes = PIECE_BYTES if is_encrypted else STEP_BYTES
         with memoryview(body) as pieces:
-            for start in range(0, len(body), piece_bytes):
-                if start and start % STEP_BYTES == 0:
+            for start in range(0, len(body), PIECE_BYTES):
+                if is_long and start and start % STEP_BYTES == 0:
                     await pause()  # a write pauses by itself only if the client reads too slowly
                 check_connected(request)
-                await response.write(pieces[start : start + piece_bytes])
+                await response.write(pieces[start : start + PIECE_BYTES])
     await response.write_eof()
 
 

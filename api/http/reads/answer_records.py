@@ -48,6 +48,11 @@ class AnswerRecords:
         is_decoder_full = self._decoder is not None and self._decoder.is_full
         return self.records_left == 0 or self._allowance.left <= 0 or is_decoder_full
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of the records so far, after decompression."""
+        return self._allowance.max_bytes - self._allowance.bytes_left
+
     async def take(self, batches: Batches, shape: Shape) -> tuple[list[Any], int]:
         """Build as many of a partition's records as still fit. Return them, and the next offset to read.
 

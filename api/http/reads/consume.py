@@ -22,6 +22,7 @@ from api.http.access.quotas import READS
 from api.http.access.rights import client_rights
 from api.http.protocol.errors import ApiError, bad_request
 from api.http.protocol.fields import OffsetField, PartitionField, TimestampField
+from api.http.protocol.in_flight import reserve_expanded
 from api.http.protocol.media import JSON, MSGPACK, negotiate
 from api.http.protocol.replies import body_reply
 from api.http.reads.answer_records import AnswerRecords
@@ -165,7 +166,7 @@ async def post_consume(
             break
     answer = ConsumeResponse(context.node.cluster_id, topic.name, [listed[partition] for partition in positions])
     encode, media_type = (_encode_msgpack, MSGPACK) if form is None else (_encode, JSON)
-    return body_reply(encode(answer), content_type=media_type, headers=topic_id_header(topic))
+    return body_reply(reserve_expanded(encode(answer)), content_type=media_type, headers=topic_id_header(topic))
 
 
 def _wants_msgpack(request: web.Request, query: ConsumeQuery) -> bool:

@@ -5,7 +5,8 @@ and these do not end a long poll. A long poll ends early when the node drains, a
 isolated (L6).
 
 Whatever happens to the leader, a fetch is answered at most `fetch_timeout_s` after its own timeout, including all
-retries (L1). A fetch of records that are only in the store may take `STORE_WAIT_MS` longer.
+retries (L1). A fetch of records that are only in the store may take `STORE_WAIT_MS` longer. A large batch is
+fetched a second time when its turn has come, with a new `fetch_timeout_s`.
 
 A fetch of `max_records` records first reads that many offsets. If some offsets may have no visible record, the fetch
 reads more and more until it has seen the visible record after its last record, because the reader continues there.
@@ -19,12 +20,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from api.http.forwarding.forwarder import forwarder_of
 from api.http.forwarding.leading import Target, at_leader, stale_route_error
 from api.http.forwarding.record_link import RelayedError, current_client, may_use_link, needs_http
 from api.http.protocol.errors import RETRIABLE, ApiError
+from api.http.protocol.in_flight import no_memory_error, request_bytes
 from api.http.protocol.media import RECORD_BATCH
 from api.http.reads.isolation import READ_COMMITTED, Isolation, forwarded_isolation, visible_slice
 from api.http.routing.paths import ABOUT_LEADER, leader_headers
@@ -55,6 +57,8 @@ SKIP_BYTES: Final = 256 * 1024
 """The least number of bytes that a fetch reads at a time while it skips aborted records."""
 STORE_MARGIN_S: Final = 0.2
 """How long before a fetch's deadline the leader stops waiting for the store, so that its error arrives in time."""
+TURN_WAIT_S: Final = 1.0
+"""How long after its timeout a fetch waits for its turn. A node that has forwarded the fetch waits longer."""
 GROWTH: Final = 3
 """The factor by which the range of offsets grows when a read is repeated because it had too few visible records."""
 EARLIEST: Final = "earliest"
@@ -118,6 +122,8 @@ class Batches(Struct, frozen=True, gc=False):
     leader: Broker
     last_stable_offset: int
     committed_only: bool
+    withheld_bytes: int = 0
+    """The size of the batch at `next_offset` if `data` is empty because that batch needs a turn, and otherwise 0."""
 
     @property
     def end_offset(self) -> int:
@@ -187,26 +193,62 @@ async def fetch_batches(
     *,
     may_forward: bool,
     answer_by_s: float | None = None,
+    waits_for_turn: bool = True,
 ) -> Batches:
     """Fetch batches from the partition's leader, on this node or another. Raises ApiError if that fails.
 
     `answer_by_s` is a deadline on the event loop's clock. By default it follows from the fetch's timeout. The fetch
     returns fewer bytes than `wanted.max_bytes` while the node holds many answers in memory, and at most
     `PARTITION_BYTES_MAX`, because it reads them in one iteration of the loop.
+
+    A batch above these bounds needs the request's turn. Without `waits_for_turn`, the result has only the size of
+    that batch if the turn is not free.
     """
-    max_bytes = min(wanted.max_bytes, context.in_flight.fetch_bytes_max, PARTITION_BYTES_MAX)
+    batch_bytes_max = min(context.in_flight.fetch_bytes_max, PARTITION_BYTES_MAX)
+    max_bytes = min(wanted.max_bytes, batch_bytes_max)
     if max_bytes and (max_bytes < wanted.max_bytes or max_bytes < wanted.min_bytes):
         wanted = wanted._replace(max_bytes=max_bytes, min_bytes=min(wanted.min_bytes, max_bytes))
     failure: RefusedError | None = None
     try:
-        if (batches := _fetch_plainly(context, topic, partition, wanted)) is not None:
+        if (batches := _fetch_plainly(context, topic, partition, wanted, batch_bytes_max)) is not None:
             return batches
     except RefusedError as refused:
         failure = refused
-    return await _fetch_in_time(Target(context, topic, partition, may_forward), wanted, answer_by_s, failure)
+    target, now_s = Target(context, topic, partition, may_forward), asyncio.get_running_loop().time
+    until_s = now_s() + wanted.timeout_ms / 1000
+    batches = await _fetch_in_time(target, wanted, answer_by_s, failure, batch_bytes_max)
+    if (size_bytes := batches.withheld_bytes or len(batches.data)) <= batch_bytes_max:
+        return batches
+    turn = request_bytes().turn
+    if turn.take(turn.used_bytes + size_bytes):
+        return batches if batches.data else await _fetch_withheld(target, wanted, batches)
+    if batches.data:  # another node has sent the batch, because it does not know this node's memory
+        batches = structs.replace(batches, data=b"", next_offset=batches.start_offset, withheld_bytes=size_bytes)
+    return await fetch_in_turn(target, wanted, batches, until_s - now_s()) if waits_for_turn else batches
 
 
-def _fetch_plainly(context: Context, topic: Topic, partition: int, wanted: FetchQuery) -> Batches | None:
+async def fetch_in_turn(target: Target, wanted: FetchQuery, withheld: Batches, timeout_s: float = 0) -> Batches:
+    """Wait for the request's turn, and fetch the batch that was withheld. Raises as `take_turn` does."""
+    await take_turn(target.context, withheld.withheld_bytes, timeout_s)
+    return await _fetch_withheld(target, wanted, withheld)
+
+
+async def take_turn(context: Context, size_bytes: int, timeout_s: float = 0) -> None:
+    """Let the request hold a large batch. Raises ApiError (429) if it has no turn `TURN_WAIT_S` after the timeout."""
+    turn = request_bytes().turn
+    if not (await context.poll(turn.wait(size_bytes, timeout_s + TURN_WAIT_S)) and turn.take(size_bytes)):
+        raise no_memory_error(size_bytes)
+
+
+async def _fetch_withheld(target: Target, wanted: FetchQuery, withheld: Batches) -> Batches:
+    again = wanted._replace(offset=withheld.next_offset, timestamp_ms=None, max_bytes=1, min_bytes=1, timeout_ms=0)
+    found = await _fetch_in_time(target, again, None, None, withheld.withheld_bytes)
+    return structs.replace(found, start_offset=withheld.start_offset)
+
+
+def _fetch_plainly(
+    context: Context, topic: Topic, partition: int, wanted: FetchQuery, batch_bytes_max: int
+) -> Batches | None:
     """Serve the usual fetch without any wait or retry, or return None if the fetch needs `_fetch_in_time`.
 
     In the usual case this node leads, the page cache has records at the offset, and every offset has a visible record.
@@ -224,12 +266,15 @@ def _fetch_plainly(context: Context, topic: Topic, partition: int, wanted: Fetch
     if not log.log_start_offset <= offset < log.high_watermark or log.producers.has_transactions or log.may_have_holes:
         return None
     max_offsets = ALL_OFFSETS if wanted.max_records == MAX_INT32 else wanted.max_records
-    fetched = replica.fetch_now(offset, max_bytes=wanted.max_bytes, max_offsets=max_offsets, cached_only=True)
-    return _as_batches(replica, fetched, offset, wanted, leader) if fetched.loading is None else None
+    fetched = replica.fetch_now(
+        offset, max_bytes=wanted.max_bytes, max_offsets=max_offsets, cached_only=True, batch_bytes_max=batch_bytes_max
+    )
+    must_wait = fetched.loading is not None or fetched.slice.withheld_bytes
+    return None if must_wait else _as_batches(replica, fetched, offset, wanted, leader)
 
 
 async def _fetch_in_time(
-    target: Target, wanted: FetchQuery, deadline_s: float | None, failure: RefusedError | None
+    target: Target, wanted: FetchQuery, deadline_s: float | None, failure: RefusedError | None, batch_bytes_max: int
 ) -> Batches:
     """Fetch from the leader within the deadline, with waits, retries and forwarding.
 
@@ -249,9 +294,9 @@ async def _fetch_in_time(
             raise first
         try:
             if not store_s:
-                return await _fetch_locally(context, replica, in_time(), leader)
+                return await _fetch_locally(context, replica, in_time(), leader, batch_bytes_max)
             async with asyncio.timeout(max(answer_by_s - now_s() - STORE_MARGIN_S, ATTEMPT_S_MIN)):
-                return await _fetch_locally(context, replica, in_time(), leader)
+                return await _fetch_locally(context, replica, in_time(), leader, batch_bytes_max)
         except TimeoutError:
             raise StoreUnavailableError.of_slow_store(replica.name) from None
         except OffsetOutOfRangeError as refused:
@@ -303,7 +348,9 @@ async def _start_of(replica: Replica, wanted: FetchQuery) -> int:
     return wanted.offset
 
 
-async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery, leader: Broker) -> Batches:
+async def _fetch_locally(
+    context: Context, replica: Replica, wanted: FetchQuery, leader: Broker, batch_bytes_max: int
+) -> Batches:
     start = await _start_of(replica, wanted)
     if wanted.max_bytes == 0 or start >= replica.high_watermark:
         await wait_for_leader_syncs([replica], context.node.purgatory)
@@ -315,7 +362,7 @@ async def _fetch_locally(context: Context, replica: Replica, wanted: FetchQuery,
             await replica.confirm()
         fetched = _offsets_only(replica, start)
     else:
-        fetched = await _read_visible(context, replica, start, wanted)
+        fetched = await _read_visible(context, replica, start, wanted, batch_bytes_max)
     return _as_batches(replica, fetched, start, wanted, leader)
 
 
@@ -333,10 +380,13 @@ def _as_batches(replica: Replica, fetched: Fetched, start: int, wanted: FetchQue
         leader,
         fetched.last_stable_offset,
         wanted.committed_only,
+        fetched.slice.withheld_bytes,
     )
 
 
-async def _read_visible(context: Context, replica: Replica, offset: int, wanted: FetchQuery) -> Fetched:
+async def _read_visible(
+    context: Context, replica: Replica, offset: int, wanted: FetchQuery, batch_bytes_max: int
+) -> Fetched:
     """Read the batches that the reader may see from `offset` on, skipping markers and aborted records."""
     log, is_limited = replica.log, wanted.max_records != MAX_INT32
     max_offsets = wanted.max_records if is_limited else ALL_OFFSETS
@@ -348,7 +398,7 @@ async def _read_visible(context: Context, replica: Replica, offset: int, wanted:
     step, skipped = wanted, None
     while True:
         try:
-            fetched = await _read(context, replica, offset, step, max_offsets)
+            fetched = await _read(context, replica, offset, step, max_offsets, batch_bytes_max=batch_bytes_max)
         except IsolatedLeaderError:
             if skipped is None:
                 raise
@@ -374,12 +424,14 @@ async def _read_visible(context: Context, replica: Replica, offset: int, wanted:
         step = wanted._replace(max_bytes=max_bytes, timeout_ms=max(0, int((deadline_s - now_s()) * 1000)))
 
 
-async def _read(context: Context, replica: Replica, offset: int, wanted: FetchQuery, max_offsets: int) -> Fetched:
+async def _read(
+    context: Context, replica: Replica, offset: int, wanted: FetchQuery, max_offsets: int, *, batch_bytes_max: int
+) -> Fetched:
     """Read from the replica once. If it has fewer than `min_bytes`, wait for them until the timeout or a drain."""
     max_bytes, min_bytes, timeout_ms = wanted.max_bytes, wanted.min_bytes, wanted.timeout_ms
-    fetch = partial(replica.fetch, offset, committed_only=wanted.committed_only)
+    fetch = partial(replica.fetch, offset, committed_only=wanted.committed_only, batch_bytes_max=batch_bytes_max)
     fetched = await fetch(max_bytes=max_bytes, max_offsets=max_offsets)
-    if timeout_ms == 0 or len(fetched.slice.data) >= min_bytes:
+    if timeout_ms == 0 or len(fetched.slice.data) >= min_bytes or fetched.slice.withheld_bytes:
         return fetched
     if min_bytes == 1 or max_offsets == ALL_OFFSETS:
         waiting = fetch(max_bytes=max_bytes, max_offsets=max_offsets, min_bytes=min_bytes, timeout_ms=timeout_ms)
@@ -432,7 +484,6 @@ async def _fetch_over_link(target: Target, leader: Broker, wanted: FetchQuery, t
     found = await context.node.calls.records.call(leader, call, timeout_s=timeout_s)
     if isinstance(found, RelayedError):
         raise found.as_error()
-    context.in_flight.check(len(found.data), context.in_flight.answer_bytes, context.in_flight.answer_bytes_max)
     return Batches(
         found.data,
         found.start_offset,

@@ -1,7 +1,8 @@
 """Reads many partitions at once, for `records:consume` and for the consumer instances of groups.
 
 Each read begins with another partition, so that a busy partition does not use up the limits every time. A partition
-that can't be read has its error in place of its batches, and does not delay the others.
+that can't be read has its error in place of its batches, and does not delay the others. Neither does a large batch:
+a read waits for its turn only if it has found nothing else.
 """
 
 import asyncio
@@ -9,12 +10,13 @@ import itertools
 from collections.abc import Mapping
 from typing import Final, NamedTuple, TypeVar
 
+from api.http.forwarding.leading import Target
 from api.http.protocol.errors import ApiError
-from api.http.protocol.in_flight import RequestBytes
+from api.http.protocol.in_flight import RequestBytes, request_bytes
 from api.http.reads.isolation import Isolation
-from api.http.reads.leader_reads import Batches, FetchQuery, RecordsLeft, fetch_batches
+from api.http.reads.leader_reads import Batches, FetchQuery, RecordsLeft, fetch_batches, fetch_in_turn
 from api.http.routing.context import Context
-from broker.steps import STEP_BYTES, first_results, gather
+from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES, first_results, gather
 from metadata.image import Topic
 
 AT_ONCE: Final = 8
@@ -64,6 +66,7 @@ async def read_available(
     """
     results: dict[Key, Batches | ApiError] = {}
     left_bytes, held = limits.max_bytes, RequestBytes(context.in_flight)
+    request_bytes().end_turn()
 
     async def fetch(key: Key, share_bytes: int, index: int) -> Batches | ApiError | None:
         # The fetches of a round begin together. Each skips one loop iteration for every step that those before it take.
@@ -75,9 +78,11 @@ async def read_available(
         max_bytes = share_bytes if left.count else 0
         wanted = FetchQuery(at.offset, at.timestamp_ms, max_bytes, 1, 0, limits.isolation, max_records)
         result = await _fetch(context, at, wanted, answer_by_s)
-        if isinstance(result, Batches) and len(positions) > 1:
-            left.subtract(result)
-            held.set_answer(held.answer_bytes + len(result.data))
+        if isinstance(result, Batches) and result.data:
+            if len(positions) > 1:
+                left.subtract(result)
+            # A larger batch is counted by the request's turn.
+            held.set_answer(held.answer_bytes + min(len(result.data), PARTITION_BYTES_MAX))
         return result
 
     order = list(positions)
@@ -95,7 +100,7 @@ async def read_available(
             left_bytes -= sum(len(result.data) for result in fetched if isinstance(result, Batches))
     finally:
         held.release()
-    return results
+    return await _with_large_batch(context, positions, limits, results)
 
 
 async def wait_for_any(
@@ -111,13 +116,36 @@ async def wait_for_any(
 
     Each fetch counts the timeout from its own start, so that thousands of them do not end in the same loop iteration.
     """
+    request_bytes().end_turn()
     wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
     fetches = (_fetch(context, at, FetchQuery(at.offset, None, *wanted), None) for at in positions.values())
     if until is None:
         results: list[Batches | ApiError | None] = await first_results(fetches)
     else:
         _, *results = await first_results(itertools.chain([_wait_until_set(until)], fetches))
-    return {key: result for key, result in zip(positions, results, strict=True) if result is not None}
+    finished = {key: result for key, result in zip(positions, results, strict=True) if result is not None}
+    return await _with_large_batch(context, positions, limits, finished)
+
+
+async def _with_large_batch(
+    context: Context, positions: Mapping[Key, Position], limits: ReadLimits, results: dict[Key, Batches | ApiError]
+) -> dict[Key, Batches | ApiError]:
+    """Return the results. If none has records, first wait for a turn for the first batch that was withheld."""
+    first = None
+    for key, result in results.items():
+        if isinstance(result, Batches) and result.data:
+            return results
+        if isinstance(result, Batches) and result.withheld_bytes:
+            first = first or (key, result)
+    if first is not None:
+        key, withheld = first
+        target = Target(context, positions[key].topic, positions[key].partition, may_forward=True)
+        wanted = FetchQuery(withheld.next_offset, None, 1, 1, 0, limits.isolation, limits.max_records)
+        try:
+            results[key] = await fetch_in_turn(target, wanted, withheld)
+        except ApiError as error:
+            results[key] = error.with_traceback(None)
+    return results
 
 
 async def _wait_until_set(event: asyncio.Event) -> None:
@@ -126,6 +154,8 @@ async def _wait_until_set(event: asyncio.Event) -> None:
 
 async def _fetch(context: Context, at: Position, wanted: FetchQuery, answer_by_s: float | None) -> Batches | ApiError:
     try:
-        return await fetch_batches(context, at.topic, at.partition, wanted, may_forward=True, answer_by_s=answer_by_s)
+        return await fetch_batches(
+            context, at.topic, at.partition, wanted, may_forward=True, answer_by_s=answer_by_s, waits_for_turn=False
+        )
     except ApiError as error:
-        return error
+        return error.with_traceback(None)

@@ -13,6 +13,7 @@ from api.http.access.needs import READ_TOPIC
 from api.http.access.quotas import READS
 from api.http.protocol.errors import bad_request
 from api.http.protocol.fields import TimestampField
+from api.http.protocol.in_flight import reserve_expanded
 from api.http.protocol.media import JSON, MSGPACK, NDJSON, RECORD_BATCH, negotiate
 from api.http.protocol.query import SHOWN_MAX, parse_integer
 from api.http.protocol.replies import body_reply
@@ -127,7 +128,7 @@ async def get_records(
         as_lines = media_type == NDJSON
         body = _encode_lines(records) if as_lines else _encode_json(FetchedRecords(records, next_offset, *bounds))
     headers = batches.headers(context, next_offset) | topic_id_header(topic)
-    return body_reply(body, content_type=media_type, headers=headers)
+    return body_reply(reserve_expanded(body), content_type=media_type, headers=headers)
 
 
 def _check_whole_batches(request: web.Request, query: RecordsQuery) -> None:

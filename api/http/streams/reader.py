@@ -1,7 +1,8 @@
 """Reads the partitions of one stream in turn from their leaders, and continues after failures.
 
 A partition without more records is watched (`tails.py`), and a partition that can't be read at the moment is retried.
-Records that are gone are skipped, and the stream gets a `Gap` for them.
+Records that are gone are skipped, and the stream gets a `Gap` for them. A partition whose next batch needs a turn
+keeps its offset until that turn has come, and the other partitions continue meanwhile.
 
 Invariant: the reader holds the records of only one read at a time.
 """
@@ -13,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from api.http.protocol.errors import PASSING_STATUSES, ApiError, topic_not_found
+from api.http.protocol.in_flight import request_bytes
 from api.http.reads.leader_reads import EARLIEST, FetchQuery, fetch_batches
 from api.http.streams.tails import Tail
 from metadata.integers import MAX_INT32
@@ -71,6 +73,9 @@ class StreamReader:
         self._retries: dict[int, asyncio.TimerHandle] = {}
         self._failures: dict[int, int] = {}
         self._changed = asyncio.Event()
+        self._held = request_bytes()
+        self._postponed: set[int] = set()
+        """The partitions that have asked for the stream's turn, and have not been read since."""
 
     async def read(self, max_bytes: int, max_records: int = MAX_INT32) -> Piece | Gap | None:
         """Return the next batches or gap of any partition, or None if there is nothing to read at the moment.
@@ -81,6 +86,8 @@ class StreamReader:
         while self._unread:
             at = next(iter(self._unread))
             del self._unread[at]
+            self.end_turn()
+            self._postponed.discard(at)
             try:
                 batches = await self._fetch(at, max_bytes, max_records)
             except ApiError as error:
@@ -97,8 +104,27 @@ class StreamReader:
                 self._unread[at] = None
                 return Piece(at, batches)
             self.offsets[at] = batches.start_offset
-            self._watch(at, batches.start_offset)
+            if batches.withheld_bytes:
+                self.postpone(at, batches.withheld_bytes)
+            else:
+                self._watch(at, batches.start_offset)
+        self.end_turn()
         return None
+
+    def postpone(self, at: int, size_bytes: int) -> None:
+        """Read the partition again when the stream has its turn for so much memory."""
+        self._unread.pop(at, None)
+        self._postponed.add(at)
+        self._held.turn.ask(size_bytes).add_done_callback(partial(self._on_turn, at))
+
+    def end_turn(self) -> None:
+        """Give up the stream's turn, unless a postponed partition has yet to use it."""
+        if not self._postponed or self._held.turn.used_bytes:
+            self._held.end_turn()
+
+    def _on_turn(self, at: int, _: object) -> None:
+        self._unread[at] = None
+        self._changed.set()
 
     def _is_stuck(self, failed: int, status: int) -> bool:
         """Whether this node would retry the partition without effect, because it can't get through to its leader."""
@@ -164,8 +190,8 @@ class StreamReader:
 
     @property
     def is_unsettled(self) -> bool:
-        """Whether a partition has just failed and is being retried, without a gap having been reported for it yet."""
-        return any(failures < FAILURES_SHOWN for failures in self._failures.values())
+        """Whether a partition waits for a turn, or is being retried without a gap having been reported for it yet."""
+        return bool(self._postponed) or any(failures < FAILURES_SHOWN for failures in self._failures.values())
 
     def close(self) -> None:
         for tail, on_change in self._watched.values():
@@ -194,7 +220,9 @@ class StreamReader:
                 return recent
         query = FetchQuery(offset, None, max_bytes, 1, 0, self._isolation, max_records)
         answer_by_s = asyncio.get_running_loop().time() + FETCH_S
-        return await fetch_batches(self._context, self._topic, at, query, may_forward=True, answer_by_s=answer_by_s)
+        return await fetch_batches(
+            self._context, self._topic, at, query, may_forward=True, answer_by_s=answer_by_s, waits_for_turn=False
+        )
 
     def _watch(self, at: int, offset: int) -> None:
         tail, on_change = Tail(self._topic.topic_id, at, offset, self._isolation), partial(self._on_change, at)

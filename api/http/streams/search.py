@@ -17,9 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
 
-from api.http.reads.batch_records import RecordRuns, records_in
 from broker.steps import Pace
-from metadata.integers import MAX_INT64
 from runtime.background.client_tasks import pause
 from runtime.background.client_threads import in_thread
 from runtime.background.slots import Slots
@@ -30,6 +28,7 @@ from wire.record_batch import ATTRIBUTES_AT, CODEC_MASK, HEADER_BYTES, LENGTH_EN
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from api.http.reads.batch_records import RecordRuns
     from api.http.reads.leader_reads import Batches
     from api.http.streams.record_filter import RecordFilter
     from broker.metrics import BrokerCounts
@@ -84,12 +83,6 @@ class Searches:
 
 
 SEARCHES: Final = web.AppKey("searches", Searches)
-
-
-async def matches_in(batches: Batches, wanted: RecordFilter, searches: Searches) -> tuple[RecordRuns, int]:
-    """Parse the batches, and return the matching records and the next offset."""
-    runs, following = records_in(batches, max_records=MAX_INT64)
-    return await select(runs, wanted, searches), following
 
 
 async def select(runs: RecordRuns, wanted: RecordFilter, searches: Searches) -> RecordRuns:

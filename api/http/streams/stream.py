@@ -9,6 +9,7 @@ repeats a record. If the topic is deleted, the last position is `earliest`, whic
 """
 
 import asyncio
+import traceback
 from collections.abc import Callable
 from contextlib import aclosing, suppress
 from functools import partial
@@ -20,6 +21,7 @@ from msgspec import Meta, field, structs
 from api.http.access.needs import READ_TOPIC
 from api.http.access.quotas import READS, ClientQuota
 from api.http.access.rights import client_rights
+from api.http.protocol import sending
 from api.http.protocol.errors import RETRIABLE, TOPIC_NOT_FOUND, ApiError, bad_request
 from api.http.protocol.fields import TimestampField
 from api.http.protocol.in_flight import request_bytes
@@ -42,7 +44,7 @@ from api.http.streams.events import LAST_EVENT_ID, LAST_EVENT_ID_PARAMETER, last
 from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, parse_offsets, text_around, text_of
 from api.http.streams.reader import Gap, Piece, StreamReader
 from api.http.streams.record_filter import RecordFilter, SearchQuery
-from api.http.streams.search import SEARCHES, SLICE_BYTES, batches_to_parse, count_records, matches_in, select
+from api.http.streams.search import SEARCHES, SLICE_BYTES, batches_to_parse, count_records, select
 from api.http.streams.tails import PIECE_BYTES, TAILS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
@@ -185,6 +187,14 @@ def _parse_start(request: web.Request, query: StreamQuery, partitions: list[int]
     return parse_offsets(query.offset or LATEST, partitions, name="offset", may_lack=False), query.timestamp
 
 
+class _NoMemoryError(Exception):
+    """The records of a piece need a turn. The stream drops them, and reads them again when it has that turn."""
+
+    def __init__(self, size_bytes: int) -> None:
+        super().__init__(size_bytes)
+        self.size_bytes = size_bytes
+
+
 class RecordStream:
     """Sends one stream to its client: the records, the gaps, heartbeats and a last event."""
 
@@ -213,6 +223,10 @@ class RecordStream:
         self._sent_s = self._active_s = self._progress_s = self._now_s()
         self._left = options.max_records
         self._searched_records = 0
+        self._owes_pause = False
+        self._held = request_bytes()
+        self._unwritten = memoryview(b"")
+        """The rest of the events that are being written. Any other event must come after it."""
         self._charged_bytes = 0
         """The bytes of a search's current slice that were charged to the client's quota and have not been sent.
 
@@ -230,6 +244,10 @@ class RecordStream:
             why: dict[str, Any] = {"reason": str(ended)}
         except ApiError as error:
             why = {"reason": "try again" if error.error_code == RETRIABLE else "error", **error.body()}
+        except ConnectionError as error:
+            self._unwritten = memoryview(b"")
+            traceback.clear_frames(error.__traceback__)  # they hold the records, in a cycle with the failed task
+            raise
         finally:
             self._reader.close()
         if self._options.wanted is not None:
@@ -237,7 +255,7 @@ class RecordStream:
         position = EARLIEST if why.get("error_code") == TOPIC_NOT_FOUND else self._position
         try:
             async with asyncio.timeout(END_S):
-                await self._answer.write(self._format.event("end", why, position))
+                await self._write(b"".join((self._unwritten, self._format.event("end", why, position))))
         except TimeoutError:
             raise ConnectionResetError("the client does not read the end of its stream") from None
 
@@ -249,6 +267,10 @@ class RecordStream:
         await self._send(self._format.begin(self._position))
         while True:
             await self._copy_next()
+            if self._owes_pause:
+                self._owes_pause = False
+                self._reader.end_turn()
+                await self._wait_for_quota()
 
     async def _copy_next(self) -> None:
         is_search = self._options.wanted is not None
@@ -258,7 +280,23 @@ class RecordStream:
         elif isinstance(found, Gap):
             await self._send_gap(found)
         else:
-            await (self._search(found) if is_search else self._send_piece(found))
+            searched_records = self._searched_records
+            try:
+                self._hold(len(found.batches.data))
+                await (self._search(found) if is_search else self._send_piece(found))
+            except _NoMemoryError as lack:
+                self._searched_records = searched_records
+                self._reader.postpone(found.partition, lack.size_bytes)
+            self._held.set_answer(0)
+
+    def _hold(self, size_bytes: int) -> None:
+        """Count at least so many bytes until the piece is sent. Raises `_NoMemoryError` if they are not free."""
+        if size_bytes <= self._held.answer_bytes:
+            return
+        if size_bytes <= sending.LARGE_BYTES:
+            self._held.set_answer(size_bytes)
+        elif not self._held.try_answer(size_bytes):
+            raise _NoMemoryError(size_bytes)
 
     # -- records ----------------------------------------------------------------------------------------------------
 
@@ -268,11 +306,8 @@ class RecordStream:
         This may stop inside a batch: when the work for one answer is used up, and at a record that can't be read.
         """
         at, batches = piece
-        held = request_bytes()
-        held.set_answer(len(batches.data))
         if not await self._send_in_one_pass(at, batches):
             await self._parse_and_send(at, batches)
-        held.set_answer(0)
 
     def _new_answer(self, max_records: int) -> AnswerRecords:
         in_flight, decoder = self._context.in_flight, self._options.decoder
@@ -286,6 +321,7 @@ class RecordStream:
         found = await taken.take_in_one_pass(batches, JsonShape(self._topic.name, at, self._options.form))
         if found is None:
             return False
+        self._hold(taken.size_bytes)
         records, following = found
         for start in range(0, len(records), RECORDS_AT_ONCE):
             some = records[start : start + RECORDS_AT_ONCE]
@@ -294,13 +330,13 @@ class RecordStream:
         return True
 
     async def _parse_and_send(self, at: int, batches: Batches) -> None:
+        wanted = self._options.wanted
+        taken = self._new_answer(self._left if wanted is None else MAX_INT32)
         try:
-            if (wanted := self._options.wanted) is None:
-                runs, following = await self._new_answer(self._left).parse(batches)
-            elif self._options.decoder is not None:
-                runs, following = await self._new_answer(MAX_INT32).parse(batches)
-            else:
-                runs, following = await matches_in(batches, wanted, self._searches)
+            runs, following = await taken.parse(batches)
+            self._hold(taken.size_bytes)
+            if wanted is not None and self._options.decoder is None:
+                runs = await select(runs, wanted, self._searches)
         except ApiError as error:
             if (gap := self._reader.on_error(at, error)) is not None:
                 await self._send_gap(gap)
@@ -351,6 +387,7 @@ class RecordStream:
     # -- search -----------------------------------------------------------------------------------------------------
 
     async def _read_slice(self) -> Piece | Gap | None:
+        self._reader.end_turn()
         await self._wait_for_quota()
         return await self._reader.read(self._quota.bound_read(SLICE_BYTES))
 
@@ -358,8 +395,6 @@ class RecordStream:
         """Send the records of a piece that match the search, and move the position past all that was searched."""
         at, batches = piece
         assert self._options.wanted is not None
-        held = request_bytes()
-        held.set_answer(len(batches.data))
         self._quota.charge_read(len(batches.data))
         self._charged_bytes = len(batches.data)
         self._searched_records += count_records(batches)
@@ -374,7 +409,6 @@ class RecordStream:
                 check_connected(self._request)
                 await self._send_piece(Piece(at, rest))
                 rest = structs.replace(rest, start_offset=self._reader.offsets[at])
-        held.set_answer(0)
         self._reader.offsets[at] = batches.next_offset
         if self._now_s() - self._progress_s >= PROGRESS_S:
             self._progress_s = self._now_s()
@@ -416,10 +450,12 @@ class RecordStream:
     async def _send(self, data: bytes) -> None:
         """Send data, then wait until the client has read enough of it and is within its quota again.
 
-        The data is handed to the connection even if the wait is interrupted.
+        If the wait is interrupted, the rest of the data is sent before the last event.
         """
         self._sent_s = self._now_s()
-        writing = asyncio.ensure_future(self._answer.write(data))
+        writing = asyncio.ensure_future(
+            self._write(data) if len(data) > sending.PIECE_BYTES else self._answer.write(data)
+        )
         try:
             # This starts the write, and lets other requests run.
             await pause()
@@ -435,7 +471,20 @@ class RecordStream:
         if self._charged_bytes < 0:
             self._quota.charge_read(-self._charged_bytes)
             self._charged_bytes = 0
-            await self._wait_for_quota()
+            # Other readers must not wait for this client's quota, so a stream ends its turn first.
+            self._owes_pause = self._held.turn.used_bytes > 0
+            if not self._owes_pause:
+                await self._wait_for_quota()
+
+    async def _write(self, data: bytes) -> None:
+        """Write large data in pieces, because the connection would keep copies of all that it is given."""
+        self._unwritten = memoryview(data)
+        while self._unwritten:
+            check_connected(self._request)
+            piece, self._unwritten = self._unwritten[: sending.PIECE_BYTES], self._unwritten[sending.PIECE_BYTES :]
+            await self._answer.write(piece)
+            await asyncio.sleep(0)
+        self._unwritten = memoryview(b"")
 
     async def _wait_for_quota(self) -> None:
         while pause_ms := self._quota.charge_read(0):

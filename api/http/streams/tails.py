@@ -105,6 +105,8 @@ class Tails:
                 if found.next_offset > tail.offset:
                     self._keep(tail, found)
                     break
+                if found.withheld_bytes:
+                    break  # each stream reads that batch in its own turn
         except ApiError:
             # The error is not passed on. After the pause each stream reads for itself, and so gets its own error or
             # waits here again.
@@ -124,7 +126,9 @@ class Tails:
             if is_remote:
                 wait_ms = SHORT_WAIT_MS if self._remote_slots.locked() else REMOTE_WAIT_MS
             query = FetchQuery(tail.offset, None, PIECE_BYTES, 1, wait_ms, tail.isolation)
-            return await fetch_batches(self._context, topic, tail.partition, query, may_forward=True)
+            return await fetch_batches(
+                self._context, topic, tail.partition, query, may_forward=True, waits_for_turn=False
+            )
 
     def _keep(self, tail: Tail, found: Batches) -> None:
         if (former := self._recent.pop(tail, None)) is not None:

@@ -5,7 +5,8 @@ the other is for answers, from the read of their first records until the client 
 independent, so consumers that do not read their answers can't block producers. A full share refuses nothing: the next
 connection that needs memory waits in a queue.
 
-Small requests and the answers to followers (one for each broker) are counted too, but never wait.
+Small requests and the answers to followers (one for each broker) are counted too, but never wait. Batches that are
+larger than one fetch may be have their own queue (`LargeBatches`).
 
 Invariants:
 - A large request gets memory for its whole size before its rest is read. So half-received requests never wait for each
@@ -18,6 +19,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from broker.fetches.fetch_values import AnswerMemory
+from broker.fetches.large_batches import LargeBatches
 
 SMALL_REQUEST_BYTES: Final = 64 * 1024
 """Requests up to this size are read without waiting for memory."""
@@ -125,16 +127,17 @@ class Share:
 class BytesInFlight(AnswerMemory):
     """The memory that all Kafka connections of a node use: the two shares, and the bytes that never have to wait."""
 
-    __slots__ = ("answers", "exempt_bytes", "requests")
+    __slots__ = ("answers", "exempt_bytes", "large", "requests")
 
     def __init__(self, bytes_max: int) -> None:
         self.requests = Share(bytes_max // 2)
         self.answers = Share(bytes_max // 2)
+        self.large = LargeBatches(bytes_max // 2, lambda: self.answers.held_bytes)
         self.exempt_bytes = 0
 
     @property
     def held_bytes(self) -> int:
-        return self.requests.held_bytes + self.answers.held_bytes + self.exempt_bytes
+        return self.requests.held_bytes + self.answers.held_bytes + self.large.held_bytes + self.exempt_bytes
 
     @property
     def is_pressed(self) -> bool:
@@ -142,7 +145,7 @@ class BytesInFlight(AnswerMemory):
 
         Both shares matter, because a client that does not read its answers also keeps its later requests in memory.
         """
-        return self.answers.is_pressed or self.requests.is_pressed
+        return self.answers.is_pressed or self.requests.is_pressed or bool(self.large.waiting)
 
     @property
     def waiting_since_s(self) -> float | None:
@@ -153,7 +156,8 @@ class BytesInFlight(AnswerMemory):
     @property
     def answer_bytes_max(self) -> int:
         """The most bytes that the next fetch of a consumer may return, given the memory that is free."""
-        return max((self.answers.bytes_max - self.answers.held_bytes) // ANSWER_PARTS, SMALL_ANSWER_BYTES)
+        free_bytes = self.answers.bytes_max - self.answers.held_bytes - self.large.claimed_bytes
+        return max(free_bytes // ANSWER_PARTS, SMALL_ANSWER_BYTES)
 
     def change(self, count: int, *, is_follower: bool) -> None:
         if is_follower:

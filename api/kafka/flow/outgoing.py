@@ -18,6 +18,7 @@ from collections.abc import Callable
 from typing import Final
 
 from api.kafka.flow.bytes_in_flight import BytesInFlight
+from broker.fetches.large_batches import Turn
 from broker.steps import STEP_BYTES
 from runtime.sockets.unsent_bytes import can_send, unacknowledged_bytes, unsent_bytes
 from wire.schema import Buffer
@@ -34,6 +35,7 @@ class OutgoingAnswers:
 
     __slots__ = (
         "_account",
+        "_counted_bytes",
         "_given_bytes",
         "_held_bytes",
         "_is_closing",
@@ -51,6 +53,7 @@ class OutgoingAnswers:
         "_transport",
         "_writes_directly",
         "queued_bytes",
+        "turn",
     )
 
     def __init__(self, transport: asyncio.Transport, account: BytesInFlight, on_taken: Callable[[], None]) -> None:
@@ -69,6 +72,10 @@ class OutgoingAnswers:
         """The size of the queued buffers. A partly sent buffer counts in full, because all of it is still in memory."""
         self._kept_bytes = 0
         self._held_bytes = 0
+        self._counted_bytes = 0
+        """The part of `_held_bytes` that `turn` does not cover."""
+        self.turn = Turn(account.large)
+        """A fetch takes this turn for a large batch, and it ends here when that batch has been sent."""
         self._given_bytes = self._taken_bytes = 0
         self._taken_s = 0.0
         self._is_paused = False
@@ -100,6 +107,8 @@ class OutgoingAnswers:
             if self._writes_directly:
                 count, self._sent_of_first = self._write_now(buffers)
                 if count == len(buffers):
+                    if self.turn.used_bytes > self._kept_bytes:
+                        self.turn.release()
                     return
                 buffers = buffers[count:]
             self._taken_s = self._loop.time()
@@ -118,8 +127,7 @@ class OutgoingAnswers:
     def serve_follower(self) -> None:
         """Exempt this connection's answers from the memory limit, because a follower must not wait for consumers."""
         if not self._is_for_follower:
-            held_bytes, self._held_bytes = self._held_bytes, 0
-            self._account.answers.change(-held_bytes)
+            self._hold(0)
             self._is_for_follower = True
             self._note()
 
@@ -180,6 +188,7 @@ class OutgoingAnswers:
         self._queue.clear()
         self.queued_bytes = self._kept_bytes = 0
         self._hold(0)
+        self.turn.close()
 
     def _feed(self) -> None:
         """Pass pieces of the queue to the transport until it has to buffer bytes, or the queue or the step ends."""
@@ -198,6 +207,8 @@ class OutgoingAnswers:
             self.queued_bytes -= len(queue.popleft())
             self._sent_of_first = 0
             self._transport.write(self._with_following(memoryview(first)[start:] if start else first))
+        if self.turn.used_bytes > self._kept_bytes and not queue:
+            self.turn.release()
         self._note()
         if self._is_closing and not queue:
             self._end()
@@ -263,9 +274,10 @@ class OutgoingAnswers:
         self._hold(self._kept_bytes + self.queued_bytes + unsent_bytes(self._transport))
 
     def _hold(self, held_bytes: int) -> None:
-        count = held_bytes - self._held_bytes
+        self._held_bytes = held_bytes
+        count = max(held_bytes - self.turn.used_bytes, 0) - self._counted_bytes
         if count:
-            self._held_bytes = held_bytes
+            self._counted_bytes += count
             if self._is_for_follower:
                 self._account.change_exempt(count)
             else:

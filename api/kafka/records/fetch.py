@@ -225,6 +225,7 @@ class _Fetch:
             max_bytes=max(0, max_bytes),
             min_bytes=min(request.min_bytes, max_bytes),
             max_wait_ms=0 if context.is_draining else min(request.max_wait_ms, context.settings.fetch_wait_ms_max),
+            turn=self._caller.turn if self.fetched.follower is None else None,
         )
         if self._caller.skips_long_poll:
             self._caller.skips_long_poll, bounds.max_wait_ms = False, 0
@@ -269,9 +270,15 @@ class _Fetch:
 
     async def begin_in_turn(self) -> Message:
         """Wait until the unread answers of other consumers leave enough memory, then fetch and return the answer."""
-        await self._context.bytes_in_flight.answers.turn()
-        answer = self.begin()
-        return answer if isinstance(answer, Message) else await answer
+        memory = self._context.bytes_in_flight
+        await memory.answers.turn()
+        size_bytes, answer = memory.answer_bytes_max, self.begin()
+        if not isinstance(answer, Message):
+            return await answer
+        # Many fetches get their turn together, and all of them read before a connection counts the first answer.
+        memory.answers.change(size_bytes)
+        asyncio.get_running_loop().call_soon(memory.answers.change, -size_bytes)
+        return answer
 
     def _is_above_quota(self, answers: Answers) -> bool:
         """Return whether the client's quota forbids sending these records. If it does not, charge them to the quota."""

@@ -98,6 +98,7 @@ class _ShareFetch:
         "_client_id",
         "_errors",
         "_future",
+        "_held_bytes",
         "_is_waiting",
         "_lock_ms",
         "_outcomes",
@@ -123,6 +124,7 @@ class _ShareFetch:
         self._future: asyncio.Future[ShareFetchResponse] = asyncio.get_running_loop().create_future()
         self._timer: asyncio.TimerHandle | None = None
         self._is_waiting = True
+        self._held_bytes = 0
 
     def begin(self) -> NowOrLater[ShareFetchResponse]:
         request, session, context = self._request, self._session, self._caller.listener.context
@@ -188,7 +190,27 @@ class _ShareFetch:
             if (acquired := queue.acquire(self._session.member_id, self._lock_ms, budget)) is not None:
                 self._acquired[queue.partition] = queue, acquired, queue.sequence
                 self._session.locked[queue.partition] = queue
+        turn = self._caller.turn
+        if budget is not None and budget.withheld_bytes and not self._acquired:
+            turn.ask(budget.withheld_bytes, self._session).add_done_callback(self._on_turn)
+            return False
+        if turn.subject is self._session:
+            turn.release()  # another worker has got the large job, or it no longer needs a turn
         return True
+
+    def _reserve(self, size_bytes: int) -> bool:
+        """Count the answer's records while their locks are stored, or return False if they must wait for a turn."""
+        memory = self._caller.listener.context.bytes_in_flight
+        if size_bytes > self._held_bytes + memory.answer_bytes_max:
+            return self._caller.turn.take(size_bytes)
+        memory.answers.change(size_bytes - self._held_bytes)
+        self._held_bytes = size_bytes
+        return True
+
+    def _on_turn(self, _: object) -> None:
+        if self._is_waiting:
+            self.on_work()
+            self.stop_waiting()  # it has left its queues, so it would miss the next job
 
     def _may_read(self, queue: Queue) -> bool:
         """Return whether the client may still read the queue's topic. It may have lost that right while it waited."""
@@ -214,7 +236,9 @@ class _ShareFetch:
                 self._caller.throttle.wait(excess_ms)
                 return None
             max_bytes = min(max_bytes, usage.burst(READS, client))
-        return Budget(request.max_records, max_bytes)
+        budget = Budget(request.max_records, max_bytes)
+        budget.reserve = self._reserve
+        return budget
 
     @property
     def max_records(self) -> int:
@@ -263,6 +287,9 @@ class _ShareFetch:
 
     def _answer(self) -> None:
         del self._session.fetches[self]
+        if self._held_bytes:  # the connection counts the answer in the next iteration
+            answers = self._caller.listener.context.bytes_in_flight.answers
+            self._future.get_loop().call_soon(answers.change, -self._held_bytes)
         if self._future.cancelled():
             self.give_back()
             return

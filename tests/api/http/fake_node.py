@@ -47,6 +47,7 @@ from kraft.status import QuorumStatus, VoterStatus
 from logstore.append_rules import check_append
 from logstore.log_answers import (
     ALL_OFFSETS,
+    ANY_SIZE,
     AppendResult,
     DamagedRangeError,
     LogSlice,
@@ -187,9 +188,9 @@ class FakeReplica:
         return AppendResult(base_offset, self.log.log_end_offset - 1, len(buffer), now_ms)
 
     async def fetch(
-        self, offset: int, *, max_bytes: int, min_bytes: int = 1, timeout_ms: int = 0, max_offsets=ALL_OFFSETS, **_
+        self, offset: int, *, max_bytes: int, min_bytes: int = 1, timeout_ms: int = 0, max_offsets=ALL_OFFSETS, **more
     ) -> Fetched:
-        log, fetched = self.log, self.fetch_now(offset, max_bytes=max_bytes, max_offsets=max_offsets)
+        log, fetched = self.log, self.fetch_now(offset, max_bytes=max_bytes, max_offsets=max_offsets, **more)
         if len(fetched.slice.data) >= min_bytes or not timeout_ms:
             return fetched
         try:
@@ -197,13 +198,17 @@ class FakeReplica:
                 await log.grown.wait_for(lambda: len(self._read(offset, max_bytes, max_offsets).data) >= min_bytes)
         except TimeoutError:
             pass
-        return self.fetch_now(offset, max_bytes=max_bytes, max_offsets=max_offsets)
+        return self.fetch_now(offset, max_bytes=max_bytes, max_offsets=max_offsets, **more)
 
-    def fetch_now(self, offset: int, *, max_bytes: int, max_offsets=ALL_OFFSETS, **_) -> Fetched:
+    def fetch_now(
+        self, offset: int, *, max_bytes: int, max_offsets=ALL_OFFSETS, batch_bytes_max=ANY_SIZE, **_
+    ) -> Fetched:
         log = self.log
         if not log.log_start_offset <= offset <= log.log_end_offset:
             raise OffsetOutOfRangeError(offset, earliest=log.log_start_offset, latest=log.log_end_offset)
         records = self._read(offset, max_bytes, max_offsets)
+        if len(records.data) > max(max_bytes, batch_bytes_max):
+            records = LogSlice(b"", offset, offset, len(records.data))
         return Fetched(records, log.log_end_offset, log.log_start_offset, log.log_end_offset, None, log.log_end_offset)
 
     def _read(self, offset: int, max_bytes: int, max_offsets: int) -> LogSlice:
@@ -286,6 +291,7 @@ class FakeNode:
         self.follower_lag = FollowerLag(self)
         self.leader_changes = Alarm()
         self.unserved = UnservedClients()
+        self.shares = SimpleNamespace(context=SimpleNamespace())
         self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(self, ReceiveBuffers(0), self._link))
         self.groups = SimpleNamespace(groups=self._no_coordinator)
         self.transactions = SimpleNamespace(has_topic=False)

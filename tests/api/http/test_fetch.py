@@ -282,7 +282,7 @@ class TestBounds:
 
     async def test_answers_count_as_bytes_in_flight(self, api, cluster):
         await api.topic()
-        await send(api, b"x" * 90_000)
+        await send(api, b"x" * 60_000)
         answer = await api.fetch()
         assert (429, 42901) == (answer.status, answer.body["error_code"])
         assert "1" == answer.headers["Retry-After"]

@@ -85,21 +85,34 @@ class TestFullOfAnswers:
         return quick(in_flight_bytes_max=8 * MIB, header_deadline_s=60.0)
 
     async def test_unread_answers_block_neither_writers_nor_other_readers(self, api, cluster, monkeypatch):
+        """A node counts its transports' buffers only once a second, so this test has them counted before it looks."""
         monkeypatch.setattr(sending, "PRESSED_DEADLINE_S", 60.0)
+        monkeypatch.setattr("api.http.reads.leader_reads.TURN_WAIT_S", 0.0)
+        counters = []
+
+        def new_counter(*arguments, **options):
+            counters.append(sending.UnsentAnswers(*arguments, **options))
+            return counters[-1]
+
+        monkeypatch.setattr("api.http.listener.UnsentAnswers", new_counter)
         await filled(api, 4)
+        await api("POST", RECORDS, data=b"small", headers=OCTETS)
         account = cluster.context(1).in_flight
         with contextlib.ExitStack() as stack:
             for _ in range(20):
-                await asyncio.to_thread(stack.enter_context, asking(cluster.listeners[0].port, None, fetching()))
-            await until(lambda: account.answer_bytes > 2 * MIB)
-            assert account.answer_bytes < 6 * MIB
+                sock = await asyncio.to_thread(stack.enter_context, asking(cluster.listeners[0].port, None, fetching()))
+                await asyncio.to_thread(sock.recv, 1)
+            assert max(counter.count() for counter in counters) < MIB // 2, "a transport has a copy of a whole response"
+            assert MIB < account.answer_bytes + account.large.held_bytes < 4 * MIB
+            assert 200 == (await api("GET", f"{RECORDS}?offset=4")).status
             assert 200 == (await api("POST", RECORDS, data=b"y" * 1_000_000, headers=OCTETS)).status
-        await until(lambda: not account.answer_bytes)
+        await until(lambda: not (account.answer_bytes or account.large.held_bytes))
 
     @pytest.mark.long
     @pytest.mark.ci
     async def test_a_client_that_takes_nothing_makes_way(self, api, cluster, monkeypatch):
         monkeypatch.setattr(sending, "PRESSED_DEADLINE_S", 0.5)
+        monkeypatch.setattr("api.http.reads.leader_reads.TURN_WAIT_S", 60.0)
         await filled(api, 4)
         account = cluster.context(1).in_flight
         with contextlib.ExitStack() as stack:

@@ -185,9 +185,9 @@ class TestPressedBySlowReaders:
         for one in idle:
             one.writer.transport.pause_reading()
             one.send(ApiKey.FETCH, fetch(topic.topic_id))
-        await until(lambda: cluster.context.waiting_since_s is not None)
+        await until(lambda: cluster.context.bytes_in_flight.large.waiting)
         reader = await RawClient.connect(port)
-        assert 900_000 < len(fetched(await reader.ask(ApiKey.FETCH, fetch(topic.topic_id))).records)
+        assert 900_000 < len(fetched(await reader.ask(ApiKey.FETCH, fetch(topic.topic_id, max_wait_ms=30_000))).records)
 
     @pytest.mark.long
     @pytest.mark.ci

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 import pytest_asyncio
 
+from broker.fetches.large_batches import Turn
 from broker.groups.share import assignor
 from broker.replication.replica import ACKS_ALL
 from metadata.access.acls import Operation, ResourceType
@@ -417,3 +418,16 @@ async def test_the_bound_on_scattered_offsets_holds_for_all_partitions_of_a_fetc
         (topic,) = (await member.client.ask(ApiKey.SHARE_FETCH, request)).responses
         counts.append(sum(len(partition.acquired_records) for partition in topic.partitions))
     assert [4, 2] == counts
+
+
+async def test_a_share_consumer_gets_a_large_job_only_in_its_turn(node, monkeypatch):
+    queue = await HttpQueue(node).create("x" * 200_000, **EARLIEST)
+    member, memory = await join(queue), node.cluster.context.bytes_in_flight
+    monkeypatch.setattr(memory.answers, "bytes_max", 1 << 20)
+    other = Turn(memory.large)
+    assert other.take(1 << 30)
+    fetching = asyncio.create_task(member.fetch(wait_ms=30_000))
+    await until(lambda: memory.large.waiting)
+    other.close()
+    assert {0: 1} == await fetching
+    await until(lambda: not memory.held_bytes)

@@ -1,0 +1,190 @@
+"""Every way to read takes turns with the memory for large batches, and neither followers nor small reads wait."""
+
+import asyncio
+import contextlib
+import random
+
+import pytest
+import pytest_asyncio
+
+from api.http.reads import leader_reads
+from api.http.routing.context import CONTEXT
+from api.http.settings import HttpSettings
+from api.kafka.settings import KafkaSettings
+from broker.fetches import large_batches
+from broker.fetches.large_batches import LargeBatches, Turn
+from broker.replication.replica import ACKS_ALL
+from tests.api.http.queues import HttpQueue
+from tests.api.http.real_groups import C, GroupApi
+from tests.api.kafka.large_records import request_of
+from tests.api.kafka.messages import fetch, fetched, values
+from tests.api.kafka.raw_client import RawClient
+from tests.api.slow_reader import asking
+from tests.clusters import RealCluster
+from tests.waiting import until
+from wire.messages import ApiKey
+from wire.record_batch import Compression, build_batch
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+MIB = 1 << 20
+LARGE = b"x" * 3_000_000
+"""More than the 2 MiB that these nodes have for responses."""
+STREAM = "records:stream?offset=earliest&timeout=0"
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def api(tmp_path_factory):
+    http = HttpSettings(in_flight_bytes_max=4 * MIB, leader_wait_s=20.0, fetch_timeout_s=30.0)
+    kafka = KafkaSettings(in_flight_bytes_max=4 * MIB)
+    settings = ["offsets.topic.num.partitions=1", "offsets.topic.replication.factor=1", "message.max.bytes=4000000"]
+    async with RealCluster(tmp_path_factory.mktemp("large"), 3, settings, http=http, kafka=kafka) as cluster:
+        yield GroupApi(cluster)
+
+
+@pytest.fixture(autouse=True)
+def long_waits(monkeypatch):
+    monkeypatch.setattr(leader_reads, "TURN_WAIT_S", 20.0)
+    monkeypatch.setattr("api.kafka.connection.PRESSED_DEADLINE_S", 60.0)
+
+
+async def written(api, *records, compression=Compression.NONE):
+    """Return a queue whose topic has a batch for each record, its leader, and another node."""
+    queue = await HttpQueue(api).create(replicas=2)
+    leader = api.cluster.leader(queue.topic)
+    for value in records:
+        batch = build_batch([(None, value, (), 1)], compression=compression)
+        await leader.node.replica(queue.topic.topic_id, 0).append(batch, acks=ACKS_ALL, timeout_ms=60_000)
+    return queue, leader, next(one for one in api.cluster.nodes if one is not leader)
+
+
+def memory_of(served):
+    return served.http._app[CONTEXT].in_flight
+
+
+@contextlib.contextmanager
+def occupied(batches):
+    """Hold all memory for large batches, as a client does that has stopped reading."""
+    with contextlib.closing(Turn(batches)) as turn:
+        assert turn.take(len(LARGE))
+        yield
+
+
+async def read(api, served, path, body=None):
+    url = api.cluster.url(f"{C}/{path}", node=served.node.broker_id)
+    headers = {"Accept-Encoding": "identity"}
+    async with api.cluster.client.request("POST" if body else "GET", url, json=body, headers=headers) as response:
+        return response.status, await response.read()
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("waits_at", ["leader", "forwarder", "link"])
+@pytest.mark.parametrize("route", ["records?offset=0", "records:consume", STREAM, f"{STREAM}&contains=xx"])
+async def test_an_http_read_waits_for_its_turn_while_small_reads_pass(api, route, waits_at):
+    queue, leader, other = await written(api, LARGE, b"small")
+    served, path = leader if waits_at == "leader" else other, f"topics/{queue.name}/partitions/0"
+    batches = memory_of(leader).forwarded if waits_at == "link" else memory_of(served).large
+    with occupied(batches):
+        body = {"from_beginning": True} if route == "records:consume" else None
+        reading = asyncio.create_task(read(api, served, f"{path}/{route}", body))
+        await until(lambda: batches.waiting)
+        assert b"small" in (await read(api, served, f"{path}/records?offset=1"))[1]
+        assert not reading.done()
+    assert 1 == (await reading)[1].count(LARGE)
+    await until(lambda: not (batches.held_bytes or memory_of(served).large.held_bytes or memory_of(served).held_bytes))
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("route", [STREAM, f"{STREAM}&contains=x"])
+async def test_a_stream_skips_no_record_that_is_large_only_after_decompression(api, route):
+    queue, leader, _ = await written(api, b"x-first", LARGE, b"x-last", compression=Compression.ZSTD)
+    path, batches = f"topics/{queue.name}/partitions/0", memory_of(leader).large
+    with occupied(batches):
+        assert 429 == (await read(api, leader, f"{path}/records?offset=1"))[0]
+        reading = asyncio.create_task(read(api, leader, f"{path}/{route}"))
+        await until(lambda: batches.waiting)
+    _, body = await reading
+    assert [1, 1, 1] == [body.count(value) for value in (b"x-first", LARGE, b"x-last")]
+    await until(lambda: not batches.held_bytes)
+
+
+async def test_a_backup_waits_for_its_turn(api):
+    queue, leader, _ = await written(api, LARGE)
+    with occupied(batches := memory_of(leader).large):
+        reading = asyncio.create_task(read(api, leader, f"topics/{queue.name}/partitions/0/batches?offset=0"))
+        await until(lambda: batches.waiting)
+    assert 1 == (await reading)[1].count(LARGE)
+    await until(lambda: not batches.held_bytes)
+
+
+async def test_a_read_whose_turn_does_not_come_gets_429_and_leaves_the_queue(api, monkeypatch):
+    monkeypatch.setattr(leader_reads, "TURN_WAIT_S", 0.0)
+    queue, leader, _ = await written(api, LARGE)
+    with occupied(batches := memory_of(leader).large):
+        status, body = await read(api, leader, f"topics/{queue.name}/partitions/0/records?offset=0")
+        assert (429, True, {}) == (status, b"queued.max.request.bytes" in body, batches.waiting)
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("is_forwarded", [False, True])
+async def test_a_large_job_waits_for_its_turn_without_using_up_a_delivery(api, is_forwarded):
+    queue, leader, other = await written(api, LARGE)
+    served, batches = (other, memory_of(leader).forwarded) if is_forwarded else (leader, memory_of(leader).large)
+    if is_forwarded:
+        with occupied(memory_of(other).large):
+            assert 429 == (await queue.ask(node=other.node.broker_id, timeout=30_000)).status
+        await until(lambda: not batches.held_bytes)
+    with occupied(batches):
+        acquiring = asyncio.create_task(queue.acquire(node=served.node.broker_id, timeout=30_000))
+        await until(lambda: batches.waiting)
+    assert [(len(LARGE), 1)] == [(len(job["value"]["data"]), job["delivery_count"]) for job in await acquiring]
+    await until(lambda: not (batches.held_bytes or memory_of(served).large.held_bytes))
+
+
+async def test_a_consumer_that_stops_reading_delays_only_other_consumers_of_large_batches(api):
+    queue, leader, _ = await written(api, LARGE, b"small")
+    topic_id, port, memory = queue.topic.topic_id, leader.listener.port, leader.listener._context.bytes_in_flight
+    waiting, small = await RawClient.connect(port), await RawClient.connect(port)
+    with contextlib.closing(waiting), contextlib.closing(small):
+        with contextlib.ExitStack() as stack:
+            await asyncio.to_thread(stack.enter_context, asking(port, None, request_of(ApiKey.FETCH, fetch(topic_id))))
+            await until(lambda: memory.held_bytes > len(LARGE))
+            reading = asyncio.create_task(waiting.ask(ApiKey.FETCH, fetch(topic_id, max_wait_ms=30_000)))
+            await until(lambda: memory.large.waiting)
+            assert memory.is_pressed
+            assert memory.held_bytes < len(LARGE) + MIB
+            assert [b"small"] == values(fetched(await small.ask(ApiKey.FETCH, fetch(topic_id, 1))))
+            batch = build_batch([(None, LARGE, (), 1)])
+            await leader.node.replica(topic_id, 0).append(batch, acks=ACKS_ALL, timeout_ms=60_000)
+            assert not reading.done()
+        assert [len(LARGE)] == list(map(len, values(fetched(await reading))))
+        await until(lambda: not memory.held_bytes)
+
+
+async def test_a_granted_turn_that_is_not_used_goes_to_the_next_reader(monkeypatch):
+    monkeypatch.setattr(large_batches, "UNUSED_S", 0.0)
+    batches = LargeBatches(100, lambda: 0)
+    absent, following = Turn(batches).ask(60), Turn(batches).ask(60)
+    assert (True, False) == (absent.done(), following.done())
+    await until(following.done)
+
+
+@pytest.mark.parametrize("seed", range(5))
+async def test_turns_keep_their_order_and_their_limit_in_any_history(seed):
+    draw, batches = random.Random(seed), LargeBatches(100, lambda: 0)
+    turns, waits = [Turn(batches) for _ in range(6)], {}
+    for _ in range(500):
+        turn, size_bytes = draw.choice(turns), draw.choice([10, 20, 40, 200])
+        if draw.random() < 0.4:
+            turn.release()
+            waits.pop(turn, None)
+        elif not turn.take(size_bytes):
+            waits.setdefault(turn, (turn.ask(size_bytes), size_bytes))
+        granted = [one for one, (wait, _) in waits.items() if wait.done()]
+        assert list(waits)[: len(granted)] == granted
+        assert all(one.take(waits.pop(one)[1]) for one in granted)
+        used = [one.used_bytes for one in turns if one.used_bytes]
+        assert len(used) == 1 or sum(used) <= 50
+        assert used or not waits
+    for turn in turns:
+        turn.close()
+    assert (False, 0) == (turns[0].take(1), batches.held_bytes)
