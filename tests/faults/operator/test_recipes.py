@@ -18,6 +18,7 @@ from tests.faults.client import Client
 from tests.faults.harness import KRAFT
 from tests.faults.operator.manual import quoted, recipe
 from tests.faults.preload import DATA, METADATA, FailingCalls
+from tests.logstore.owner import copied
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.regression, pytest.mark.timeout(400)]
@@ -226,6 +227,24 @@ def test_a_damaged_only_replica_is_restored_from_an_older_backup_and_takes_write
     export, produce = quoted("Data corruption", "kraft log export"), quoted("Data corruption", "kraft produce")
     shell(f"({export} || [ $? = 1 ]) | {produce}")
     assert sorted([*map(str, range(1, 101)), *day("tuesday")]) == shell.read("access")
+
+
+def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_writes_again(shell):
+    shell("kraft up -n 3 --any-port", "kraft topic create access -p 1")
+    shell.await_status()
+    shell.write("access", "monday")
+    shell("kill -9 $(cut -d ' ' -f 1 kraft-data/node-*/pid)", "kraft down")
+    for segment in shell.folder.glob("kraft-data/node-*/data/access-0.*/*.log"):
+        with segment.open("ab") as file:
+            file.write(bytes(4096) + copied(range(40, 42), epoch=0))
+    shell("kraft up")
+    shell.await_status("lost the last replica")
+    report = shell("kraft log verify access", may_fail=True)
+    chosen = re.search(r"damage: \S*node-(\d)/data/access-0", report)[1]
+    shell(*re.sub(r"(?m) 2$", f" {chosen}", recipe("A hole after a power failure")).splitlines())
+    shell.await_status()
+    shell.write("access", "tuesday")
+    assert sorted(day("monday") + day("tuesday")) == shell.read("access")
 
 
 def test_all_directories_of_a_cluster_are_restored(shell):
