@@ -214,7 +214,7 @@ def test_s27_records_are_in_their_segment_before_their_redo_entries_are_void(sto
 
 
 @pytest.mark.parametrize("event", ["the next frame", "a shutdown", "a restart of the process"])
-def test_the_deletion_of_a_log_is_durable_before_the_redo_log_drops_its_entries(storage, event):
+def test_the_deletion_of_a_log_is_durable_before_the_redo_log_drops_its_entries(storage, monkeypatch, event):
     """Otherwise the log could return without records that it has acknowledged."""
     _, owner, (log, other) = using_the_ring(2, storage)
     write_round(owner, [log], b"second")
@@ -227,6 +227,7 @@ def test_the_deletion_of_a_log_is_durable_before_the_redo_log_drops_its_entries(
             owner.directory.redo.drain()
         else:
             storage.kill()
+            monkeypatch.setattr("logstore.redo.replay.store_run", lambda *_: None)  # it would sync the directory too
             owner_with_ring(storage).open()
     assert storage.status(log.folder) is None
 
