@@ -10,6 +10,7 @@ from broker.health.spell import WINDOW_S
 from broker.metrics import Histogram
 from broker.node_context import NodeContext
 from runtime.background.node_loop import NodeLoop
+from runtime.background.slot_adaptation import adapt_slots
 from runtime.background.slots import Slots
 
 if TYPE_CHECKING:
@@ -55,7 +56,7 @@ class NodeLoad:
         self._queue.is_core_busy = max(last_share, self.busy_share()) >= BUSY_SHARE_MIN
         has_spare_cpu = not (self._queue.is_core_busy or self.is_any_node_overloaded())
         for slots in self.adapted_slots:
-            slots.adapt(has_spare_cpu=has_spare_cpu)
+            adapt_slots(slots, has_spare_cpu=has_spare_cpu)
 
     @property
     def busy_s(self) -> float:

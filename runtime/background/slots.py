@@ -2,7 +2,7 @@
 
 The `WorkQueue` measures only what a request does in its own task. That is not enough for a request that is cheap to
 begin, and then causes much work in other tasks or at other nodes. Such a request needs a slot. Clients get the slots in
-rotation, and health sees their waits.
+rotation. `slot_adaptation.py` decides how many slots there are, and `slot_usage.py` tells health of their use.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ from typing import Final, Self
 
 from runtime.background.client_tasks import current_flow
 from runtime.background.rotation import Rotation
+from runtime.background.slot_usage import SlotUsage
 from runtime.background.work_queue import LATE_S, Admission, Flow, WorkQueue
 
 GAVE_UP_S: Final = 60.0
@@ -20,10 +21,6 @@ GAVE_UP_S: Final = 60.0
 
 In a flood of atomic batches with short timeouts, each batch would otherwise begin just before its client leaves.
 """
-STUCK_S: Final = 5.0
-"""After this long, `Slots.adapt` lets a request continue without its slot. A batch of `atomic` needs about a second."""
-GROWTH_MAX: Final = 8
-"""How many times their usual number the slots may become in `Slots.adapt`."""
 
 
 class Slots:
@@ -31,7 +28,8 @@ class Slots:
 
     def __init__(self, queue: WorkQueue, count: int, purpose: str, *, is_for_thread: bool = False) -> None:
         self.count, self.purpose = count, purpose
-        self._queue, self._usual_count, self._is_for_thread = queue, count, is_for_thread
+        self.usual_count: Final = count
+        self._usage = SlotUsage(queue, purpose, is_for_thread=is_for_thread)
         self._holders: dict[Claim, float] = {}
         """The claims that have a slot, with the time at which they got it."""
         self._waiting = Rotation[tuple[Claim, asyncio.Future[None]]]()
@@ -40,6 +38,10 @@ class Slots:
     @property
     def has_waiters(self) -> bool:
         return bool(self._waiting)
+
+    @property
+    def held_count(self) -> int:
+        return len(self._holders)
 
     @asynccontextmanager
     async def hold(self) -> AsyncIterator[None]:
@@ -70,32 +72,25 @@ class Slots:
             self._gave_up_s = loop.time()
             return Admission.GONE
         if not granted.done():
-            self._queue.count_refusal(claim.flow)
+            self._usage.on_refused(claim.flow)
             return Admission.LATE
-        if self._is_for_thread or self._queue.is_core_busy:
-            self._queue.count_wait(f"other {self.purpose}", waited_s)
-        else:  # this is no overload: the others wait for a disk, a link or a failover, which health names itself
-            self._queue.on_waited(waited_s)
+        self._usage.on_waited(waited_s)
         return Admission.BEGIN
 
     def free(self, claim: "Claim") -> None:
         """Pass the claim's slot on to the next client. Do nothing if it has none."""
         if (since_s := self._holders.pop(claim, None)) is not None and self._waiting:
-            self._queue.count_load(claim.flow, (asyncio.get_running_loop().time() - since_s) / self.count)
+            self._usage.on_contended(claim.flow, asyncio.get_running_loop().time() - since_s, slots_count=self.count)
             self._grant()
 
-    def adapt(self, *, has_spare_cpu: bool) -> None:
-        """Double the slots if requests wait although no core is full, and otherwise return towards the usual number.
+    def forget_holders(self, *, held_s_min: float) -> None:
+        """Let the requests that have had their slots for so long continue without. `resize` passes these slots on."""
+        limit_s = asyncio.get_running_loop().time() - held_s_min
+        self._holders = {claim: since_s for claim, since_s in self._holders.items() if since_s > limit_s}
 
-        The holders then only wait, such as for a far node, an offline partition or a slow client. A holder that is
-        stuck makes way on a busy node too.
-        """
-        stuck_s = asyncio.get_running_loop().time() - STUCK_S
-        self._holders = {claim: since_s for claim, since_s in self._holders.items() if since_s > stuck_s}
-        if has_spare_cpu and self._waiting:
-            self.count = min(2 * self.count, GROWTH_MAX * self._usual_count)
-        elif not has_spare_cpu or 2 * len(self._holders) < self.count:
-            self.count = max(self.count // 2, self._usual_count)
+    def resize(self, count: int) -> None:
+        """Set the number of slots, and give the free ones to waiting clients. No holder loses its slot."""
+        self.count = count
         self._grant()
 
     def _grant(self) -> None:

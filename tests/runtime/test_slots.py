@@ -5,6 +5,7 @@ import asyncio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from runtime.background.slot_adaptation import adapt_slots
 from runtime.background.slots import Claim, Slots
 from runtime.background.work_queue import Admission, Flow, WorkQueue
 
@@ -45,7 +46,7 @@ async def test_stuck_requests_on_an_idle_node_get_more_slots_up_to_a_bound_and_a
     await asyncio.sleep(0)
     counts = []
     for has_spare_cpu in (False, True, True, True, True, False, False, False):
-        slots.adapt(has_spare_cpu=has_spare_cpu)
+        adapt_slots(slots, has_spare_cpu=has_spare_cpu)
         counts.append(slots.count)
     assert [1, 2, 4, 8, 8, 4, 2, 1] == counts
     await asyncio.gather(*first)
@@ -57,12 +58,12 @@ async def test_stuck_requests_on_an_idle_node_get_more_slots_up_to_a_bound_and_a
 
 
 async def test_a_stuck_request_makes_way_on_a_busy_node(monkeypatch):
-    monkeypatch.setattr("runtime.background.slots.STUCK_S", 0)
+    monkeypatch.setattr("runtime.background.slot_adaptation.STUCK_S", 0)
     slots = Slots(WorkQueue(), 1, "batches")
     async with slots.hold():
         waiting = asyncio.create_task(Claim(slots, SMALL).take(60))
         await asyncio.sleep(0)
-        slots.adapt(has_spare_cpu=False)
+        adapt_slots(slots, has_spare_cpu=False)
         assert Admission.BEGIN is await waiting
     assert Admission.LATE is await Claim(slots, FLOOD).take(0)
 
