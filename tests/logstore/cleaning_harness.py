@@ -1,7 +1,5 @@
 """Write keyed records to a log, read them, and run its cleanings step by step."""
 
-from unittest.mock import patch
-
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import complete, find_cleanable, plan_cleaning, replace_segments
 from logstore.compaction.cleaning import Cleaning
@@ -28,12 +26,6 @@ def commit(owner, log: PartitionLog) -> None:
     owner.settle()
 
 
-def as_if_followed():
-    """Return a decorator under which cleanings treat the log's last batch as if a further record followed it."""
-    plan = plan_cleaning
-    return patch(f"{__name__}.plan_cleaning", lambda *given, **more: plan(*given, **more)._replace(log_end_offset=-1))
-
-
 def begin(log: PartitionLog, *, now_ms=0, drops_tombstones=True, buffer_bytes=1 << 16, **options):
     """Start a cleaning of all that can be cleaned; None if there is nothing."""
     found = find_cleanable(log, now_ms, drops_tombstones=drops_tombstones)
@@ -53,6 +45,16 @@ def clean(log: PartitionLog, **options) -> Cleaning | None:
             assert replace_segments(log, cleaning.plan, done)
     complete(log, cleaning)
     return cleaning
+
+
+def clean_before_a_truncation(log: PartitionLog, **options) -> None:
+    """Clean while an uncommitted record follows the log's last batch, and then truncate that record.
+
+    A cleaning gives the last batch no delete horizon. This is one way in which a log still ends with such a batch.
+    """
+    following = append_keyed(log, [(b"uncommitted", b"1")])
+    clean(log, **options)
+    log.truncate_to(following.base_offset)
 
 
 def read_batches(log: PartitionLog, start: int | None = None, *, max_bytes: int = 400):

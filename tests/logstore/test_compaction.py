@@ -9,9 +9,9 @@ from logstore.compaction.cleaner import find_cleanable
 from tests.logstore.cleaning_harness import (
     COMPACT,
     append_keyed,
-    as_if_followed,
     as_map,
     clean,
+    clean_before_a_truncation,
     commit,
     read_batches,
     read_keyed,
@@ -154,7 +154,6 @@ def test_a_cleaning_survives_a_restart(owner):
     assert (29, 1029) == log.offset_for_timestamp(1029, upper_offset=31)[:2]
 
 
-@as_if_followed()
 def test_a_reader_comes_to_the_end_also_where_the_last_record_was_a_deletion(owner):
     config = replace(COMPACT, delete_retention_ms=0)
     log = owner.log(config=config)
@@ -162,25 +161,25 @@ def test_a_reader_comes_to_the_end_also_where_the_last_record_was_a_deletion(own
     append_keyed(log, [(b"b", None)])
     log.roll()
     commit(owner, log)
-    clean(log, now_ms=1)
+    clean_before_a_truncation(log, now_ms=1)
     assert [(0, b"a", b"1"), (1, b"b", None)] == read_keyed(log)
     clean(log, now_ms=1)
     assert [(0, b"a", b"1")] == read_keyed(log)
     assert [0, 1] == [batch.last_offset for batch in read_batches(log)]
 
 
-@as_if_followed()
 def test_a_tombstone_is_not_dropped_by_the_cleaning_that_drops_what_it_deletes(owner):
     """A follower may get it with its leader's horizon, while its own log still holds the deleted record."""
     log = owner.log(config=replace(COMPACT, delete_retention_ms=1000))
     append_keyed(log, [(b"a", b"1")])
     append_keyed(log, [(b"a", None)])
     log.roll()
+    append_keyed(log, [(b"last", b"1")])
     commit(owner, log)
     clean(log, now_ms=0)
     log.compaction.clean_end_offset = 0
     clean(log, now_ms=5000)
-    assert [(1, b"a", None)] == read_keyed(log)
+    assert [(1, b"a", None), (2, b"last", b"1")] == read_keyed(log)
     assert 6000 == delete_horizon_ms(read_batches(log)[0])
 
 
@@ -216,7 +215,6 @@ def test_records_older_than_the_maximum_lag_are_due_however_few_they_are(owner):
 @pytest.mark.parametrize(
     ("batch_records", "compression"), [(3000, Compression.NONE), (3000, Compression.ZSTD), (300, Compression.ZSTD)]
 )
-@as_if_followed()
 def test_the_cleaner_rests_within_a_batch_however_few_bytes_its_records_take(
     owner, monkeypatch, batch_records, compression
 ):
@@ -224,7 +222,7 @@ def test_the_cleaner_rests_within_a_batch_however_few_bytes_its_records_take(
     for first in range(0, 3000, batch_records):
         append_keyed(log, [(b"%d" % key, None) for key in range(first, first + batch_records)], compression=compression)
     log.roll()
-    log.sync_again()
+    append_keyed(log, [(b"last", b"1")])
     commit(owner, log)
     works = [0]
 
@@ -239,7 +237,7 @@ def test_the_cleaner_rests_within_a_batch_however_few_bytes_its_records_take(
     clean(log, buffer_bytes=1 << 20, rest=lambda: works.append(0))
     assert sum(works) > 14_000
     assert max(works) <= 2 * rests.REST_RECORDS
-    assert 3000 == len(read_keyed(log))
+    assert 3001 == len(read_keyed(log))
 
 
 def test_many_small_segments_are_merged_a_few_at_a_time(owner, monkeypatch):

@@ -8,8 +8,8 @@ import pytest
 from tests.logstore.cleaning_harness import (
     COMPACT,
     append_keyed,
-    as_if_followed,
     clean,
+    clean_before_a_truncation,
     commit,
     read_batches,
     read_keyed,
@@ -70,14 +70,13 @@ def test_a_consumer_gets_nothing_while_the_next_records_are_not_readable(owner):
         assert not read_for_consumer(log, 1, upper_offset=upper_offset).data
 
 
-@as_if_followed()
 def test_an_empty_batch_leads_a_consumer_to_the_end_of_the_log(owner):
     log = owner.log(config=replace(COMPACT, delete_retention_ms=0))
     for value in (b"1", None):
         append_keyed(log, [(b"a", value)])
     log.roll()
     commit(owner, log)
-    for _ in range(2):
-        clean(log, now_ms=1)
+    clean_before_a_truncation(log, now_ms=1)
+    clean(log, now_ms=1)
     [last] = iterate_batches(read_for_consumer(log, 0).data)
     assert (0, log.log_end_offset) == (last.record_count, last.next_offset)

@@ -11,10 +11,10 @@ from logstore.compaction.cleaner import find_cleanable, replace_segments
 from tests.logstore.cleaning_harness import (
     COMPACT,
     append_keyed,
-    as_if_followed,
     as_map,
     begin,
     clean,
+    clean_before_a_truncation,
     commit,
     read_batches,
     read_keyed,
@@ -77,12 +77,12 @@ def test_each_tombstone_goes_on_time_and_costs_only_its_segment():
     assert not table.is_due(10**9)
 
 
-@as_if_followed()
 def test_a_later_tombstone_of_the_same_segment_stays_until_its_own_time():
     table = Table()
-    table.add_segment((b"a", None))
+    table.add_segment((b"a", None), (b"next", b"1"))
     clean(table.log, now_ms=0)
     append_keyed(table.log, [(b"b", None), (b"kept", b"1")])
+    append_keyed(table.log, [(b"last", b"1")])
     table.seal()
     clean(table.log, now_ms=500)
     assert 2 == len(table.log.segments), "merged"
@@ -165,7 +165,6 @@ def test_tombstones_after_a_batch_that_is_too_large_stay_although_they_are_dated
     assert [b"late", b"later"] == table.tombstones()
 
 
-@as_if_followed()
 def test_s13_the_last_batches_of_a_producer_and_of_the_log_stay():
     table = Table()
     for sequence in range(7):
@@ -173,7 +172,7 @@ def test_s13_the_last_batches_of_a_producer_and_of_the_log_stay():
     append_keyed(table.log, [(b"a", None)])
     append_keyed(table.log, [(b"b", None)])
     table.seal()
-    clean(table.log, now_ms=0)
+    clean_before_a_truncation(table.log, now_ms=0)
     table.clean_partly(1000)
     assert [] == read_keyed(table.log)
     assert [2, 3, 4, 5, 6, 8] == [batch.base_offset for batch in read_batches(table.log)]
