@@ -1,6 +1,7 @@
 """A deduplication id stores one schedule, whoever sends it and wherever (D6)."""
 
 import asyncio
+from functools import partial
 from unittest.mock import patch
 from uuid import UUID
 
@@ -44,9 +45,10 @@ async def test_d6_deduplication_id_lasts_ten_minutes_from_its_first_use(site):
 @pytest.mark.long
 @pytest.mark.ci
 async def test_deduplicated_job_and_its_duplicate_wait_for_the_record_but_succeed_without_it(site, monkeypatch):
-    write, may_write, waits = Target.answer, asyncio.Event(), []
+    write, is_writing, may_write, waiting = Target.answer, asyncio.Event(), asyncio.Event(), []
 
     async def write_late(target, call):
+        is_writing.set()
         await may_write.wait()
         return await write(target, call)
 
@@ -54,14 +56,22 @@ async def test_deduplicated_job_and_its_duplicate_wait_for_the_record_but_succee
         await is_duplicate(site)
         return site.replica("t", 0).high_watermark
 
-    wait = changes._wait_until_written
+    async def watch(wait, *arguments):
+        waiting.append(wait)
+        try:
+            await wait(*arguments)
+        finally:
+            waiting.remove(wait)
+
     monkeypatch.setattr(Target, "answer", write_late)
-    monkeypatch.setattr(changes, "_wait_until_written", lambda *args: waits.append(1) or wait(*args))
+    for name in ("_wait_until_written", "_wait_until_free"):  # a duplicate waits in the second during a delivery
+        monkeypatch.setattr(changes, name, partial(watch, getattr(changes, name)))
     with patch.multiple(changes, WRITE_WAIT_S=600, ANSWER_S=600):
         await site.schedule("later", deduplication_id="later", delay_s=HOUR_S)  # is not due, and so does not wait
-        calls = [asyncio.create_task(end_offset_after_response()) for _ in range(2)]
-        await until(lambda: len(waits) >= 2)
-        await asyncio.wait(calls, timeout=0.2)
+        calls = []
+        for _ in range(2):
+            calls.append(asyncio.create_task(end_offset_after_response()))
+            await until(lambda: is_writing.is_set() and len(waiting) == len(calls), "each request waits")
         may_write.set()
         assert [1, 1] == await asyncio.gather(*calls)
 

@@ -5,10 +5,12 @@ import json
 import os
 import signal
 import subprocess
+import threading
 
 import pytest
 
 from tests.cli.jobs.workers import KRAFT
+from tests.python.refusing_proxy import RefusingProxy
 from tests.waiting import wait_until
 
 APPLICATION = """
@@ -53,9 +55,9 @@ def start(tmp_path, kraft_cluster, kraft_topic):
     environment = {name: value for name, value in os.environ.items() if not name.startswith("KRAFT_")}
     with contextlib.ExitStack() as stack:
 
-        def start(arguments, more_source=""):
+        def start(arguments, more_source="", servers=kraft_cluster.http_servers):
             (tmp_path / "app.py").write_text(f"NAME = {kraft_topic!r}{APPLICATION}{more_source}")
-            command = [KRAFT, "work", "-b", kraft_cluster.http_servers, *arguments.split()]
+            command = [KRAFT, "work", "-b", servers, *arguments.split()]
             pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
             process = stack.enter_context(subprocess.Popen(command, cwd=tmp_path, env=environment, text=True, **pipes))
             stack.callback(process.kill)
@@ -111,15 +113,24 @@ def test_a_wrong_start_says_what_to_do(start, arguments, words):
 
 
 @pytest.mark.long
-def test_sigterm_ends_a_worker_that_waits_to_declare(start, kraft_cluster, tmp_path):
-    source = "open('importing', 'w').close()\nwhile not os.path.exists('go'): time.sleep(0.01)\nprint(flush=True)"
-    worker = start("--tasks app:queue", source)
-    wait_until((tmp_path / "importing").exists)
-    kraft_cluster.pause(1)
-    (tmp_path / "go").touch()
-    worker.stdout.readline()
-    worker.send_signal(signal.SIGTERM)
-    assert 0 == worker.wait(30)
+def test_sigterm_ends_a_worker_that_waits_to_declare(start, kraft_cluster):
+    is_declaring, is_over = threading.Event(), threading.Event()
+
+    def hold_the_declaration(route, _was_refused):
+        if not route.startswith("GET "):
+            is_declaring.set()
+            is_over.wait()
+        return is_over.is_set()
+
+    with contextlib.closing(RefusingProxy(int(kraft_cluster.http_url.rpartition(":")[2]))) as proxy:
+        proxy.refuses = hold_the_declaration
+        try:
+            worker = start("--tasks app:queue --timeout 10m", servers=proxy.address)
+            wait_until(is_declaring.is_set)
+            worker.send_signal(signal.SIGTERM)
+            assert 0 == worker.wait(30)
+        finally:
+            is_over.set()
 
 
 @pytest.mark.long
