@@ -13,7 +13,10 @@ from broker.calls.connection import CallConnection
 from broker.controller.controller_session import ControllerSession
 from broker.groups.host import OFFSETS_TOPIC
 from broker.transactions.host import TRANSACTIONS_TOPIC
+from logstore.files.partition_folder import folder_name
+from logstore.set_aside import SET_ASIDE
 from metadata.requests import ElectLeadersRequest, PartitionReassignment, ReassignPartitionsRequest
+from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.process import FETCH_WAIT_MS, SESSION_TIMEOUT_MS
@@ -194,7 +197,17 @@ class LostEpoch(Scenario):
         await self._end(attempt, commits=True)
 
     def check_set_aside(self) -> None:
-        """Without effect: the former coordinator rightly sets aside the records that the election has lost."""
+        """S21: the former coordinator sets aside the records that the election has lost, and nothing else is."""
+        topic_id = self._cluster.watch.image.topic_ids[TRANSACTIONS_TOPIC]
+        lost = self._coordinator, folder_name(topic_id, TRANSACTIONS_TOPIC, state_partition(NAME))
+        kept = {
+            (node_id, path.split("/")[-2]): machine.disk.file(path).durable
+            for node_id, machine in self._cluster.machines.items()
+            for path in machine.disk.paths(".log")
+            if f"/{SET_ASIDE}/" in path
+        }
+        if kept.keys() != {lost} or NAME.encode() not in kept[lost]:
+            raise ViolationError("S21", f"the lost records of {lost} must be set aside, but there are {list(kept)}")
 
     async def _start_successor(self) -> None:
         self._client = self._producer(NAME, raises_epochs=False)
