@@ -273,7 +273,8 @@ class Queue:
         """Return the handler for a worker. If all tasks are async, so is the handler, which saves a thread."""
 
         async def run_async(job: Job) -> object:
-            return await self._run(job)
+            result = self._run(job)  # a verdict already, if the call has failed before its coroutine began
+            return await result if inspect.iscoroutine(result) else result
 
         if not self._tasks:
             raise TypeError("the queue has no tasks: its module must import the modules that define them")
@@ -281,7 +282,9 @@ class Queue:
         if is_django_set_up():
             from kraft_log._django_jobs import await_as_request, call_as_request  # noqa: PLC0415 - it needs Django
 
-            return functools.partial(await_as_request if are_async else call_as_request, self._run)
+            if are_async:
+                return functools.partial(await_as_request, run_async)
+            return functools.partial(call_as_request, self._run)
         return run_async if are_async else self._run
 
     def _run(self, job: Job) -> Any:
