@@ -1,4 +1,4 @@
-"""Warns before a node runs out of memory: by the estimates of its stored state, and by what its process really uses."""
+"""Warns before a node runs out of memory: by the estimates of its stored state (L10), and by its real use."""
 
 import math
 from collections.abc import Callable, Iterator

@@ -120,8 +120,10 @@ def _memory_families(node: Node) -> list[Family]:
     state = Family("kraft_stored_state_used_ratio")
     for use in node.memory.state_uses():
         state.add(use.ratio, labels_of(kind=use.kind.name.lower()))
-    sizes = {"kraft_memory_used_bytes": node.memory.used_bytes(), "kraft_memory_limit_bytes": node.memory.limit_bytes}
-    return [state, *(Family(name) if size is None else Family(name).add(size) for name, size in sizes.items())]
+    used = Family("kraft_memory_used_bytes")
+    if (used_bytes := node.memory.used_bytes()) is not None:
+        used.add(used_bytes)
+    return [state, used, Family("kraft_memory_limit_bytes").add(node.config.memory_bytes)]
 
 
 def _time_families(node: Node) -> list[Family]:
