@@ -11,7 +11,8 @@
 `api_types`, `tasks`, `testing`, `django_tasks` and `django_worker`. docs/guides/python.md explains them.
 
 This package imports no other package of Kraft. Each name is imported at its first use, so that a program loads only the
-client that it uses. Both clients pass their work on to the private folder `core/`.
+client that it uses. Both clients pass their work on to the private folder `core/`. `celery/` is the transport
+that makes Kraft a broker for Celery.
 """
 
 from importlib import import_module  # noqa: TID251 - the checkers see the same imports below

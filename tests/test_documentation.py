@@ -103,7 +103,9 @@ def test_every_address_in_an_example_is_a_route():
         for method, path in (route.split(" ", 1) for route in served_routes())
     ]
     for page in (ROOT / "README.md", *PAGES):
-        for host, path in re.findall(r"(\$C|127\.0\.0\.1:\d+|localhost:\d+)(/[^\s\"'?`]+)", page.read_text()):
+        for host, path in re.findall(
+            r"(?<!kraft://)(\$C|127\.0\.0\.1:\d+|localhost:\d+)(/[^\s\"'?`]+)", page.read_text()
+        ):
             full = "/v3/clusters/-" + path if host == "$C" else path
             assert any(pattern.match(full) for _, pattern in patterns), f"{page.name}: {path} is no route"
 
