@@ -157,8 +157,10 @@ function busyCell({ busy }) {
   return busy === null ? "–" : element("span", { class: busy > 90 ? "bad-text" : busy > 60 && "warning-text" }, `${Math.round(busy)}%`);
 }
 
+/** Shows MiB, as `kraft status` does, because the limits of containers are set in that unit. */
 function memoryCell({ memory: { used, limit } }) {
-  return used && limit ? element("span", { class: used > 0.85 * limit && "bad-text" }, `${bytes(used)} of ${bytes(limit)}`) : "–";
+  const mib = (size) => count(Math.floor(size / 2 ** 20));
+  return used && limit ? element("span", { class: used > 0.85 * limit && "bad-text" }, `${mib(used)}/${mib(limit)} MiB`) : "–";
 }
 
 function diskCell(directories) {
