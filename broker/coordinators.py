@@ -5,7 +5,6 @@ from functools import partial
 from broker.access.authorizer import Authorizer
 from broker.calls.broker_calls import BrokerCalls
 from broker.controller.producer_ids import ProducerIds
-from broker.coordination.state_limits import StateUse
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
 from broker.groups.host import GroupHost
 from broker.groups.leaves import Leaves
@@ -15,6 +14,7 @@ from broker.node_context import NodeContext
 from broker.schedules.host import ScheduleHost
 from broker.schemas.host import RegistryHost
 from broker.shares.service import Shares
+from broker.state_limits import StateUse
 from broker.transactions.hanging import HangingWatch
 from broker.transactions.host import TransactionHost
 from broker.transactions.orphans import Orphans

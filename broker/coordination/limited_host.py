@@ -1,11 +1,11 @@
-"""The base class for coordinators whose state has a share of the node's memory (`state_limits.py`, L10)."""
+"""The base class for coordinators whose state has a share of the node's memory (`broker/state_limits.py`, L10)."""
 
 import math
 from abc import abstractmethod
 from typing import ClassVar, Final
 
 from broker.coordination.host import CoordinatorHost, ShardType
-from broker.coordination.state_limits import StateKind, StateUse, limit_bytes
+from broker.state_limits import StateKind, StateUse, limit_bytes
 from metadata.image import METADATA_V11
 
 LOG_INTERVAL_S: Final = 60.0

@@ -12,8 +12,8 @@ from enum import StrEnum
 from typing import Any, ClassVar, Final, Literal, NamedTuple, Protocol
 
 from broker.coordination.effects import LogRecord, Now
-from broker.coordination.state_limits import GROUP_BYTES, MEMBER_BYTES
 from broker.groups.offsets import GroupOffsets, OffsetsToCommit, TopicPartition
+from broker.state_limits import GROUP_BYTES, MEMBER_BYTES
 from wire.errors import ErrorCode
 
 CONSUMER: Final = "consumer"

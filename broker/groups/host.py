@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from broker.coordination.effects import Call
 from broker.coordination.host import internal_topic
 from broker.coordination.limited_host import LimitedHost
-from broker.coordination.state_limits import StateKind
 from broker.errors import OutcomeUnknownError
 from broker.groups.group import Group, GroupState, GroupType
 from broker.groups.held_commits import HeldCommits
@@ -24,6 +23,7 @@ from broker.groups.log_events import EVENTS
 from broker.groups.offset_audit import OffsetAudit, moves_back
 from broker.groups.rebalance_log import RebalanceLog
 from broker.now_or_later import NowOrLater, then
+from broker.state_limits import StateKind
 from broker.steps import collect, keep
 from metadata import topic_names
 from runtime.background.backoff import wait_for_event

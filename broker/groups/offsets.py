@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 from uuid import UUID
 
-from broker.coordination.state_limits import OFFSET_BYTES, OFFSETS_TOPIC_BYTES
+from broker.state_limits import OFFSET_BYTES, OFFSETS_TOPIC_BYTES
 from wire.errors import ErrorCode
 
 

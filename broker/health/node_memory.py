@@ -4,9 +4,9 @@ import math
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from broker.coordination.state_limits import StateUse
 from broker.health.conditions import Condition, Finding
 from broker.node_context import NodeContext
+from broker.state_limits import StateUse
 from metadata.image import METADATA_V11
 from metadata.integers import MAX_INT64
 from runtime.system.limits import anonymous_bytes

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from broker.calls.record_links import NoLinkError
 from broker.coordination.host import CoordinatorHost, internal_topic
-from broker.coordination.state_limits import StateKind, StateUse
 from broker.schedules.log_events import EVENTS
+from broker.state_limits import StateKind, StateUse
 from metadata.bounds import MAX_MESSAGE_CHARACTERS
 from metadata.broker_reports import OVERDUE_NAMED_MAX, OverdueSchedules
 from metadata.topic_names import SCHEDULE_SHARDS, SCHEDULES_TOPIC, is_schedule_log

@@ -13,7 +13,6 @@ from broker.configuration.memory_budgets import shrunk
 from broker.coordination.effects import Call, LogRecord, Now
 from broker.coordination.host import MAX_MESSAGE_BYTES
 from broker.coordination.shard import Shard, not_coordinator
-from broker.coordination.state_limits import StateKind, StateUse
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.node_context import NodeContext
@@ -24,6 +23,7 @@ from broker.schedules.core import SCHEDULES_MAX, ScheduleCore
 from broker.schedules.log_events import EVENTS
 from broker.schedules.records import ENTRY, RECEIPTS, Intent, content_in, time_in
 from broker.schedules.timetable import Cause
+from broker.state_limits import StateKind, StateUse
 from metadata.deciding.clock_comparison import APART_MS_MAX
 from metadata.delta import Delta
 from runtime.background.backoff import Alarm

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from broker.configuration.part_settings import TransactionSettings
 from broker.coordination.effects import Call, Effects, Now, Write
-from broker.coordination.state_limits import TRANSACTIONAL_ID_BYTES, USED_TRANSACTIONAL_ID_BYTES
+from broker.state_limits import TRANSACTIONAL_ID_BYTES, USED_TRANSACTIONAL_ID_BYTES
 from broker.transactions import transitions
 from broker.transactions.calls import WAIT_MS, AbortTransaction, AddPartitions, AwaitEnd, EndTransaction, InitProducer
 from broker.transactions.records import transaction_record

@@ -20,11 +20,11 @@ from broker.coordination.effects import Call, Now
 from broker.coordination.host import internal_topic
 from broker.coordination.limited_host import LimitedHost
 from broker.coordination.shard import not_coordinator
-from broker.coordination.state_limits import StateKind
 from broker.node_context import NodeContext
 from broker.now_or_later import result_of
 from broker.producer import Producer
 from broker.replication.replica import Replica
+from broker.state_limits import StateKind
 from broker.transactions.calls import (
     AbortTransaction,
     AddPartitions,

@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from api.http.protocol.errors import RETRIABLE, TOO_LARGE, ApiError, Outcome, StaleRouteError, bad_request
-from broker.coordination.state_limits import StateKind
 from broker.errors import OutcomeUnknownError
+from broker.state_limits import StateKind
 from wire.errors import ErrorCode, RefusedError
 
 if TYPE_CHECKING:

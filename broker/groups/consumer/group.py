@@ -14,7 +14,6 @@ from dataclasses import replace
 from typing import Final
 
 from broker.coordination.effects import LogRecord, Now
-from broker.coordination.state_limits import ASSIGNED_PARTITION_BYTES, GROUP_BYTES
 from broker.groups.assigning.assignors import ASSIGNORS
 from broker.groups.assigning.subscriptions import Partition, Topics
 from broker.groups.consumer import records
@@ -24,6 +23,7 @@ from broker.groups.consumer.members import Member
 from broker.groups.context import GroupContext
 from broker.groups.group import Cause, Deadline, Event, GroupNote, GroupState
 from broker.groups.journal import Undo
+from broker.state_limits import ASSIGNED_PARTITION_BYTES, GROUP_BYTES
 from metadata.group_configs import CONSUMER_ASSIGNMENT_INTERVAL
 from wire.messages.consumer_group_heartbeat import STATIC_LEAVE_EPOCH
 

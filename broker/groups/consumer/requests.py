@@ -8,7 +8,6 @@ from collections.abc import Iterable
 from functools import partial
 
 from broker.coordination.effects import Call, Now
-from broker.coordination.state_limits import StateKind
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.member import Joining
 from broker.groups.consumer import classic_members, heartbeats
@@ -17,6 +16,7 @@ from broker.groups.consumer.group import ConsumerGroup
 from broker.groups.consumer.heartbeats import Heartbeat
 from broker.groups.context import GroupContext
 from broker.groups.group import Group, GroupState
+from broker.state_limits import StateKind
 from wire.errors import ErrorCode, RefusedError
 from wire.messages.consumer_group_heartbeat import (
     JOIN_EPOCH,

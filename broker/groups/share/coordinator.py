@@ -19,12 +19,12 @@ from uuid import UUID
 from msgspec import structs
 
 from broker.coordination.effects import Call, Now
-from broker.coordination.state_limits import StateKind
 from broker.groups.context import GroupContext
 from broker.groups.share.group import HTTP_IDLE_MS, Assigned, EncodedState, ShareGroup, ShareMember, state_record
 from broker.groups.share.settings import Presets, presets_are_for_all, safe_presets
 from broker.groups.share.state import Opened, SavedShare, SharedPartition, ShareState
 from broker.groups.share.updates import REWRITTEN_BYTES_MAX, size_bytes, unchanged
+from broker.state_limits import StateKind
 from metadata.group_configs import SHARE_HEARTBEAT_INTERVAL
 from metadata.image import METADATA_V8
 from wire.decoding import TEXT_BYTES_MAX

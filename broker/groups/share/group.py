@@ -14,7 +14,6 @@ from uuid import UUID
 
 from archive.group_offsets import GroupOffset, QueueCopy, SealedLetters, UnfinishedJobs
 from broker.coordination.effects import LogRecord, Now
-from broker.coordination.state_limits import QUEUE_BYTES, QUEUE_PARTITION_BYTES, QUEUE_RANGE_BYTES
 from broker.groups.context import GroupContext
 from broker.groups.group import Deadline, Event, Group, GroupMember, GroupNote, GroupState, GroupType
 from broker.groups.kind import Kind, KindRecord, kind_record
@@ -24,6 +23,7 @@ from broker.groups.share.assignor import Placement, Plan
 from broker.groups.share.settings import Presets
 from broker.groups.share.state import NOT_STARTED, HttpUse, RecordState, SharedPartition, ShareState, StoredRange
 from broker.groups.share.updates import NO_CHAIN, Chain, applied, replayed, size_bytes
+from broker.state_limits import QUEUE_BYTES, QUEUE_PARTITION_BYTES, QUEUE_RANGE_BYTES
 from metadata.group_configs import SHARE_SESSION_TIMEOUT, is_paused
 from metadata.image import Image, Topic
 from metadata.integers import MAX_INT32

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from broker.coordination.state_limits import limit_bytes
 from broker.groups.offsets import CommittedOffset, GroupOffsets, TopicPartition
 from broker.health import node_memory
 from broker.health.conditions import Condition
+from broker.state_limits import limit_bytes
 from metadata.deciding import controller
 from metadata.image import METADATA_V10, Partition, Topic
 from tests.api.http.queues import HttpQueue, run_command
@@ -139,7 +139,7 @@ async def test_l10_state_above_the_limit_loads_with_the_same_estimate_and_deleti
         for index in (0, 1):
             body = {"partitions": [{"topic_name": "t", "partition_id": index, "next_offset": 0}]}
             assert (await api("POST", f"{C}/share-groups/q/offsets:restore", json=body)).status < 300
-        monkeypatch.setattr("broker.coordination.state_limits.SHARE", 2**-60)
+        monkeypatch.setattr("broker.state_limits.SHARE", 2**-60)
         before = node.groups.state_use()
         assert before.ratio > 1
 
