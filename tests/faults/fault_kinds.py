@@ -359,7 +359,8 @@ def _fail_power(strike: Strike, nodes: list[Node]) -> None:
         node.signal(signal.SIGKILL)
     for node in nodes:
         node.kill()
-        taken = power_failure.undo_unsynced(strike.field.calls[node.node_id].journal, node.directory, strike.chance)
+        journal, is_spared = strike.field.calls[node.node_id].journal, node is not strike.victim
+        taken = power_failure.undo_unsynced(journal, node.directory, strike.chance, spares_segments=is_spared)
         strike.counts.update(taken.counts)
 
 

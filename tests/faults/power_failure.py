@@ -4,9 +4,11 @@
 of each file's unsynced changes a prefix is kept, the next one may be torn, and lost bytes at the end may read as zeros;
 of each directory's unsynced renames, creations and deletions a prefix is kept. Synced data is never changed.
 
-The redo log gets two more kinds of loss. Of a durable write (O_DSYNC) that was in flight, any blocks or sectors are
-kept. And the unsynced bytes of a partition file that the redo log has a copy of may lose any of their pages, which
-leaves holes of zeros. This module searches the redo log for these bytes, so it knows nothing of the log's format.
+Any page of the kept writes may be lost too, which leaves holes of zeros. Of a durable write (O_DSYNC) that was in
+flight, any blocks or sectors are kept.
+
+Holes in all replicas of a partition need an operator (S18). So a caller can spare a node's segments, which then lose
+only pages that the redo log has a copy of. This module searches for the copies, so it knows nothing of their format.
 """
 
 import bisect
@@ -61,7 +63,7 @@ class Taken:
     durable_writes: int
     """The writes to the redo log that were in flight, and have lost some of their bytes or all."""
     pages: int
-    """The holes in the ranges that the redo log covers."""
+    """The lost pages of the writes that were kept otherwise."""
 
     @property
     def counts(self) -> Counter[str]:
@@ -70,11 +72,13 @@ class Taken:
             "writes taken back": self.writes,
             "names taken back": self.names,
             "writes to the redo log torn": self.durable_writes,
-            "pages lost that the redo log covers": self.pages,
+            "pages lost": self.pages,
         })  # fmt: skip
 
 
-def undo_unsynced(journal: Path, node_directory: Path, chance: random.Random) -> Taken:
+def undo_unsynced(
+    journal: Path, node_directory: Path, chance: random.Random, *, spares_segments: bool = False
+) -> Taken:
     """Undo unsynced changes on a dead node's disk, and empty the journal."""
     changes = list(read(journal / "journal"))
     unsynced = _not_durable(changes)
@@ -85,7 +89,11 @@ def undo_unsynced(journal: Path, node_directory: Path, chance: random.Random) ->
         _undo_name(change, journal)
     files = {path.stat().st_ino: path for path in node_directory.rglob("*") if path.is_file()}
     sizes = {inode: path.stat().st_size for inode, path in files.items()}
-    covered = _covered(unsynced, changes, files)
+    exposed = _writes_since_truncation(unsynced, files)
+    if spares_segments:
+        appends = [change for change in exposed if files[change.inode].suffix == ".log"]
+        spared = set(appends).difference(_covered(appends, unsynced, changes, files))
+        exposed = [change for change in exposed if change not in spared]
     in_flight = [change for change in unsynced if change.kind == DURABLE_WRITE and change.inode in files]
     torn_count = sum(_tear(files[change.inode], change, changes, chance) for change in reversed(in_flight))
     for change in reversed(writes):
@@ -94,8 +102,8 @@ def undo_unsynced(journal: Path, node_directory: Path, chance: random.Random) ->
     for inode in sorted({change.inode for change in writes if change.kind == WRITE} & files.keys()):
         if chance.random() < ZEROS_SHARE:
             _leave_zeros(files[inode], sizes[inode], chance)
-    lost_sequences = {change.sequence for change in lost}
-    pages_count = _lose_pages([change for change in covered if change.sequence not in lost_sequences], files, chance)
+    lost_sequences = {change.sequence for change in lost} - torn.keys()
+    pages_count = _lose_pages([change for change in exposed if change.sequence not in lost_sequences], files, chance)
     shutil.rmtree(journal)
     journal.mkdir()
     return Taken(len(writes), len(names), len(torn), torn_count, pages_count)
@@ -208,15 +216,16 @@ def _tear(path: Path, write: Change, changes: list[Change], chance: random.Rando
     return is_torn
 
 
-def _covered(unsynced: list[Change], changes: list[Change], files: dict[int, Path]) -> list[Change]:
-    """Return the unsynced writes to segments whose bytes a later, successful write has put into the redo log."""
+def _writes_since_truncation(unsynced: list[Change], files: dict[int, Path]) -> list[Change]:
     truncated_at = {change.inode: change.sequence for change in unsynced if change.kind == TRUNCATE}
-    appends = [
-        change
-        for change in unsynced
-        if change.kind == WRITE and change.inode in files and files[change.inode].suffix == ".log"
-        if change.sequence > truncated_at.get(change.inode, 0)
-    ]
+    writes = (change for change in unsynced if change.kind == WRITE and change.inode in files)
+    return [change for change in writes if change.sequence > truncated_at.get(change.inode, 0)]
+
+
+def _covered(
+    appends: list[Change], unsynced: list[Change], changes: list[Change], files: dict[int, Path]
+) -> list[Change]:
+    """Return the appends whose bytes a later, successful write has put into the redo log."""
     covered = []
     for inode, ring in files.items():
         own = [change for change in appends if files[change.inode].parent.parent == ring.parent]
@@ -251,9 +260,10 @@ def _content(path: Path, write: Change) -> bytes:
 
 
 def _lose_pages(writes: list[Change], files: dict[int, Path], chance: random.Random) -> int:
-    """Zero the bytes of these writes in some of their pages, and return the number of these pages."""
+    """Undo these writes in some of their pages, and return the number of these pages."""
     is_lost: defaultdict[tuple[int, int], bool] = defaultdict(lambda: chance.random() < LOST_PAGES_SHARE)
-    for write in writes:
+    for write in reversed(writes):
+        old = write.first.ljust(write.length, b"\0")
         end = min(write.offset + write.length, files[write.inode].stat().st_size)
         with files[write.inode].open("r+b") as file:
             start = write.offset
@@ -261,7 +271,7 @@ def _lose_pages(writes: list[Change], files: dict[int, Path], chance: random.Ran
                 page_end = min(start - start % PAGE_BYTES + PAGE_BYTES, end)
                 if is_lost[write.inode, start // PAGE_BYTES]:
                     file.seek(start)
-                    file.write(bytes(page_end - start))
+                    file.write(old[start - write.offset : page_end - write.offset])
                 start = page_end
     return sum(is_lost.values())
 

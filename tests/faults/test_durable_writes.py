@@ -79,13 +79,13 @@ def run(calls: FailingCalls, node: Path, body: str) -> str:
     return answer.stdout.strip()
 
 
-def after_power_failures(calls: FailingCalls, node: Path, name: str) -> set[bytes]:
+def after_power_failures(calls: FailingCalls, node: Path, name: str, **how: bool) -> set[bytes]:
     """Return the contents of the file `name` after power failures with several seeds, each from the same state."""
     file, found = node / "data" / name, set()
     before = {path: path.read_bytes() for path in (*node.glob("data/*/*"), node / "data" / REDO_LOG)}
     journal = shutil.copy(calls.journal / "journal", node.parent)
-    for seed in range(40):
-        power_failure.undo_unsynced(calls.journal, node, random.Random(seed))
+    for seed in range(100):
+        power_failure.undo_unsynced(calls.journal, node, random.Random(seed), **how)
         found.add(file.read_bytes())
         for path, content in before.items():
             path.write_bytes(content)
@@ -148,11 +148,15 @@ by_kernel(b"u" * {PAGE_BYTES}, 3 * {PAGE_BYTES}, False)
 
 @pytest.mark.long
 @pytest.mark.ci
-def test_holes_appear_only_in_unsynced_pages_that_the_redo_log_has(node: Path):
+def test_holes_appear_in_any_unsynced_page_but_in_a_spared_segment_only_where_the_redo_log_has_it(node: Path):
     calls = FailingCalls(node)
     (node / "data/pay-0.id/0.log").touch()
     run(calls, node, APPENDS)
     found = {content[::PAGE_BYTES] for content in after_power_failures(calls, node, "pay-0.id/0.log")}
+    assert {b"s"} == {pages[:1] for pages in found}
+    assert any(pages.endswith(b"\0v") for pages in found)
+    spared = after_power_failures(calls, node, "pay-0.id/0.log", spares_segments=True)
+    found = {content[::PAGE_BYTES] for content in spared}
     whole = {pages for pages in found if pages.endswith(b"v")}
     assert {b"s"} == {pages[:1] for pages in found}
     assert {b"uv"} == {pages[3:] for pages in whole}, "the copy of u was in flight"

@@ -61,7 +61,7 @@ def strike(seed: int = 1) -> Strike:
 @pytest.mark.parametrize("name", ["kill-all", "power-all"])
 @pytest.mark.parametrize("seed", range(4))
 def test_all_killed_nodes_are_started_at_the_end_without_waiting(monkeypatch, name: str, seed: int):
-    monkeypatch.setattr(power_failure, "undo_unsynced", lambda *_: power_failure.Taken(0, 0, 0, 0, 0))
+    monkeypatch.setattr(power_failure, "undo_unsynced", lambda *_, **__: power_failure.Taken(0, 0, 0, 0, 0))
     blow = strike(seed)
     with KINDS[name](blow):
         assert {node.state for node in blow.field.nodes} <= {"down", "starting"}

@@ -22,7 +22,7 @@ def power_failure(world: World) -> None:
     if not _can_fail_power(world):
         return
     victims = world.chance.choice((world.nodes, world.nodes, [world.chance.choice(world.nodes)]))
-    with _recorded(world, victims) as fail_power:
+    with _recorded(world, victims, damaged=world.chance.choice(victims)) as fail_power:
         fail_power()
         if world.chance.random() < 0.5:
             world.start(*victims)
@@ -35,9 +35,10 @@ def lost_redo_log(world: World) -> None:
     """All machines lose their power, and the redo log of one is then missing or damaged."""
     if not _can_fail_power(world):
         return
-    with _recorded(world, world.nodes) as fail_power:
+    victim = world.chance.choice(world.nodes)
+    with _recorded(world, world.nodes, damaged=victim) as fail_power:
         fail_power()
-    file, how = redo_logs.file_of(world.chance.choice(world.nodes)), world.chance.choice([*redo_logs.LOSSES])
+    file, how = redo_logs.file_of(victim), world.chance.choice([*redo_logs.LOSSES])
     if file.exists():  # by default, a node creates it only after many appends
         redo_logs.LOSSES[how](file)
         world.evidence.counts["redo logs lost"] += 1
@@ -51,8 +52,11 @@ def _can_fail_power(world: World) -> bool:
 
 
 @contextlib.contextmanager
-def _recorded(world: World, nodes: Sequence[Node]) -> Iterator[Callable[[], None]]:
-    """Restart these nodes so that their unsynced changes are recorded, and yield a function that fails their power."""
+def _recorded(world: World, nodes: Sequence[Node], *, damaged: Node) -> Iterator[Callable[[], None]]:
+    """Restart these nodes so that their unsynced changes are recorded, and yield a function that fails their power.
+
+    Only the node `damaged` may get holes that its redo log can't fill.
+    """
     calls = {node: FailingCalls(node.directory) for node in nodes}
     usual = {node: node.environment for node in nodes}
 
@@ -62,7 +66,9 @@ def _recorded(world: World, nodes: Sequence[Node]) -> Iterator[Callable[[], None
             node.signal(signal.SIGKILL)
         for node in nodes:
             node.kill()
-            world.evidence.counts.update(undo_unsynced(calls[node].journal, node.directory, world.chance).counts)
+            journal, is_spared = calls[node].journal, node is not damaged
+            taken = undo_unsynced(journal, node.directory, world.chance, spares_segments=is_spared)
+            world.evidence.counts.update(taken.counts)
 
     try:
         for node in nodes:

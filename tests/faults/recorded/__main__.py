@@ -8,6 +8,7 @@ import argparse
 import contextlib
 import random
 import re
+import signal
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -117,6 +118,7 @@ def judge(cluster: Cluster, ledger: list[Acknowledged]) -> str:
 
 def main() -> int:
     options, verdicts = parse_options(), []
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # the nodes must be killed, and the disk unmounted
     with tempfile.TemporaryDirectory(prefix="kraft-recorded-") as folder:
         disk = RecordingDisk(Path(folder), options.fs)
         cluster, ledger = record(disk, options)
