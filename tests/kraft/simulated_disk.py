@@ -1,6 +1,6 @@
 """A directory in memory that forgets, at a crash, what was not synced, and that can fail or lose power at any step.
 
-It implements the `Disk` port. At a crash: of appended but unsynced bytes any prefix survives, perhaps with a page of
+It implements the `Disk` port. At a crash: of appended but unsynced bytes any prefix survives, perhaps with pages of
 zeros in it; of unsynced creations and renames any prefix in order survives.
 """
 
@@ -33,9 +33,10 @@ class _Content:
         rest = bytearray(self.data[len(self.synced) :])
         rest = rest[: chance.randint(0, len(rest))] if chance.random() < 0.8 else rest
         if len(rest) > 1 and chance.random() < 0.5:
-            at = chance.randrange(len(rest))
-            hole = bytes(min(PAGE_BYTES, len(rest) - at))
-            rest[at : at + len(hole)] = hole
+            first = chance.randrange(len(rest))
+            for at in range(first, len(rest), PAGE_BYTES):
+                if at == first or chance.random() < 0.5:
+                    rest[at : at + PAGE_BYTES] = bytes(min(PAGE_BYTES, len(rest) - at))
         return self.synced + bytes(rest)
 
 

@@ -66,8 +66,15 @@ class Owner:
 
     def open(self, config: LogConfig | None = None) -> "Owner":
         self.directory.open((lambda topic_id, name: config) if config else None)
+        self.truncate_torn_logs()
         self.settle()
         return self
+
+    def truncate_torn_logs(self) -> None:
+        """Truncate the logs at their holes, as the broker of a sole replica does."""
+        for key, offset in self.directory.torn_logs.items():
+            self.directory.logs[key].truncate_to(offset)
+            self.directory.logs[key].sync_again()
 
     def close(self) -> None:
         self.directory.close()

@@ -4,8 +4,8 @@ Each file has a durable image, an ordered list of pending writes and the bytes t
 durable names and an ordered list of pending renames. `crash` keeps a prefix of each list, tears the next write (cut
 short or filled with zeros), and closes all handles and locks. Faults: `fail` makes a call fail, `shorten` makes a write
 short, `capacity_bytes` limits the disk (a short write first, then ENOSPC, as in tmpfs).
-A prefix is not all that a power failure may keep. It loses any pages of a direct write that has not returned, and any
-unsynced pages of a segment that a written frame of the redo log has covered.
+A prefix is not all that a power failure may keep. Any unsynced sector of any file may have an earlier content. Even
+smaller pages are lost of a direct write that has not returned, and of the bytes that the redo log has covered.
 After a failed fsync the pending writes are clean but not durable (fsyncgate): the next fsync succeeds, and readers see
 them, even in the next process, until `drop_clean_pages` or a power failure.
 """
@@ -22,6 +22,7 @@ from logstore.storage import Bytes, DurableFile, FileStatus
 
 PAGE_BYTES = 64
 """Far less than a real page, because the batches of tests are small too."""
+SECTOR_BYTES = 512
 
 
 class SimulatedFile:
@@ -36,6 +37,9 @@ class SimulatedFile:
         self.unreadable_position = -1
         self.covered_bytes = 0
         """Below this position, a power failure may lose any page of the pending writes."""
+        self.may_lose_sectors = True
+        self.has_hole = False
+        """Whether the last power failure has lost a sector that the redo log does not cover, and kept a later one."""
 
     def apply(self, change: tuple[int, bytes] | int, image: bytearray) -> None:
         if isinstance(change, int):
@@ -72,7 +76,7 @@ class SimulatedFile:
             self.apply(change, self.live)
 
     def lose_power(self, random: Random) -> None:
-        before = bytes(self.durable[: self.covered_bytes])
+        before, self.has_hole = bytes(self.durable) if self.pending else b"", False
         kept = random.randint(0, len(self.pending))
         for change in self.pending[:kept]:
             self.apply(change, self.durable)
@@ -83,10 +87,26 @@ class SimulatedFile:
             if position + length >= len(self.durable) or not self.covered_bytes:
                 data = data[:length] + tail
             self.apply((position, data), self.durable)
+        if self.pending and self.may_lose_sectors:
+            # A generator of its own, so that a seed's other choices do not depend on the sizes of the files.
+            self._lose_sectors(bytearray(before), kept, Random(hash(random.getstate()[1])))
         if self.pending and self.covered_bytes:
             self._lose_pages(before, random)
         self.live = bytearray(self.durable)
         self.pending.clear()
+
+    def _lose_sectors(self, earlier: bytearray, kept: int, random: Random) -> None:
+        """Give some sectors the content that they had after fewer of the `kept` changes. No truncation is undone."""
+        truncated = max((at + 1 for at, change in enumerate(self.pending[:kept]) if isinstance(change, int)), default=0)
+        for change in self.pending[: random.choice([truncated, random.randint(truncated, kept)])]:
+            self.apply(change, earlier)
+        share = random.choice([0, 0.2, 0.5])
+        for start in range(0, len(self.durable), SECTOR_BYTES) if share else ():
+            stop = min(start + SECTOR_BYTES, len(self.durable))
+            old = earlier[start:stop].ljust(stop - start, b"\0")
+            if old != self.durable[start:stop] and random.random() < share:
+                self.durable[start:stop] = old
+                self.has_hole |= self.covered_bytes < stop < len(self.durable)
 
     def _lose_pages(self, before: bytes, random: Random) -> None:
         """Give some of the covered pages the content that they had before the pending writes, or zeros."""

@@ -16,6 +16,7 @@ from unittest.mock import patch
 from broker.configuration.node_config import NodeConfig
 from broker.errors import OutcomeUnknownError
 from broker.replication.replica import Replica
+from logstore.files.partition_folder import parse_folder_name
 from metadata.image import Partition, Topic
 from metadata.requests import AdminRequest, ConfigChange, CreateTopicRequest
 from tests.broker.replication.model_checkers import ViolationError
@@ -80,6 +81,8 @@ class SimulatedCluster:
         """The topic's setting; by default a clock that jumps by a month deletes nothing."""
         self.haste = 1.0
         """How fast producers send; slower while a condition is overdue."""
+        self.may_damage: Callable[[int], bool] = lambda _node_id: False
+        """Whether a power failure may leave holes in a node's segments. Holes in all replicas need an operator."""
         self.store: object = None
         self.bug: BaseException | None = None
 
@@ -127,13 +130,20 @@ class SimulatedCluster:
 
     def fail_power(self, node_id: int) -> None:
         """Lose unsynced data; peers are not notified that their connections have ended."""
+        may_damage, disk = self.may_damage(node_id), self.machines[node_id].disk
         process = self.processes.pop(node_id, None)
         self.metadata.killed.discard(node_id)
         if process is not None:
             process.kill()
             self.network.died(process.os_process, silently=True)
             self.watch.left(node_id, keeps_unsynced=False)
+            segments = {path: disk.file(path) for path in disk.paths(".log") if path.count("/") == 2}
+            for file in segments.values():
+                file.may_lose_sectors = may_damage
             self.machines[node_id].lose_power()
+            for path, file in segments.items():
+                if file.has_hole and (name := parse_folder_name(path.split("/")[1])):
+                    self.checkers(name.topic_id, name.partition).torn.add(node_id)
 
     def replace_disk(self, node_id: int) -> None:
         """Fail the power and install an empty disk."""

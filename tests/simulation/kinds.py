@@ -36,6 +36,7 @@ from tests.simulation.racks.course import (
 )
 from tests.simulation.schedules.course import ScheduleCourse, ScheduleNemesis
 from tests.simulation.slow_disks import SlowDiskCourse
+from tests.simulation.sole_replicas import SoleReplicaCourse
 from tests.simulation.tiering.cluster import TieredCluster
 from tests.simulation.tiering.course import TieredCourse, TieredTransactionsCourse
 from tests.simulation.tiering.faults import TieredNemesis, TieredTransactionNemesis
@@ -52,6 +53,7 @@ FLOODS: Final = "floods"
 LATE_JOINS: Final = "late-joins"
 FEW_PRODUCERS: Final = "few-producers"
 OUTAGES: Final = "outages"
+SOLE_REPLICAS: Final = "sole-replicas"
 FLAPPING: Final = "flapping"
 TRANSACTIONS: Final = "transactions"
 ONE_FAILURE: Final = "one-failure"
@@ -91,6 +93,7 @@ KINDS: Final = {
     LATE_JOINS: Kind(LateJoinCourse, Nemesis),
     FEW_PRODUCERS: Kind(FewProducersCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     OUTAGES: Kind(OutageCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
+    SOLE_REPLICAS: Kind(SoleReplicaCourse, Nemesis, ((1, 1),)),
     FLAPPING: Kind(ReplicationCourse, FlappingLinks),
     TRANSACTIONS: Kind(MixedFaultsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3))),
     GROUPS: Kind(GroupCourse, GroupNemesis, ((3, 3), (3, 3), (4, 3))),

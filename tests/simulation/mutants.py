@@ -19,6 +19,7 @@ from broker.clock_check import ClockCheck
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.registration import Registration
 from broker.disks.log_directories import LogDirectories
+from broker.disks.torn_logs import TornLogs
 from broker.errors import OutcomeUnknownError
 from broker.handovers.unfit_handover import UnfitHandover
 from broker.leader_confirmations import LeaderConfirmations
@@ -52,6 +53,7 @@ from tests.simulation.kinds import (
     OUTAGES,
     REPLICATION,
     SLOW_DISKS,
+    SOLE_REPLICAS,
 )
 from tests.simulation.machine import Clock
 from tests.simulation.mutant import Mutant, Mutants
@@ -522,4 +524,11 @@ def crashed_logs_are_not_compared() -> Iterator[None]:
 @mutant("the last complete replica stays lost after an error of its disk", "S30", kind=OUTAGES)
 def failed_replicas_never_return() -> Iterator[None]:
     with patch("broker.controller.returning_replicas.reaches", lambda *_: False):
+        yield
+
+
+@mutant("a sole replica is truncated at a hole without a log loss", "G4", kind=SOLE_REPLICAS)
+def holes_are_truncated_silently() -> Iterator[None]:
+    choose = TornLogs.choose
+    with patch.object(TornLogs, "choose", lambda torn, image: choose(torn, image)[:0]):
         yield

@@ -115,6 +115,7 @@ class Nemesis:
             "last pair": self._strike_pair,
         }
         cluster.watch.on_point = self._at_point
+        cluster.may_damage = self._may_damage
 
     def begin(self) -> None:
         self.is_over = False
@@ -442,6 +443,9 @@ class Nemesis:
         """Whether the partition's topic exists."""
         return key in self.cluster.watch.partitions and self.cluster.watch.partitions[key].state is not None
 
+    def _may_damage(self, node_id: int) -> bool:
+        return not self.is_over and "bit rot" in self._faults and self._is_replaceable(node_id)
+
     def _is_replaceable(self, node_id: int) -> bool:
         """Whether another in-sync replica has all data of this node, and no other disk is damaged or about to fail."""
         cluster = self.cluster
@@ -451,7 +455,7 @@ class Nemesis:
             state = checkers.state
             if state is None or node_id not in (*state.replicas, *state.eligible_leader_replicas):
                 continue
-            if checkers.damaged.keys() - {node_id}:
+            if {*checkers.damaged, *checkers.torn} - {node_id}:
                 return False
             others = [other for other in state.in_sync_replicas if other != node_id and self._is_sound(other)]
             if not any(checkers.matching(other) >= len(checkers.committed) for other in others):

@@ -24,6 +24,8 @@ class PartitionCheckers(Checkers):
         """The highest offset before which records were deleted."""
         self.uploaded_to: int | None = None
         """The end of the committed manifest; None unless the topic has remote storage."""
+        self.torn: set[int] = set()
+        """The nodes on which a power failure may have left a hole, until they open the log again."""
         self._sent_by_name = sent_by_name
         self._lacks_last_write: set[int] = set()
         self._rotten: dict[int, range] = {}
@@ -53,7 +55,7 @@ class PartitionCheckers(Checkers):
         """A new process has all durable records (S3), lost none at the start of the log (S1), and reports no torn tail
         as damage (S18).
 
-        A hole beyond the durable end is damage: a failed sync lost some writes, and later ones reached the disk.
+        A hole beyond the durable end is damage: a failed sync or a power failure lost some writes, and not later ones.
         """
         shadow = self.shadows[node_id]
         durable = shadow.durable_end_offset
@@ -63,6 +65,9 @@ class PartitionCheckers(Checkers):
         self.belongs(node_id, log.log_start_offset)
         self.starts_where_it_may(node_id)
         holds = log.log_end_offset >= durable
+        if node_id in self.torn and log.damaged_from is not None and log.damaged_from >= durable:
+            self.rotten(node_id, range(0))
+        self.torn.discard(node_id)
         if node_id not in self.damaged:
             self._require("S3", holds, f"{durable} were durable on node {node_id}, now", log)
             is_whole = log.damaged_from is None or not is_readable or (may_have_holes and log.damaged_from >= durable)

@@ -9,7 +9,7 @@ import pytest
 from broker.replication.replica import ACKS_LEADER
 from metadata.requests import ElectLeadersRequest
 from tests.simulation.campaign import checked
-from tests.simulation.kinds import OUTAGES
+from tests.simulation.kinds import OUTAGES, SOLE_REPLICAS
 from tests.simulation.one_partition import Partition, scenario
 from tests.simulation.outages import fail_all_disks, fail_power_and_damage, has_no_complete_replica, uses_redo_logs
 from tests.simulation.series import few, many
@@ -208,3 +208,8 @@ async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_truncat
 @pytest.mark.parametrize("seed", [*few(range(2), ci=1), *many(range(2, 30))])
 def test_no_record_is_lost_when_all_nodes_fail_at_once(seed):
     checked(seed, OUTAGES)
+
+
+@pytest.mark.parametrize("seed", [*few(range(3), ci=3), *many(range(3, 60))])
+def test_a_sole_replica_accepts_writes_after_any_power_failure(seed):
+    checked(seed, SOLE_REPLICAS)

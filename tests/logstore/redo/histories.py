@@ -326,6 +326,7 @@ class History:
             owner_class=LateOwner,
         )  # fmt: skip
         self._owner.directory.open(lambda *_: PLAIN)
+        self._owner.truncate_torn_logs()
 
     def _open(self):
         self._start()
