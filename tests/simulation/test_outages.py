@@ -8,11 +8,13 @@ import pytest
 
 from broker.replication.replica import ACKS_LEADER
 from metadata.requests import ElectLeadersRequest
+from tests.logstore.owner import batch
 from tests.simulation.campaign import checked
 from tests.simulation.kinds import OUTAGES, SOLE_REPLICAS
 from tests.simulation.one_partition import Partition, scenario
 from tests.simulation.outages import fail_all_disks, fail_power_and_damage, has_no_complete_replica, uses_redo_logs
 from tests.simulation.series import few, many
+from wire.record_batch import stamp
 
 WRITTEN = 33
 
@@ -203,6 +205,26 @@ async def test_a_hole_that_the_page_cache_hides_beyond_the_synced_end_is_truncat
     cluster.heal()
     await partition.led_by(last, 5)
     assert (30, None) == (partition.replica(last).log.log_end_offset, partition.replica(last).log.damaged_from)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@scenario
+async def test_a_replica_with_a_hole_is_copied_again_and_costs_no_log_loss_if_it_has_other_replicas(partition):
+    cluster, victim = partition.cluster, partition.first
+    disk, path = cluster.machines[victim].disk, partition.replica(victim).log.segments.active.file.path
+    disk.file(path).sync()
+    for node_id in cluster.node_ids:
+        cluster.fail_power(node_id)
+    stamp(overtaking := batch([b"0"]), 0, base_offset=40, leader_epoch=partition.state.leader_epoch)
+    disk.file(path).live += bytes(1024) + overtaking
+    disk.file(path).sync()
+    cluster.watch.of(partition.key).torn.add(victim)
+    cluster.heal()
+    await cluster.until(cluster.is_settled, "all in sync", 20)
+    assert {partition.key: 30} == cluster.processes[victim].node._directories.torn_logs()
+    assert (30, ()) == (partition.replica(victim).log.log_end_offset, cluster.topic.loss_epochs_of(0))
+    assert not [path for path in disk.paths() if "set-aside" in path]
 
 
 @pytest.mark.parametrize("seed", [*few(range(2), ci=1), *many(range(2, 30))])
