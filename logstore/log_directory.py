@@ -580,7 +580,8 @@ class LogDirectory:
         self.redo.tick()
         if self.removal.refused:
             self.removal.retry()
-        self.producer_expiry.tick(now_ms)
+        self._disk.tick(now_ms)
+        self.producer_expiry.tick()
 
     def unfinished_sync_ms(self) -> float | None:
         """Return how long the oldest running sync has taken so far, or None if no sync is running."""

@@ -61,7 +61,7 @@ class _Eviction(NamedTuple):
 
 
 class ProducerExpiry:
-    """Ages, shrinks and forgets the producers of one directory's logs in steps, and advances `Disk.uptime_ms`."""
+    """Ages, shrinks and forgets the producers of one directory's logs in steps."""
 
     def __init__(self, disk: Disk, logs: Mapping[PartitionKey, PartitionLog]) -> None:
         self._disk = disk
@@ -70,7 +70,6 @@ class ProducerExpiry:
         self._budget_bytes = BUDGET_BYTES
         self.size_bytes = 0
         """The memory that the directory's producers took at the last check."""
-        self._began_ms: int | None = None
         self._checked_ms = 0
         self._ticks_ms = deque([0])
         """The uptimes since the last tick that is at least `YOUNG_MS` ago."""
@@ -92,15 +91,12 @@ class ProducerExpiry:
         is_early = eviction is not None and self._disk.uptime_ms - eviction.write_ms < self.expiration_ms
         return eviction.idle_ms if eviction is not None and is_early else None
 
-    def tick(self, now_ms: int) -> None:
-        """Advance the uptime, drop the disk's shared slices, and do the first step of a check if one is due.
+    def tick(self) -> None:
+        """Do the first step of a check if one is due.
 
-        Call this about once a second with a monotonic clock, and then `step` for as long as `has_work`.
+        Call this after each `Disk.tick`, and then `step` for as long as `has_work`.
         """
-        if self._began_ms is None:
-            self._began_ms = now_ms
-        self._disk.uptime_ms = uptime_ms = now_ms - self._began_ms
-        self._disk.checked_slices.forget_all()
+        uptime_ms = self._disk.uptime_ms
         # An entry has the time of the tick before its write, which is long ago if the process was paused. So an entry
         # is known to be old only if a later tick is old too.
         self._ticks_ms.append(uptime_ms)

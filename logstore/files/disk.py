@@ -126,7 +126,7 @@ class Disk:
         """
         self.admitted_bytes = 0
         self.uptime_ms = 0
-        """A monotonic clock that begins at 0 with each start. `ProducerExpiry.tick` advances it about once a second."""
+        """A monotonic clock that begins at 0 with each start. `tick` advances it about once a second."""
         self.producer_bytes_left = 0
         """The memory that young producers may still take. `ProducerExpiry` sets it, and appends lower it (S13)."""
         self.checkpoint = checkpoint
@@ -143,6 +143,14 @@ class Disk:
         """The size of the largest write that was refused since the disk became full, at most `SPACE_CHECK_BYTES`."""
         self._out_of_space_until_ms = 0
         self._owes_checkpoint = False
+        self._first_tick_ms: int | None = None
+
+    def tick(self, now_ms: int) -> None:
+        """Advance the uptime, and drop the slices that readers share. Call it once a second with a monotonic clock."""
+        if self._first_tick_ms is None:
+            self._first_tick_ms = now_ms
+        self.uptime_ms = now_ms - self._first_tick_ms
+        self.checked_slices.forget_all()
 
     def admit(self, size_bytes: int, now_ms: int, topic_name: str) -> None:
         """Raise KAFKA_STORAGE_ERROR if the disk is offline, or too full for a write of `size_bytes` to this topic.

@@ -43,7 +43,7 @@ class Directory:
 
     def tick(self, passed_ms):
         self.now_ms += passed_ms
-        self.expiry.tick(self.now_ms)
+        self.owner.directory.tick(self.now_ms)
         while self.expiry.has_work:
             self.expiry.step()
 
@@ -278,7 +278,7 @@ def test_shrinking_and_forgetting_happen_in_small_steps_and_free_the_memory_that
         fill(state, 8000, batches=2)
         assert 0.7 < tracemalloc.get_traced_memory()[0] / state.entries.size_bytes < 1.2
         directory.wait(10)
-        directory.expiry.tick(11 * MINUTE_MS)
+        directory.owner.directory.tick(11 * MINUTE_MS)
         steps = 1
         while directory.expiry.has_work:
             directory.expiry.step()

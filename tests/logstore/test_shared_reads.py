@@ -100,7 +100,7 @@ def test_s18_shared_batches_hide_damage_only_from_consumers_and_only_until_the_n
         assert intact == read(log)
     with pytest.raises(DamagedRangeError):
         read(logs[0], is_shared=False)
-    owner.directory.producer_expiry.tick(1000)
+    owner.directory.tick(1000)
     with pytest.raises(DamagedRangeError):
         read(logs[1])
 
