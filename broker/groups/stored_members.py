@@ -65,7 +65,9 @@ class Claim(NamedTuple):
             return None
         [member_id] = member_ids
         if isinstance(group, ConsumerGroup) and (member := group.members.get(member_id)) is not None:
-            return StoredMember(member_id, member.holding.epoch, frozenset(group.assignment_of(member_id)), {})
+            return StoredMember(
+                member_id, member.current_assignment.epoch, frozenset(group.assignment_of(member_id)), {}
+            )
         try:
             return _classic_member(group, member_id) if isinstance(group, ClassicFacts) else None
         except DecodeError:

@@ -10,9 +10,9 @@ from collections.abc import Callable
 
 from broker.coordination.effects import Now
 from broker.groups.classic.member import Joining
+from broker.groups.consumer.current_assignment import AssignmentState
 from broker.groups.consumer.facts import NO_TARGET
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.consumer.holding import AssignmentState
 from broker.groups.consumer.members import Interest, Member
 from broker.groups.consumer_protocol import Subscription, decode_subscription, encode_assignment
 from broker.groups.group import CONSUMER
@@ -38,16 +38,16 @@ def join(group: ConsumerGroup, joining: Joining, answer: Callable[[JoinGroupResp
     member = group.put(_member(joining, member_id, subscription, old), now)
     group.restart_session(member, now)
     group.assign_if_due(now)
-    known_epoch, before = member.holding.epoch, member
+    known_epoch, before = member.current_assignment.epoch, member
     member = group.reconcile(member, set(group.by_id(subscription.owned)), known_epoch, now)
     if member is before:
         # Write the unchanged record again, because only a commit proves that no other broker is the coordinator (G1).
-        group.store_holding(member, now)
-    if not member.holding.revoking:
+        group.store_current_assignment(member, now)
+    if not member.current_assignment.revoking:
         group.end_wait(member_id)
     group.await_member(member, now)
     response = JoinGroupResponse(
-        generation_id=member.holding.epoch,
+        generation_id=member.current_assignment.epoch,
         protocol_type=CONSUMER,
         protocol_name=member.protocols[0].name,
         member_id=member_id,
@@ -99,7 +99,7 @@ def _member(joining: Joining, member_id: str, subscription: Subscription, old: M
         protocols=classic.protocols,
     )
     if old is not None:
-        member.holding = old.holding
+        member.current_assignment = old.current_assignment
     return member
 
 
@@ -113,12 +113,12 @@ def sync(
     if member is None or refusal:
         answer(SyncGroupResponse(error_code=refusal))
         return
-    if not member.holding.revoking:
+    if not member.current_assignment.revoking:
         group.end_wait(member.member_id)
     response = SyncGroupResponse(
         protocol_type=CONSUMER,
         protocol_name=member.protocols[0].name,
-        assignment=encode_assignment(group.by_name(member.holding.assigned)),
+        assignment=encode_assignment(group.by_name(member.current_assignment.assigned)),
     )
     group.context.journal.when_committed(lambda code: answer(SyncGroupResponse(error_code=code) if code else response))
 
@@ -126,7 +126,7 @@ def sync(
 def _sync_error(group: ConsumerGroup, member: Member, request: SyncGroupRequest) -> ErrorCode:
     if request.protocol_type not in (None, CONSUMER) or request.protocol_name not in (None, member.protocols[0].name):
         return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-    if member.holding.epoch < group.assignment_epoch and not member.holding.revoking:
+    if member.current_assignment.epoch < group.assignment_epoch and not member.current_assignment.revoking:
         return ErrorCode.REBALANCE_IN_PROGRESS
     return ErrorCode.NONE
 
@@ -148,12 +148,12 @@ def _has_step(group: ConsumerGroup, member: Member) -> bool:
 
     A member that waits for partitions joins only when all of them are free, because each join may pause the member.
     """
-    holding, holders = member.holding, group.members.holders
-    if holding.epoch < group.assignment_epoch or holding.revoking:
+    current, holders = member.current_assignment, group.members.holders
+    if current.epoch < group.assignment_epoch or current.revoking:
         return True
     target = group.targets.get(member.member_id, NO_TARGET)
-    return holding.progress is AssignmentState.WAITING and all(
-        one in holding.assigned or one not in holders for one in target
+    return current.progress is AssignmentState.WAITING and all(
+        one in current.assigned or one not in holders for one in target
     )
 
 
@@ -173,4 +173,6 @@ def _find(
     member, refusal = group.find_member(member_id, instance_id)
     if member is None or not member.is_classic:
         return None, refusal or ErrorCode.UNKNOWN_MEMBER_ID
-    return (member, refusal) if generation_id == member.holding.epoch else (None, ErrorCode.ILLEGAL_GENERATION)
+    if generation_id != member.current_assignment.epoch:
+        return None, ErrorCode.ILLEGAL_GENERATION
+    return member, refusal

@@ -12,9 +12,9 @@ from broker.groups.assigning.subscriptions import Partition
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.group_value import stored_value
 from broker.groups.classic.member import Member as ClassicMember
+from broker.groups.consumer.current_assignment import AssignmentState, CurrentAssignment
 from broker.groups.consumer.facts import FIRST_EPOCH
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.consumer.holding import AssignmentState, CurrentAssignment
 from broker.groups.consumer.members import Interest, Member
 from broker.groups.consumer_protocol import (
     decode_assignment,
@@ -82,7 +82,7 @@ def _add_members(group: ConsumerGroup, classic: ClassicGroup, members: list[Clas
             rebalance_timeout_ms=one.rebalance_timeout_ms,
             interest=Interest(frozenset(subscription.topics)),
             protocols=one.protocols,
-            holding=CurrentAssignment(epoch, epoch, AssignmentState.SETTLED, assigned),
+            current_assignment=CurrentAssignment(epoch, epoch, AssignmentState.SETTLED, assigned),
         )
         group.members.put(member.member_id, member)
         group.targets[member.member_id] = frozenset(assigned)
@@ -98,7 +98,7 @@ def _not_converted(reason: str) -> RefusedError:
 def can_be_classic(group: ConsumerGroup) -> bool:
     """Whether all members use the classic protocol and have the same epoch, which can become the group's generation."""
     members = group.members
-    return members.classic_count == len(members) and len({one.holding.epoch for one in members}) <= 1
+    return members.classic_count == len(members) and len({one.current_assignment.epoch for one in members}) <= 1
 
 
 def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
@@ -109,7 +109,7 @@ def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
     context = group.context
     classic = ClassicGroup(group.group_id, context, wall_ms=group.state_since_ms)
     classic.protocol_type, classic.stored_count = CONSUMER, 1
-    classic.generation_id = next((one.holding.epoch for one in group.members), group.generation_id)
+    classic.generation_id = next((one.current_assignment.epoch for one in group.members), group.generation_id)
     for one in group.members:
         member = ClassicMember(
             member_id=one.member_id,

@@ -62,17 +62,17 @@ class ConsumerFacts(Group):
 
     def awaited_step(self, member: GroupMember, /) -> AwaitedStep | None:
         assert isinstance(member, Member), member
-        holding, target = member.holding, self.targets.get(member.member_id, NO_TARGET)
-        if holding.revoking or not target.issuperset(holding.assigned):
+        current, target = member.current_assignment, self.targets.get(member.member_id, NO_TARGET)
+        if current.revoking or not target.issuperset(current.assigned):
             return "REVOKE"
         # A member whose next partitions are still held by another is itself waiting, and delays nothing.
-        if holding.epoch != self.generation_id or any(one not in self.members.holders for one in target):
+        if current.epoch != self.generation_id or any(one not in self.members.holders for one in target):
             return "JOIN" if member.is_classic else "HEARTBEAT"
         return None
 
     def assignment_of(self, member_id: str) -> Collection[TopicPartition]:
         member = self.members.get(member_id)
-        return () if member is None else self.by_name(member.holding.partitions())
+        return () if member is None else self.by_name(member.current_assignment.partitions())
 
     def by_name(self, partitions: Iterable[Partition]) -> list[TopicPartition]:
         """Convert partitions from topic ids to topic names, leaving out the topics that do not exist."""
@@ -123,10 +123,10 @@ class ConsumerFacts(Group):
         epoch is accepted for any partition, as in Kafka and in a classic group. That is because many applications
         commit all partitions that they have ever read, and most clients raise an exception if one partition is refused.
         """
-        epoch, holding, topic_ids = commit.generation_id, member.holding, self.context.image().topic_ids
-        if not 0 <= epoch < holding.epoch:
-            return epoch == holding.epoch >= 0
-        held = (holding.held_since((topic_ids[name], at)) if name in topic_ids else None for name, at in commit.offsets)
+        epoch, current, topic_ids = commit.generation_id, member.current_assignment, self.context.image().topic_ids
+        if not 0 <= epoch < current.epoch:
+            return epoch == current.epoch >= 0
+        held = (current.held_since((topic_ids[name], at)) if name in topic_ids else None for name, at in commit.offsets)
         return all(since is not None and since <= epoch for since in held)
 
     def _names_lost_partition(self, member: Member, commit: OffsetsToCommit) -> bool:
@@ -141,7 +141,7 @@ class ConsumerFacts(Group):
     def _is_of_another(self, member: Member, topic: str, partition: Partition) -> bool:
         """Whether another member holds the partition, or it is free, subscribed to and not in this member's target."""
         if partition in self.members.holders:
-            return member.holding.held_since(partition) is None
+            return member.current_assignment.held_since(partition) is None
         return topic in self.topics_in_use() and partition not in self.targets.get(member.member_id, NO_TARGET)
 
     def fetch_error(self, member_id: str | None, epoch: int, /) -> ErrorCode:
@@ -150,6 +150,6 @@ class ConsumerFacts(Group):
         member = self.members.get(member_id or "")
         if member is None:
             return ErrorCode.UNKNOWN_MEMBER_ID
-        if epoch == member.holding.epoch:
+        if epoch == member.current_assignment.epoch:
             return ErrorCode.NONE
         return ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH

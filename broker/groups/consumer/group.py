@@ -17,8 +17,8 @@ from broker.coordination.effects import LogRecord, Now
 from broker.groups.assigning.assignors import ASSIGNORS
 from broker.groups.assigning.subscriptions import Partition, Topics
 from broker.groups.consumer import records
+from broker.groups.consumer.current_assignment import AssignmentState, next_assignment
 from broker.groups.consumer.facts import NO_TARGET, ConsumerFacts
-from broker.groups.consumer.holding import AssignmentState, next_holding
 from broker.groups.consumer.members import Member
 from broker.groups.context import GroupContext
 from broker.groups.group import Cause, Deadline, Event, GroupNote, GroupState
@@ -66,13 +66,18 @@ class ConsumerGroup(ConsumerFacts):
 
     def hand_over(self, old: Member, member_id: str, now: Now) -> Member:
         """Replace a static member with its next process, which gets the assigned partitions and the target."""
-        holding = old.holding._replace(
-            epoch=0, previous_epoch=0, progress=AssignmentState.WAITING, assigned=dict.fromkeys(old.holding.assigned, 0)
+        current = old.current_assignment._replace(
+            epoch=0,
+            previous_epoch=0,
+            progress=AssignmentState.WAITING,
+            assigned=dict.fromkeys(old.current_assignment.assigned, 0),
         )
-        new = replace(old, member_id=member_id, holding=holding._replace(revoking={}))
+        new = replace(old, member_id=member_id, current_assignment=current._replace(revoking={}))
         target = self.targets.get(old.member_id, NO_TARGET)
         self._drop(old, now)
-        self._store(new, now, records.member_record(self.group_id, new), records.holding_record(self.group_id, new))
+        self._store(
+            new, now, records.member_record(self.group_id, new), records.current_assignment_record(self.group_id, new)
+        )
         self._set_targets({member_id: target})
         return new
 
@@ -82,12 +87,12 @@ class ConsumerGroup(ConsumerFacts):
         The member keeps the partitions that it has of its target. Its other partitions are free at once.
         """
         target = self.targets.get(member.member_id, NO_TARGET)
-        assigned = {one: since for one, since in member.holding.assigned.items() if one in target}
-        holding = member.holding._replace(
+        assigned = {one: since for one, since in member.current_assignment.assigned.items() if one in target}
+        current = member.current_assignment._replace(
             epoch=STATIC_LEAVE_EPOCH, progress=AssignmentState.WAITING, assigned=assigned, revoking={}
         )
-        if holding != member.holding:
-            self.store_holding(replace(member, holding=holding), now)
+        if current != member.current_assignment:
+            self.store_current_assignment(replace(member, current_assignment=current), now)
 
     def remove(self, member: Member, now: Now, cause: Cause = Cause.LEFT) -> None:
         """Remove a member; its partitions are free at once."""
@@ -119,27 +124,28 @@ class ConsumerGroup(ConsumerFacts):
             for one in self.targets.get(member_id, NO_TARGET)
             if (topic := topics.get(one[0])) and topic.name in subscribed  # the target may predate the subscription
         }
-        holding = next_holding(
-            member.holding,
+        current = next_assignment(
+            member.current_assignment,
             target,
             self.assignment_epoch,
             owned=owned,
             is_free=lambda one: holders.get(one, member_id) == member_id,
         )
-        if holding == member.holding:
+        if current == member.current_assignment:
             return member
-        if holding.assigned.keys() != member.holding.assigned.keys():
+        if current.assigned.keys() != member.current_assignment.assigned.keys():
             self.unsent.add(member_id)
-        member = replace(member, holding=holding._replace(previous_epoch=known_epoch))
-        self.store_holding(member, now)
+        member = replace(member, current_assignment=current._replace(previous_epoch=known_epoch))
+        self.store_current_assignment(member, now)
         return member
 
-    def store_holding(self, member: Member, now: Now) -> None:
-        self._store(member, now, records.holding_record(self.group_id, member))
+    def store_current_assignment(self, member: Member, now: Now) -> None:
+        self._store(member, now, records.current_assignment_record(self.group_id, member))
 
     def is_settled(self, member: Member) -> bool:
         """Whether the member has exactly its target assignment, and that target is for the group's current epoch."""
-        return member.holding.progress is AssignmentState.SETTLED and member.holding.epoch == self.generation_id
+        current = member.current_assignment
+        return current.progress is AssignmentState.SETTLED and current.epoch == self.generation_id
 
     # ---- patterns
 
@@ -192,7 +198,7 @@ class ConsumerGroup(ConsumerFacts):
             self._raise_epoch(Cause.TOPICS, None, now)
         self._set_targets(changed)
         self._finish_assignment(topics, now)
-        for member in [one for one in self.members if one.holding.epoch == STATIC_LEAVE_EPOCH]:
+        for member in [one for one in self.members if one.current_assignment.epoch == STATIC_LEAVE_EPOCH]:
             self.keep_place(member, now)
 
     def _changed_targets(self, topics: Topics) -> dict[str, frozenset[Partition]]:
@@ -241,7 +247,7 @@ class ConsumerGroup(ConsumerFacts):
         for member in self.members:
             self.unsent.add(member.member_id)
             self.restart_session(member, now)
-            if member.holding.revoking:
+            if member.current_assignment.revoking:
                 self.await_member(member, now)
 
     def renew_session(self, member_id: str, now: Now) -> None:
@@ -294,7 +300,11 @@ class ConsumerGroup(ConsumerFacts):
         group_id, written = self.group_id, [records.epoch_record(self.group_id, self.generation_id)]
         for member in self.members:
             target = records.target_record(group_id, member.member_id, self.targets[member.member_id])
-            written += [records.member_record(group_id, member), target, records.holding_record(group_id, member)]
+            written += [
+                records.member_record(group_id, member),
+                target,
+                records.current_assignment_record(group_id, member),
+            ]
         return [*written, records.assignment_record(group_id, self.assignment_epoch, now.wall_ms)]
 
     def tombstones(self) -> list[LogRecord]:
@@ -346,9 +356,10 @@ class ConsumerGroup(ConsumerFacts):
         elif old is None:
             self.unsent.add(member_id)
             self.restart_session(new, now)
-        if new is not None and new.holding.revoking != ({} if old is None else old.holding.revoking):
+        old_revoking = {} if old is None else old.current_assignment.revoking
+        if new is not None and new.current_assignment.revoking != old_revoking:
             self.end_wait(member_id)
-            if new.holding.revoking:
+            if new.current_assignment.revoking:
                 self.await_member(new, now)
         self.update_state(now)
 

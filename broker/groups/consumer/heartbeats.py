@@ -111,7 +111,12 @@ def join(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> Non
     member = group.members.get(request.member_id)
     former = None if request.instance_id is None else group.members.of_instance(request.instance_id)
     is_replaced = former is not None and former is not member
-    if former is not None and is_replaced and not former.is_classic and former.holding.epoch != STATIC_LEAVE_EPOCH:
+    if (
+        former is not None
+        and is_replaced
+        and not former.is_classic
+        and former.current_assignment.epoch != STATIC_LEAVE_EPOCH
+    ):
         raise RefusedError(
             ErrorCode.UNRELEASED_INSTANCE_ID,
             f"member {former.member_id[:100]!r} has this group.instance.id: stop it, or wait until its session ends",
@@ -129,19 +134,19 @@ def stay(group: ConsumerGroup, beat: Heartbeat, answer: Answer, now: Now) -> Non
     """Handle a heartbeat with a positive epoch, which comes from a member that is already in the group."""
     request = beat.request
     member = _find(group, request)
-    holding, epoch = member.holding, request.member_epoch
+    current, epoch = member.current_assignment, request.member_epoch
     # The member has received its epoch, so stop accepting the previous epoch. Otherwise a late copy of an earlier
     # request could seem to confirm that the member has given up partitions.
-    if epoch == holding.epoch != holding.previous_epoch:
-        member.holding = holding._replace(previous_epoch=epoch)
-    elif epoch != holding.epoch:
+    if epoch == current.epoch != current.previous_epoch:
+        member.current_assignment = current._replace(previous_epoch=epoch)
+    elif epoch != current.epoch:
         owned = _owned(request)
         # The previous epoch is accepted in case an answer was lost, if the member owns only what it holds.
-        has_lost_answer = epoch == holding.previous_epoch and holding.epoch != STATIC_LEAVE_EPOCH
-        if not has_lost_answer or owned is None or not owned <= set(holding.partitions()):
+        has_lost_answer = epoch == current.previous_epoch and current.epoch != STATIC_LEAVE_EPOCH
+        if not has_lost_answer or owned is None or not owned <= set(current.partitions()):
             raise RefusedError(
                 ErrorCode.FENCED_MEMBER_EPOCH,
-                f"the member has epoch {holding.epoch}, not {epoch}: it must give up its partitions and join again",
+                f"the member has epoch {current.epoch}, not {epoch}: it must give up its partitions and join again",
             )
     _check_size(group, request.subscribed_topic_names)
     _answer_member(group, member, beat, answer, now)
@@ -166,7 +171,7 @@ def renew(group: ConsumerGroup, beat: Heartbeat, now: Now) -> ConsumerGroupHeart
         or request.instance_id not in (None, member.instance_id)
         or (beat.client_id, beat.client_host) != (member.client_id, member.client_host)
     )
-    has_epoch = request.member_epoch == member.holding.epoch == member.holding.previous_epoch
+    has_epoch = request.member_epoch == member.current_assignment.epoch == member.current_assignment.previous_epoch
     if has_news or not (has_epoch and group.is_settled(member) and group.is_up_to_date()):
         return None
     group.restart_session(member, now)
@@ -214,9 +219,9 @@ def _answer_member(group: ConsumerGroup, before: Member | None, beat: Heartbeat,
     request, member_id = beat.request, beat.request.member_id
     member = _update(group, before, beat, now)
     group.restart_session(member, now)
-    if member.holding.epoch == STATIC_LEAVE_EPOCH:  # the same process has come back
-        member = replace(member, holding=member.holding._replace(epoch=JOIN_EPOCH))
-        group.store_holding(member, now)
+    if member.current_assignment.epoch == STATIC_LEAVE_EPOCH:  # the same process has come back
+        member = replace(member, current_assignment=member.current_assignment._replace(epoch=JOIN_EPOCH))
+        group.store_current_assignment(member, now)
     group.assign_if_due(now)
     owned = _owned(request)
     if not group.is_settled(member) or member_id in group.unsent:
@@ -226,14 +231,14 @@ def _answer_member(group: ConsumerGroup, before: Member | None, beat: Heartbeat,
     is_full = has_subscription and owned is not None and request.rebalance_timeout_ms != UNCHANGED
     has_assignment = is_full or member_id in group.unsent
     response = _response(group, member, has_assignment=has_assignment)
-    is_unchanged = member is before and request.member_epoch == member.holding.epoch
-    if is_unchanged and (not has_assignment or owned == member.holding.assigned.keys()):
+    is_unchanged = member is before and request.member_epoch == member.current_assignment.epoch
+    if is_unchanged and (not has_assignment or owned == member.current_assignment.assigned.keys()):
         group.unsent.discard(member_id)
         answer(response)
         return
     # Write the unchanged record again, because only a commit proves that no other broker is the coordinator (G1).
     if member is before:
-        group.store_holding(member, now)
+        group.store_current_assignment(member, now)
 
     def on_outcome(code: ErrorCode) -> None:
         if not code and group.members.get(member_id) is member:
@@ -265,7 +270,7 @@ def _update(group: ConsumerGroup, old: Member | None, beat: Heartbeat, now: Now)
         interest=before if interest == before else interest,
     )
     if old is not None:
-        new.holding = old.holding
+        new.current_assignment = old.current_assignment
     member = group.put(new, now)
     if matches is not None and matches.pattern == interest.pattern:
         group.matched_at[member.member_id] = matches.version
@@ -296,10 +301,10 @@ def _response(group: ConsumerGroup, member: Member, *, has_assignment: bool) -> 
         interval_ms = min(interval_ms, max(WAITING_INTERVAL_MS, WAITING_MS_PER_MEMBER * len(group.members)))
     assignment = None
     if has_assignment:
-        assignment = Assignment([TopicPartitions(*one) for one in by_topic(member.holding.assigned).items()])
+        assignment = Assignment([TopicPartitions(*one) for one in by_topic(member.current_assignment.assigned).items()])
     return ConsumerGroupHeartbeatResponse(
         member_id=member.member_id,
-        member_epoch=member.holding.epoch,
+        member_epoch=member.current_assignment.epoch,
         heartbeat_interval_ms=interval_ms,
         assignment=assignment,
     )

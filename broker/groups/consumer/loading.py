@@ -15,8 +15,8 @@ from typing import Any, Final
 from broker.coordination.effects import Now
 from broker.groups.assigning.subscriptions import Partition
 from broker.groups.consumer import records
+from broker.groups.consumer.current_assignment import AssignmentState, CurrentAssignment, Grants
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.consumer.holding import AssignmentState, CurrentAssignment, Grants
 from broker.groups.consumer.members import Member
 from broker.groups.context import GroupContext
 from broker.groups.kind import Kind, KindRecord, kind_record
@@ -25,7 +25,7 @@ from broker.groups.kind import Kind, KindRecord, kind_record
 def load(group_id: str, loaded: Sequence[KindRecord], context: GroupContext, now: Now) -> ConsumerGroup:
     """Build the group from its records, and repair the log where the records do not fit together.
 
-    The repairs delete the records of unknown members and unused patterns, and store the corrected holdings.
+    The repairs delete the records of unknown members and unused patterns, and store the corrected current assignments.
     """
     values: dict[type, dict[str, Any]] = defaultdict(dict)
     for key, value in loaded:
@@ -34,13 +34,13 @@ def load(group_id: str, loaded: Sequence[KindRecord], context: GroupContext, now
     members = _members(values)
     holders = _first_holders(members)
     for member in members:
-        holding = _only_own(member, holders)
-        group.members.put(member.member_id, kept := replace(member, holding=holding))
-        if holding != member.holding:
-            context.journal.repair([records.holding_record(group_id, kept)])
+        current = _only_own(member, holders)
+        group.members.put(member.member_id, kept := replace(member, current_assignment=current))
+        if current != member.current_assignment:
+            context.journal.repair([records.current_assignment_record(group_id, kept)])
         if (target := values[records.ConsumerGroupTargetAssignmentMemberKey].get(member.member_id)) is not None:
             group.targets[member.member_id] = records.read_target(target)
-    epochs = [group.generation_id, *(member.holding.epoch for member in members)]
+    epochs = [group.generation_id, *(member.current_assignment.epoch for member in members)]
     for value in values[records.ConsumerGroupTargetAssignmentMetadataKey].values():
         epochs.append(value.assignment_epoch)
         group.state_since_ms = value.assignment_timestamp
@@ -64,8 +64,8 @@ def _members(values: dict[type, dict[str, Any]]) -> list[Member]:
     members: dict[tuple[bool, str], Member] = {}
     for member_id, value in sorted(values[records.ConsumerGroupMemberMetadataKey].items()):
         member = records.read_member(member_id, value, patterns.get(value.subscribed_topic_regex, ()))
-        if (holding := values[records.ConsumerGroupCurrentMemberAssignmentKey].get(member_id)) is not None:
-            member.holding = records.read_holding(holding)
+        if (current := values[records.ConsumerGroupCurrentMemberAssignmentKey].get(member_id)) is not None:
+            member.current_assignment = records.read_current_assignment(current)
         # If two stored members have the same instance id, only the first is kept.
         members.setdefault((member.instance_id is None, member.instance_id or member_id), member)
     return list(members.values())
@@ -75,7 +75,7 @@ def _first_holders(members: list[Member]) -> dict[Partition, str]:
     """Return for each partition the id of the member that has held it the longest."""
     first: dict[Partition, tuple[int, str]] = {}
     for member in members:
-        for grants in (member.holding.assigned, member.holding.revoking):
+        for grants in (member.current_assignment.assigned, member.current_assignment.revoking):
             for partition, since in grants.items():
                 claim = (since, member.member_id)
                 first[partition] = min(claim, first.get(partition, claim))
@@ -83,17 +83,17 @@ def _first_holders(members: list[Member]) -> dict[Partition, str]:
 
 
 def _only_own(member: Member, holders: dict[Partition, str]) -> CurrentAssignment:
-    """Return the member's holding without the partitions that `holders` gives to another member."""
+    """Return the member's current assignment without the partitions that `holders` gives to another member."""
 
     def own(grants: Grants) -> Grants:
         return {one: since for one, since in grants.items() if holders[one] == member.member_id}
 
-    holding = member.holding
-    if all(holders[one] == member.member_id for one in holding.partitions()):
-        return holding
-    assigned, revoking = own(holding.assigned), own(holding.revoking)
+    current = member.current_assignment
+    if all(holders[one] == member.member_id for one in current.partitions()):
+        return current
+    assigned, revoking = own(current.assigned), own(current.revoking)
     progress = AssignmentState.REVOKING if revoking else AssignmentState.WAITING
-    return holding._replace(progress=progress, assigned=assigned, revoking=revoking)
+    return current._replace(progress=progress, assigned=assigned, revoking=revoking)
 
 
 def _counts(key: Any, group: ConsumerGroup) -> bool:

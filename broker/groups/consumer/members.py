@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from broker.groups.assigning.subscriptions import Names, Partition, Subscriptions
 from broker.groups.classic.member import Protocol
-from broker.groups.consumer.holding import AssignmentState, CurrentAssignment
+from broker.groups.consumer.current_assignment import AssignmentState, CurrentAssignment
 from broker.groups.group import GroupMember
 
 NO_NAMES: Final[Names] = frozenset()
@@ -44,7 +44,7 @@ class Member(GroupMember):
     interest: Interest = Interest()  # noqa: RUF009 - immutable
     protocols: tuple[Protocol, ...] = ()
     """The assignment protocols of a member that uses the classic protocol. Empty for other members."""
-    holding: CurrentAssignment = CurrentAssignment()  # noqa: RUF009 - immutable
+    current_assignment: CurrentAssignment = CurrentAssignment()  # noqa: RUF009 - immutable
 
     @property
     def is_classic(self) -> bool:
@@ -90,7 +90,7 @@ class Members:
             self._subscribe(member_id, new)
         if old is not None:
             self._count(old, -1)
-            for partition in old.holding.partitions():
+            for partition in old.current_assignment.partitions():
                 del self.holders[partition]
             if old.instance_id is not None:
                 del self._by_instance[old.instance_id]
@@ -99,7 +99,7 @@ class Members:
             return
         self._by_id[member_id] = new
         self._count(new, 1)
-        for partition in new.holding.partitions():
+        for partition in new.current_assignment.partitions():
             assert partition not in self.holders, f"G1: {member_id} gets {partition} of {self.holders[partition]}"
             self.holders[partition] = member_id
         if new.instance_id is not None:
@@ -120,8 +120,8 @@ class Members:
             _add(self.patterns, member.interest.pattern, by)
         if member.interest.assignor is not None:
             _add(self.assignors, member.interest.assignor, by)
-        if member.holding.progress is AssignmentState.SETTLED:
-            _add(self.settled, member.holding.epoch, by)
+        if member.current_assignment.progress is AssignmentState.SETTLED:
+            _add(self.settled, member.current_assignment.epoch, by)
         if member.is_classic:
             self.classic_count += by
             self.classic_bytes += by * sum(len(one.metadata) for one in member.protocols)

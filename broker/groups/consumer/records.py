@@ -12,7 +12,7 @@ from uuid import UUID
 from broker.coordination.effects import LogRecord
 from broker.groups.assigning.subscriptions import Partition, by_topic
 from broker.groups.classic.member import Protocol
-from broker.groups.consumer.holding import AssignmentState, CurrentAssignment, Grants
+from broker.groups.consumer.current_assignment import AssignmentState, CurrentAssignment, Grants
 from broker.groups.consumer.members import Interest, Member
 from broker.groups.kind import kind_record
 from wire.schema import NEVER, NO_UUID, Int8, Int32, Int64, Message, Versions, empty, tag
@@ -161,8 +161,8 @@ def target_record(group_id: str, member_id: str, target: Iterable[Partition]) ->
     return kind_record(ConsumerGroupTargetAssignmentMemberKey(group_id, member_id), value)
 
 
-def holding_record(group_id: str, member: Member) -> LogRecord:
-    epoch, previous_epoch, progress, assigned, revoking = member.holding
+def current_assignment_record(group_id: str, member: Member) -> LogRecord:
+    epoch, previous_epoch, progress, assigned, revoking = member.current_assignment
     value = ConsumerGroupCurrentMemberAssignmentValue(epoch, previous_epoch, progress, _held(assigned), _held(revoking))
     return kind_record(ConsumerGroupCurrentMemberAssignmentKey(group_id, member.member_id), value)
 
@@ -220,7 +220,7 @@ def read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> frozenset[Pa
     return frozenset((topic.topic_id, index) for topic in value.topic_partitions for index in topic.partitions)
 
 
-def read_holding(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment:
+def read_current_assignment(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment:
     def grants(topics: list[HeldPartitions]) -> Grants:
         return {
             (topic.topic_id, index): since

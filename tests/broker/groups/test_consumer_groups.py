@@ -310,7 +310,7 @@ def test_of_two_holders_in_the_log_the_earlier_one_keeps_the_partition(group, a,
     assert ("", 4) == (b.step(), len(group.current.assignment_of("a")))
 
 
-def test_a_holding_that_was_corrected_is_stored_with_the_next_write_that_the_log_takes(group, a, b):
+def test_an_assignment_that_was_corrected_is_stored_with_the_next_write_that_the_log_takes(group, a, b):
     held = [record for record in group.log if record.key == b"\0\x08\0\1g\0\1a"][-1]
     settle(a, b)
     group.log.append(held)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch
 
-from broker.groups.consumer import conversion, holding, records
+from broker.groups.consumer import conversion, current_assignment, records
 from broker.groups.consumer.facts import ConsumerFacts
 from broker.groups.consumer.group import ConsumerGroup
 from broker.groups.journal import Journal
@@ -18,7 +18,7 @@ mutant = MUTANTS.add
 
 @mutant("a partition is free as soon as its owner is asked to give it up", "G1", kind=GROUPS)
 def partitions_move_unconfirmed() -> Iterator[None]:
-    with patch.object(holding, "_may_own", lambda *_: False):
+    with patch.object(current_assignment, "_may_own", lambda *_: False):
         yield
 
 
@@ -30,20 +30,24 @@ def assignment_before_the_commit() -> Iterator[None]:
 
 @mutant("a new coordinator forgets the partitions that members have still to give up", "G1", kind=GROUPS)
 def revocations_forgotten_after_failover() -> Iterator[None]:
-    read = records.read_holding
-    with patch.object(records, "read_holding", lambda value: read(value)._replace(revoking={})):
+    read = records.read_current_assignment
+    with patch.object(records, "read_current_assignment", lambda value: read(value)._replace(revoking={})):
         yield
 
 
 @mutant("a converted group forgets what its classic members read", "G1", kind=GROUPS)
 def conversion_frees_partitions() -> Iterator[None]:
-    with patch.object(conversion, "CurrentAssignment", lambda epoch, *_: holding.CurrentAssignment(epoch, epoch)):
+    with patch.object(
+        conversion, "CurrentAssignment", lambda epoch, *_: current_assignment.CurrentAssignment(epoch, epoch)
+    ):
         yield
 
 
 @mutant("every older epoch of a member may commit", "G2", kind=GROUPS)
 def old_epochs_commit_anything() -> Iterator[None]:
-    with patch.object(ConsumerFacts, "_may_commit", lambda _, one, commit: commit.generation_id <= one.holding.epoch):
+    with patch.object(
+        ConsumerFacts, "_may_commit", lambda _, one, commit: commit.generation_id <= one.current_assignment.epoch
+    ):
         yield
 
 

@@ -29,11 +29,11 @@ class AssignmentState(IntEnum):
 
 
 class CurrentAssignment(NamedTuple):
-    """A member's *holding*: its epoch, the partitions that it may read, and those that it must still give up."""
+    """A member's epoch, the partitions that it may read, and those that it must still give up."""
 
     epoch: int = 0
     previous_epoch: int = 0
-    """The epoch in the request that led to this holding. The member sends that epoch again if the answer was lost."""
+    """The epoch in the request that led to this state. The member sends that epoch again if the answer was lost."""
     progress: AssignmentState = AssignmentState.SETTLED
     assigned: Grants = NO_GRANTS
     revoking: Grants = NO_GRANTS
@@ -47,28 +47,28 @@ class CurrentAssignment(NamedTuple):
         return self.assigned.get(partition, self.revoking.get(partition))
 
 
-def next_holding(
-    holding: CurrentAssignment,
+def next_assignment(
+    current: CurrentAssignment,
     target: AbstractSet[Partition],
     target_epoch: int,
     *,
     owned: AbstractSet[Partition] | None,
     is_free: Callable[[Partition], bool],
 ) -> CurrentAssignment:
-    """Return the member's holding after one step toward `target`.
+    """Return the member's current assignment after one step toward `target`.
 
     `owned` has the partitions that the member's request says it owns, or is None if the request does not say. `is_free`
     returns whether no other member holds a partition.
     """
-    if _may_own(owned, holding.revoking):
-        return holding
-    kept = {one: since for one, since in holding.assigned.items() if one in target}
-    lost = {one: since for one, since in holding.assigned.items() if one not in target}
+    if _may_own(owned, current.revoking):
+        return current
+    kept = {one: since for one, since in current.assigned.items() if one in target}
+    lost = {one: since for one, since in current.assigned.items() if one not in target}
     if _may_own(owned, lost):
-        return holding._replace(progress=AssignmentState.REVOKING, assigned=kept, revoking=lost)
+        return current._replace(progress=AssignmentState.REVOKING, assigned=kept, revoking=lost)
     assigned = kept | {one: target_epoch for one in target if one not in kept and is_free(one)}
     progress = AssignmentState.SETTLED if len(assigned) == len(target) else AssignmentState.WAITING
-    return CurrentAssignment(target_epoch, holding.previous_epoch, progress, assigned)
+    return CurrentAssignment(target_epoch, current.previous_epoch, progress, assigned)
 
 
 def _may_own(owned: AbstractSet[Partition] | None, partitions: Grants) -> bool:
