@@ -22,19 +22,31 @@ def test_a_leader_comes_first_in_proportion_to_its_partitions_with_jobs():
 
 def test_a_wait_is_short_while_a_leader_is_missing_or_has_failed():
     assert Wait({1: [BULK]}, 501) == Round([(BULK, 1), (OTHER, None)], rotation=0).next_wait(60)
+    assert Wait(ALL, 10_001) == Round(LED, rotation=0).next_wait(60)
     core = Round(LED, rotation=0)
-    assert Wait(ALL, 10_001) == core.next_wait(60)
-    core.failures[1] = MOVED
+    core.on_failed(1, MOVED)
     assert Wait({2: [OTHER]}, 501) == core.next_wait(60)
     assert core.failure() is None
-    core.failures[2] = MOVED
+
+
+def test_a_round_fails_without_a_wait_if_all_leaders_have_failed():
+    core = Round(LED, rotation=0)
+    for broker_id in ALL:
+        core.on_failed(broker_id, MOVED)
     assert core.next_wait(60) is None
     assert MOVED is core.failure()
 
 
-def test_a_request_without_time_asks_again_only_for_a_silent_leader():
+def test_a_group_that_is_missed_during_the_wait_is_left_to_the_next_round():
     core = Round(LED, rotation=0)
-    assert core.next_wait(-0.1) is None
+    core.next_wait(60)
+    core.on_failed(2, RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, "no such group"))
+    assert (None, True) == (core.failure(), core.must_enlist)
+
+
+def test_a_request_without_time_asks_again_only_for_a_silent_leader():
+    assert Round(LED, rotation=0).next_wait(-0.1) is None
+    core = Round(LED, rotation=0)
     core.on_probed({}, [2])
     assert Wait(ALL, 0) == core.next_wait(-0.1)
 
@@ -52,7 +64,7 @@ def test_a_rate_limit_keeps_a_request_at_the_urgent_jobs(has_rate_limit, ready_c
 
 def test_q2_a_request_that_ends_with_jobs_still_adds_a_topic_that_the_group_lacks():
     core = Round(LED, rotation=0)
-    core.failures[2] = RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, "no such group")
+    core.on_failed(2, RefusedError(ErrorCode.GROUP_ID_NOT_FOUND, "no such group"))
     core.on_taken(has_jobs=True, last_delivery_waits=False)
     assert core.next_wait(60) is None
     assert core.may_miss_topics
