@@ -184,16 +184,20 @@ class JobFinder:
         return keys
 
     def _begin(self, wall_ms: int) -> int:
-        """Begin a step, by finishing the offsets that have left the log.
+        """Begin a search for jobs, and return the same as `begin_reads`."""
+        self.is_behind = False
+        return self.begin_reads(wall_ms)
 
-        Return the `read_count` at which it must end.
+    def begin_reads(self, wall_ms: int) -> int:
+        """Begin a step: forget why the last one could not read, and finish the offsets that have left the log.
+
+        Return the log's `read_count` at which the step must end.
         """
         self.failure = self.log.loading = None
-        self.is_behind = False
-        self.count_lost(wall_ms)
+        self._count_lost(wall_ms)
         return self.log.read_count + READS_MAX
 
-    def count_lost(self, wall_ms: int) -> None:
+    def _count_lost(self, wall_ms: int) -> None:
         """Finish the unfinished offsets that retention has deleted."""
         core, earliest = self.core, self._replica.earliest_offset
         if core.start_offset < earliest:

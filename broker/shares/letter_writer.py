@@ -15,7 +15,7 @@ from broker.replication.replica import Replica
 from broker.shares.context import ShareContext
 from broker.shares.dead_letters import Facts, Letter, Origin, letter_of, send_letters
 from broker.shares.http_workers import HttpWorkers
-from broker.shares.job_finder import READS_MAX, JobFinder
+from broker.shares.job_finder import JobFinder
 from broker.shares.letter_book import LetterBook
 from broker.shares.partition import EXHAUSTED, NEVER_MS, REJECTED
 from broker.shares.tracebacks import Delivery
@@ -119,8 +119,7 @@ class LetterWriter:
     def _read_letters(self, origin: Origin, dying: list[tuple[int, int, int, RecordState]]) -> dict[int, Letter]:
         """Read the first of the `dying` records, as many as fit into one batch, and return their letters by offset."""
         jobs, wall_ms, copies_record = self._finder, self._clock.wall_ms(), self._queue.settings.copies_record
-        jobs.failure, self._finder.log.loading, reads_max = None, None, self._finder.log.read_count + READS_MAX
-        jobs.count_lost(wall_ms)
+        reads_max = jobs.begin_reads(wall_ms)
         letters: dict[int, Letter] = {}
         size_bytes, now_ms = 0, self._clock.monotonic_ms()
         for first, end, delivery_count, state in dying:
