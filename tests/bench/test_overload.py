@@ -9,7 +9,7 @@ from kraft_log import Client
 from scripts.bench.nodes import cluster
 from scripts.bench.overload.__main__ import FLOODS, Figure
 from scripts.bench.overload.cpu_limits import CpuLimit, find_cgroups
-from scripts.bench.overload.flood import TOPIC, VALUE, count_lost_records
+from scripts.bench.overload.flood import PARTITIONS, TOPIC, VALUE
 from scripts.bench.overload.kafka_floods import NumberedProduce
 from scripts.bench.overload.links import HOST, Network, Target
 from scripts.bench.replication import kafka_port
@@ -67,7 +67,8 @@ def test_flood_at_a_low_rate_does_useful_work_and_notices_lost_records(name, tmp
     with cluster(3, directory=str(tmp_path)) as made, Client(f"{HOST}:{made.nodes[0].port}") as client:
         target = Target([node.port for node in made.nodes], [kafka_port(node.directory) for node in made.nodes])
         flood = asyncio.run(run(target, client))
-        assert 0 == count_lost_records(client, flood.acknowledged)
+        assert flood.acknowledged or flood.unit not in {"writes", "batches", "transactions"}
+        assert 0 == flood.count_lost(client)
         client.api.delete_topic(TOPIC)
-        client.create_topic(TOPIC)
-        assert len(flood.acknowledged) == count_lost_records(client, flood.acknowledged)
+        client.create_topic(TOPIC, partitions=PARTITIONS)
+        assert len(flood.acknowledged) == flood.count_lost(client)

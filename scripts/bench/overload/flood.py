@@ -101,6 +101,10 @@ class Flood(ABC):
         """Return how many clients offer this rate."""
         return self.many_clients
 
+    def count_lost(self, client: Client) -> int:
+        """Return how many of the acknowledged records the topic does not have."""
+        return count_lost_records(client, self.acknowledged)
+
     @abstractmethod
     async def run_client(self, number: int, pace: Pace) -> None:
         """Be one client, until cancelled."""

@@ -3,15 +3,16 @@
 import asyncio
 import struct
 import time
+import zlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from functools import cached_property
 from typing import ClassVar, Final
 from uuid import UUID
 
 from crc32c import crc32c
 from msgspec.structs import replace
 
+from kraft_log import Client, Refused
 from scripts.bench.kafka_producer import produce_request
 from scripts.bench.overload.flood import (
     AGENT,
@@ -38,7 +39,7 @@ from wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol,
 from wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from wire.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
-from wire.record_batch import ATTRIBUTES_AT, build_batch
+from wire.record_batch import ATTRIBUTES_AT, CRC_AT, EPOCH_AT, HEADER_BYTES, LENGTH_AT, build_batch
 
 PRODUCE_VERSION: Final = 7
 PRODUCE_RESPONSE: Final = struct.Struct(f">4xi{14 + len(TOPIC)}xh28x")
@@ -49,6 +50,7 @@ TICK_S: Final = 0.05
 """How often a producer of a flood sends the requests that have become due."""
 TRANSACTION_TIMEOUT_MS: Final = 60_000
 """The default of Kafka's producers."""
+BATCH_RECORDS: Final = 5000
 GROUP_SIZE: Final = 6
 SESSION_MS: Final = 10_000
 HEARTBEAT_S: Final = 3.0
@@ -111,16 +113,16 @@ class KafkaFlood(Flood):
                     return KafkaLink(self.network, found.coordinators[0].port, AGENT)
                 await asyncio.sleep(5 * BACKOFF_S)
 
-    async def _produce(
-        self, link: KafkaLink, partition: int, batch: bytes, transactional_id: str | None = None
-    ) -> None:
-        """Write a batch with `acks=all`. Raise OSError if that fails."""
+    async def _produce(self, link: KafkaLink, partition: int, batch: bytes, transactional_id: str | None = None) -> int:
+        """Write a batch with `acks=all`, and return its base offset. Raise OSError if that fails."""
         request = produce_request(self._leaders.topic_id, [partition], batch, -1)
         request = replace(request, transactional_id=transactional_id)
         while True:
             response = await link.ask(ApiKey.PRODUCE, request, ProduceResponse, timeout_s=LONG_TIMEOUT_S)
-            if (code := response.responses[0].partition_responses[0].error_code) != ErrorCode.CONCURRENT_TRANSACTIONS:
-                return _check(code)
+            written = response.responses[0].partition_responses[0]
+            if written.error_code != ErrorCode.CONCURRENT_TRANSACTIONS:
+                _check(written.error_code)
+                return written.base_offset
             await asyncio.sleep(BACKOFF_S)
 
 
@@ -208,6 +210,29 @@ class DurableProducers(Producers):
     acks = -1
 
 
+class NumberedBatches:
+    """Builds gzip batches whose last record has a number as its key, so that no compaction removes that record.
+
+    The records before it are compressed only once, because the clients would otherwise lack CPU time.
+    """
+
+    def __init__(self, values: list[bytes]) -> None:
+        now_ms = time.time_ns() // 1_000_000
+        records = [(b"user-%d" % n, value, (), now_ms) for n, value in enumerate(values)]
+        records.append((VALUE % 0, b"last", (), now_ms))
+        self._header = build_batch(records, compression=Compression.GZIP)[:HEADER_BYTES]
+        before, _, self._after = bytes(build_batch(records)[HEADER_BYTES:]).rpartition(VALUE % 0)
+        self._compressor = zlib.compressobj(wbits=31)  # with gzip's header
+        self._before = self._compressor.compress(before) + self._compressor.flush(zlib.Z_SYNC_FLUSH)
+
+    def encode(self, number: int) -> bytes:
+        rest = self._compressor.copy()
+        batch = self._header + self._before + rest.compress(VALUE % number + self._after) + rest.flush()
+        batch[LENGTH_AT:EPOCH_AT] = (len(batch) - EPOCH_AT).to_bytes(4)
+        batch[CRC_AT:ATTRIBUTES_AT] = crc32c(batch[ATTRIBUTES_AT:]).to_bytes(4)
+        return bytes(batch)
+
+
 class CompactedLoad(KafkaFlood):
     """120 producers that load a compacted topic with gzip batches of 5,000 records, which a thread must check."""
 
@@ -216,11 +241,24 @@ class CompactedLoad(KafkaFlood):
     many_clients = 120
     topic_configs: ClassVar = {"cleanup.policy": "compact"}
 
-    @cached_property
-    def _batch(self) -> bytes:
-        now_ms = time.time_ns() // 1_000_000
-        records = [(b"user-%d" % n, VALUE % self._chance.getrandbits(32), (), now_ms) for n in range(5000)]
-        return bytes(build_batch(records, compression=Compression.GZIP))
+    def __init__(self, network: Network) -> None:
+        super().__init__(network)
+        self._batches = NumberedBatches([VALUE % self._chance.getrandbits(32) for _ in range(BATCH_RECORDS - 1)])
+        self._positions: dict[int, tuple[int, int]] = {}
+        """The partition and offset of each acknowledged batch's last record."""
+
+    def count_lost(self, client: Client) -> int:
+        """Read only the last record of each batch, because the topic has millions of others."""
+        lost_count = 0
+        for number, (partition, offset) in self._positions.items():
+            try:
+                page = client.api.fetch_records(TOPIC, partition, offset=str(offset), max_records=1, format="string")
+            except Refused:  # the log ends before this offset
+                lost_count += 1
+            else:
+                keys = [record["key"] for record in page["records"]]
+                lost_count += [key and key["data"] for key in keys] != [(VALUE % number).decode()]
+        return lost_count
 
     async def run_client(self, number: int, pace: Pace) -> None:
         partition = number % PARTITIONS
@@ -230,7 +268,10 @@ class CompactedLoad(KafkaFlood):
                     while True:
                         await pace.wait()
                         self.tally.sent += 1
-                        await self._produce(link, partition, self._batch)
+                        batch_number = next(self._numbers)
+                        base_offset = await self._produce(link, partition, self._batches.encode(batch_number))
+                        self._positions[batch_number] = partition, base_offset + BATCH_RECORDS - 1
+                        self.acknowledged.append(batch_number)
                         self.tally.useful += 1
             except OSError as error:
                 await self._fail(error)

@@ -22,7 +22,7 @@ from kraft_log import Client
 from scripts.bench.nodes import KRAFT, Cluster, Node, cluster
 from scripts.bench.overload.bystanders import SMALL_TOPIC, Observations, observe
 from scripts.bench.overload.cpu_limits import cpu_limit
-from scripts.bench.overload.flood import Flood, Tally, count_lost_records, running
+from scripts.bench.overload.flood import Flood, Tally, running
 from scripts.bench.overload.links import HOST, HttpLink, Network, Target
 from scripts.bench.replication import kafka_port
 from tests.faults.preload import DATA, FailingCalls  # type: ignore[import-untyped]  # mypy skips tests/
@@ -161,7 +161,7 @@ async def _flood(kind: type[Flood], made: Cluster, setup: Setup) -> Result:
             events=Events(*(now - then for now, then in zip(after, before, strict=True))),
             rebalances=flood.rebalances,
             repeated_jobs=flood.repeated_jobs,
-            lost_records=count_lost_records(client, flood.acknowledged),
+            lost_records=flood.count_lost(client),
             memory_ratio=max(seen.peak_bytes[node_id] / idle for node_id, idle in idle_bytes.items()),
             seen=seen,
         )
