@@ -157,7 +157,7 @@ def test_m1_to_m3_a_mirror_has_exactly_the_committed_records_whatever_fails(
 @each_seed(
     few(range(1), fast=1, means={"accepts": 10}),
     few(range(1, 5), ci=1, means={"accepts": 10}),
-    many(range(5, 45), means={"accepts": 10}, occur={"first renewals"}),
+    many(range(5, 45), means={"accepts": 10}, occur={"first renewals", "snoozes"}),
 )
 def test_every_job_ends_once_whatever_fails(seed: int, record_counts: RecordCounts) -> None:
     record_counts(checked(seed, QUEUES).transactions)

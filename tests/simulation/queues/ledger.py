@@ -35,7 +35,7 @@ class Job:
     finished_s: float = NEVER_S
     """When an accept or a reject was first answered."""
     delays_s: list[tuple[float, float]] = field(default_factory=list)
-    """For each release: when it was answered, and the earliest end of its delay."""
+    """For each release or snooze: when it was answered, and the earliest end of its delay."""
     late_success: str = ""
     """A finding, unless the record had used up its deliveries."""
 
@@ -77,7 +77,7 @@ class Ledger:
         ends_count = job.sent[Verdict.ACCEPT] + job.sent[Verdict.REJECT] - (verdict in (Verdict.ACCEPT, Verdict.REJECT))
         if later and not ends_count:
             job.late_success = f"the {verdict.name} of {delivery} counts, although {later[0]} came after it"
-        if verdict is Verdict.RELEASE:
+        if verdict in (Verdict.RELEASE, Verdict.SNOOZE):
             job.delays_s.append((now_s, sent_s + (DELAY_MS - 1) / 1000))
         elif verdict is not Verdict.RENEW:
             job.finished_s = min(job.finished_s, now_s)

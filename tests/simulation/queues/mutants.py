@@ -105,6 +105,17 @@ def delays_forgotten_after_failover() -> Iterator[None]:
         yield
 
 
+@mutant("a snoozed job is ready at once", "Q5", kind=QUEUES)
+def snoozes_without_delay() -> Iterator[None]:
+    settle = SharePartition._settle
+
+    def at_once(core: SharePartition, runs: Any, verdict: Verdict, now_ms: float, delay_ms: int | None) -> None:
+        settle(core, runs, verdict, now_ms, 0 if verdict is Verdict.SNOOZE else delay_ms)
+
+    with patch.object(SharePartition, "_settle", at_once):
+        yield
+
+
 @mutant("leaders ignore a pause", "Q8", kind=THROTTLED_QUEUES)
 def pause_ignored() -> Iterator[None]:
     settings_of = context.settings_of

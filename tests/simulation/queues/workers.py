@@ -39,6 +39,8 @@ VERDICTS: Final = (*[Verdict.ACCEPT] * 5, Verdict.RELEASE, Verdict.RELEASE, Verd
 class Worker(Client, ABC):
     """Works on one partition at a time."""
 
+    verdicts: tuple[Verdict, ...] = VERDICTS
+
     def __init__(self, cluster: SimulatedCluster, number: int, ledger: Ledger) -> None:
         super().__init__(cluster, number)
         self.is_calm = False
@@ -64,7 +66,8 @@ class Worker(Client, ABC):
         while held:
             await asyncio.sleep(0 if self.is_calm else self.rng.choice(WORK_S))  # sleeps: virtual time
             some = held[: self.rng.randint(1, len(held))]
-            verdict, sent_s = Verdict.ACCEPT if self.is_calm else self.rng.choice(VERDICTS), self.cluster.loop.time()
+            verdict = Verdict.ACCEPT if self.is_calm else self.rng.choice(self.verdicts)
+            sent_s = self.cluster.loop.time()
             for one in some:
                 self._ledger.on_sent(one, verdict)
             if (succeeded := await self._settle(some, verdict)) is None:
@@ -163,6 +166,7 @@ class HttpWorker(Worker):
 
     _lock_id = (0, 0)
     renews_first = False
+    verdicts = (*VERDICTS, Verdict.SNOOZE)  # which Kafka's protocol lacks
 
     async def _call(self, call: BrokerCall[Any]) -> Any:
         cluster = self.cluster
