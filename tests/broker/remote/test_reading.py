@@ -274,3 +274,28 @@ async def test_an_upload_lets_a_thread_wait_for_the_disk(tmp_path, monkeypatch):
         await site.checkpoint()
         assert site.uploaded().has_records
         files.check_and_drop()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_readers_that_need_a_turn_for_each_batch_get_the_same_records(tmp_path, store_url, monkeypatch):
+    async def read_committed():
+        found, offset = [], 0
+        while offset < site.replica("t").high_watermark:
+            page = await site.http("GET", f"/topics/t/partitions/0/records?offset={offset}&isolation=read_committed")
+            assert page["next_offset"] > offset
+            found, offset = found + page["records"], page["next_offset"]
+        return found
+
+    async with tiered_site(tmp_path / "site", store_url) as site:
+        await site.create(segment_bytes="3000")
+        await write_history(site)
+        expected = await read_committed()
+        monkeypatch.setattr("api.http.reads.leader_reads.PARTITION_BYTES_MAX", 62)
+        assert expected == await read_committed()
+        await site.configure(local_retention_bytes="0")
+        await site.free()
+        assert expected == await read_committed()
+        whole = (await site.replica("t").fetch(0, max_bytes=1)).slice
+        withheld = (await site.replica("t").fetch(0, max_bytes=1, batch_bytes_max=62)).slice
+        assert (b"", len(whole.data)) == (withheld.data, withheld.withheld_bytes)
