@@ -20,6 +20,9 @@ unset PYTHONDONTWRITEBYTECODE # or each process would compile the sources and th
 
 environment() {
     local purpose="$1"
+    case "$OSTYPE" in msys* | cygwin*)
+        echo "kraft: on Windows only the Python client kraft_log works, so run this script in WSL" >&2 && exit 1 ;;
+    esac
     if environment_is_ready "$purpose"; then return; fi
     if ! command -v flock >/dev/null 2>&1; then environment_make "$purpose" || exit 1; return; fi
     # The lock lets only one of several scripts create it.
@@ -61,7 +64,14 @@ environment_install() {
     # Most modules of the tools are never imported, and making their bytecode would take half of the installation's time.
     [ "$1" = run ] || install+=(--no-compile --requirement .venv/.kraft-requirements.txt)
     # An editable install compiles nothing, so it needs no packages for that: scripts/build is for checkouts.
-    KRAFT_COMPILED=no "${install[@]}"
+    KRAFT_COMPILED=no with_known_setuptools "${install[@]}"
+}
+
+with_known_setuptools() {
+    # Runs pip in the checkout's top folder. Builds obey PIP_BUILD_CONSTRAINT since pip 25.3, and PIP_CONSTRAINT before.
+    # The path is relative, because pip splits these variables at spaces.
+    local file=scripts/build-constraints.txt
+    PIP_CONSTRAINT="${PIP_CONSTRAINT:-} $file" PIP_BUILD_CONSTRAINT="${PIP_BUILD_CONSTRAINT:-} $file" "$@"
 }
 
 environment_interpreter_ready() {

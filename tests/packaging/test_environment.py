@@ -15,7 +15,7 @@ PROJECT = Path(__file__).resolve().parent.parent.parent
 def checkout(tmp_path: Path) -> Path:
     copy = tmp_path / "a checkout"  # a path with a space in it
     (copy / "scripts").mkdir(parents=True)
-    for name in ("scripts/environment.sh", "pyproject.toml"):
+    for name in ("scripts/environment.sh", "scripts/build-constraints.txt", "pyproject.toml"):
         shutil.copy(PROJECT / name, copy / name)
     return copy
 
