@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 def main() -> None:
     """Entry point of the console script."""
+    if sys.platform == "win32":
+        sys.exit("kraft: on Windows only the Python client kraft_log works, so run nodes and this command in WSL")
     put_packages_first()
     if problem := _client_problem():
         sys.exit(f"kraft: {problem}. Run `pip uninstall kraft-log kraft-log-client`, and install Kraft again.")

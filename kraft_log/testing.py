@@ -345,6 +345,8 @@ def mend_all() -> None:
 
 
 def _start(nodes: int, settings: Mapping[str, Setting]) -> Cluster:
+    if sys.platform == "win32":
+        raise ClusterError("on Windows only Kraft's Python client works, so run tests that start a cluster in WSL")
     if importlib.util.find_spec("kraft_bundle") is None:
         raise ClusterError(
             "a cluster for tests needs Kraft's server, and only the client is installed: in the environment of your "
