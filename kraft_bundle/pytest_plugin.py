@@ -4,10 +4,11 @@ pytest loads this module in every project where Kraft is installed. So it import
 cluster.
 """
 
+import inspect
 import re
 import sys
 from collections.abc import Callable, Generator, Iterator, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
@@ -35,6 +36,10 @@ _CLUSTERS = pytest.StashKey[list[object]]()
 _PARAMETERS = pytest.StashKey[dict[_Wanted, _Wanted]]()
 _END_CHOICE = pytest.StashKey["Callable[[], None]"]()
 """Makes pytest set up `kraft_cluster` again, if no parameter has chosen its value."""
+
+_IS_OLD_PLUGGY = "wrapper" not in inspect.signature(pytest.hookimpl).parameters
+"""Debian 12 has pluggy 1.0. It has only the old kind of hook wrapper, whose `yield` returns an outcome."""
+_WRAPPER: dict[str, Any] = {"hookwrapper" if _IS_OLD_PLUGGY else "wrapper": True}
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -84,10 +89,10 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         getattr(item, "fixturenames", []).sort(key=lambda name: name != "kraft_cluster")
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest.hookimpl(**_WRAPPER)
 def pytest_fixture_setup(
     fixturedef: "pytest.FixtureDef[object]", request: "SubRequest"
-) -> Generator[None, object, object]:
+) -> Generator[None, Any, object]:
     """Note how to end the plugin's `kraft_cluster`, and redirect clients to any fixture with that name."""
     if fixturedef.argname != "kraft_cluster":
         return (yield)
@@ -100,7 +105,8 @@ def pytest_fixture_setup(
         former, stash[_CLUSTERS] = redirection.find_test_servers, []  # a test may run pytest in its own process
         redirection.find_test_servers = lambda: _test_servers(stash)
         request.config.add_cleanup(lambda: setattr(redirection, "find_test_servers", former))
-    stash[_CLUSTERS].append(cluster := (yield))
+    cluster = (yield).get_result() if _IS_OLD_PLUGGY else (yield)
+    stash[_CLUSTERS].append(cluster)
     request.addfinalizer(lambda: stash[_CLUSTERS].remove(cluster))
     return cluster
 
@@ -115,7 +121,7 @@ def _test_servers(stash: pytest.Stash) -> str | None:
     return getattr(values.get("kraft_cluster", clusters[0]), "http_servers", None)
 
 
-@pytest.hookimpl(wrapper=True, tryfirst=True)
+@pytest.hookimpl(tryfirst=True, **_WRAPPER)
 def pytest_runtest_teardown() -> Generator[None, object, object]:
     """Undo what a test broke, before fixtures close their clients, and what these fixtures broke."""
     try:
@@ -138,14 +144,17 @@ def _kraft_clusters() -> "Iterator[ClusterOf]":
     """Return the cluster with these nodes and settings, started when it is first asked for."""
     from contextlib import ExitStack  # noqa: PLC0415 - see the module
 
-    from kraft_log.testing import cluster  # noqa: PLC0415 - see the module
+    from kraft_log.testing import ClusterError, cluster  # noqa: PLC0415 - see the module
 
     made: dict[_Wanted, Cluster] = {}
     with ExitStack() as clusters:
 
         def cluster_of(wanted: _Wanted) -> "Cluster":
             if wanted not in made:
-                made[wanted] = clusters.enter_context(cluster(wanted.nodes, settings=dict(wanted.settings)))
+                try:
+                    made[wanted] = clusters.enter_context(cluster(wanted.nodes, settings=dict(wanted.settings)))
+                except ClusterError as error:  # its message says it all, and a traceback would bury it
+                    raise pytest.fail.Exception(f"kraft: {error}", pytrace=False) from None
             return made[wanted]
 
         yield cluster_of
