@@ -15,6 +15,7 @@ from broker.batch_checks import Rests, is_quick_to_check
 from broker.copying.append_limits import BATCHES_MAX, BYTES_MAX, OFFSET_SPAN_MAX
 from broker.errors import OutcomeUnknownError
 from logstore.log_config import DAY_MS
+from runtime.background.client_tasks import pause
 from runtime.background.client_threads import in_thread
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, build_marker
@@ -106,6 +107,7 @@ async def append_batches(replica: Replica, batches: Buffer, *, expected_offset: 
         if not checked:
             return end_offset
         start = end
+        await pause()  # a sole replica with `flush.messages` commits without any wait
 
 
 def _count_for_segment(log: PartitionLog, batches: list[RecordBatch]) -> int:

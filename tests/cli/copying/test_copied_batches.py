@@ -1,13 +1,16 @@
 """`POST P/batches` keeps offsets, and it alone writes to a topic with `mirror.source` (R5)."""
 
+import asyncio
+
 import pytest
 
-from broker.copying.copied_batches import BATCHES_MAX, check_copied
+from broker.copying.copied_batches import BATCHES_MAX, append_batches, check_copied
 from broker.producer import Producer
 from broker.replication.replica import ACKS_ALL
 from broker.transactions.verification import check_verified
+from logstore.log_config import DAY_MS
 from tests.cli.copying.raw_batches import at, post
-from tests.cli.copying.sites import running_site
+from tests.cli.copying.sites import records, running_site
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker, build_marker
 from wire.record_batch import RecordBatch, build_batch
@@ -110,3 +113,18 @@ async def test_any_node_takes_a_batch_above_the_limit_of_bodies_and_followers_ta
         log = follower.replica(topic.topic_id, 0).log
         assert (FAR + 1, (-1, -1)) == (log.log_end_offset, log.compaction.refused_hole)
         assert len(await site.http("GET", "/topics/t/partitions/0/batches", node=follower.broker_id)) > 20 << 20
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_other_work_runs_between_the_appends_of_batches_that_span_months(source):
+    await source.create("t", mirror_source="x", flush_messages="1000000", retention_ms="-1")
+    replica, ends = source.replica(), set()
+    batches = (build_batch(records(b"v", age_ms=(5 - n) * 30 * DAY_MS), base_offset=3 * n) for n in range(5))
+    appending = asyncio.create_task(append_batches(replica, b"".join(batches), expected_offset=0))
+    while not appending.done():
+        await asyncio.sleep(0)
+        ends.add(replica.log.log_end_offset)
+    assert 13 == await appending
+    assert {1, 4, 7, 10, 13} <= ends
+    assert (0, 13, [0, 3, 6, 9, 12]) == await offsets(source)
