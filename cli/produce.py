@@ -330,6 +330,7 @@ def produce(
     with naming_write_right(client, topic):
         start = saved.find_start(client, topic) if saved else start
         producer = _new_producer(client, options, start, timing)
+    producer.is_resumed |= saved is not None  # the file will be gone, so even a failure at line 1 must say how to go on
     encoders = _encoders(client, options, {"key": key_subject, "value": value_subject})
     source = source or _file_source(reading, encoders, scale)
     resumption = Resumption(start, options.noun, saved.digest if saved else None)

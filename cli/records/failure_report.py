@@ -74,13 +74,14 @@ def _state_lines(producer: Producer, resumption: Resumption, noun: str) -> Itera
 
 def resume_command(arguments: Sequence[str], path: str, descriptor: int | None) -> str:
     """Return the shell's line for the same arguments with this file, and with the same stdin if that is a file."""
-    end = arguments.index("--") if "--" in arguments else len(arguments)
     kept = [
         word
-        for before, word in zip(("", *arguments), arguments[:end], strict=False)
+        for before, word in zip(("", *arguments), arguments, strict=False)
         if before not in _RESUME_OPTIONS and word.partition("=")[0] not in _RESUME_OPTIONS
     ]
-    line = " ".join(map(_quoted, ["kraft", *kept, "--resume", path, *arguments[end:]]))
+    # A `--` either ends the options or is an option's value, so `--resume` is safe on neither side of it.
+    at = kept.index("produce") + 1 if "--" in kept else len(kept)
+    line = " ".join(map(_quoted, ["kraft", *kept[:at], "--resume", path, *kept[at:]]))
     with contextlib.suppress(OSError):  # only Linux names the file
         if descriptor is not None and (source := Path(f"/proc/self/fd/{descriptor}").readlink()).is_file():
             line += f" < {_quoted(str(source))}"

@@ -70,7 +70,7 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
             for text in (saved.resume_at, *saved.batches):
                 ResumePoint.parse(text)
         except FileNotFoundError:
-            advice = "A file works once, so use the command that the latest attempt has printed."
+            advice = "A file works once, so continue as the latest attempt has reported."
             raise Failure(f"--resume: {path} does not exist", ExitCode.NOT_FOUND, advice=advice) from None
         except (ValueError, msgspec.DecodeError):
             raise Failure(f"--resume: {path} is not a file that kraft produce has written", ExitCode.USAGE) from None
@@ -135,7 +135,7 @@ def _is_written(client: HttpClient, topic: str, sent: SentBatch) -> bool:
             offset, moved_s = next_offset, time.monotonic()
         elif time.monotonic() > moved_s + client.timeout_s:
             raise Failure(f"partition {sent.partition} has records that are not committed yet", ExitCode.UNAVAILABLE)
-    # The marker of a transaction leaves a gap too, but a gap that is smaller than the batch can't hide it.
+    # Compaction leaves gaps. So does a transaction's marker, but a gap that is smaller than the batch can't hide it.
     if max(gap_max, offset - gap_start) >= sent.records_count:
-        raise Failure(f"compaction may have removed the batch from partition {sent.partition}")
+        raise Failure(f"partition {sent.partition} has offsets without records, which may have been the batch's")
     return False

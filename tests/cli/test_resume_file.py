@@ -34,9 +34,9 @@ class Load:
         self.kraft = lambda *words, **more: kraft("-b", cluster.http_servers, *words, **more)
         self._kraft, self._cluster, self._client = kraft, cluster, client
 
-    def begin(self, *fates, partitions=1):
+    def begin(self, *fates, partitions=1, options=("-K", ":")):
         self.topic, self.fates = self._cluster.create_topic(partitions=partitions), [*fates]
-        self.words = ["-b", self._cluster.http_servers, "produce", self.topic, "-K", ":"]
+        self.words = ["-b", self._cluster.http_servers, "produce", self.topic, *options]
         return self.resume()
 
     def resume(self, *more, stdin=LINES):
@@ -57,6 +57,8 @@ def load(kraft, kraft_cluster, kraft_client, monkeypatch):
         if attempt.call.accept.endswith("recordbatch"):
             return load.on_fetch(await send(requester, attempt))
         fate = load.fates.pop(0) if load.fates and attempt.call.content_type.endswith("recordbatch") else "fine"
+        if fate == "refused":
+            return error(403)
         answer = None if fate == "lost" else await send(requester, attempt)
         return answer if fate == "fine" else error(500, outcome="unknown")
 
@@ -79,6 +81,49 @@ def test_the_printed_command_resumes_exactly_after_repeated_failures(load, parti
     assert 0 == ended.code, ended.err
     assert "works once" in load.resume().err
     assert list(range(COUNT)) == load.stored()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("partitions", [1, 3])
+def test_grown_runs_with_several_batches_for_a_partition_resume_exactly(load, monkeypatch, partitions):
+    monkeypatch.setattr("cli.records.line_runs.RunScale.factor", property(lambda _: 3, lambda *_: None))
+    monkeypatch.setattr("kraft_log.core.links.sizes.BATCH_RECORDS_MAX", 7)
+    ended = load.begin(*["fine", "fine", "written", "fine", "lost"] * 2, partitions=partitions)
+    for _ in range(4):
+        ended = load.resume() if ended.code else ended
+    assert (0, []) == (ended.code, load.fates), ended.err
+    assert list(range(COUNT)) == load.stored()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_the_printed_command_keeps_an_option_whose_value_is_two_dashes(load):
+    load.begin("written", "lost", options=("-k", "--"))
+    assert [1, 0] == [load.resume().code, load.resume().code]
+    printed = load.kraft("consume", load.topic, "--from-beginning", "-f", r"%k %v\n").out
+    assert [f"-- {line}" for line in LINES.decode().splitlines()] == printed.splitlines()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_a_resume_that_uses_up_its_file_and_writes_nothing_says_how_to_go_on(load):
+    load.begin("lost", "refused")
+    assert "(--resume-at 1)" in load.resume().err
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_the_search_does_not_trust_a_leader_that_is_not_confirmed(load, monkeypatch):
+    async def send_unconfirmed(requester, attempt):
+        answer = await send(requester, attempt)
+        return error(503) if answer.status == 416 else answer  # such a leader still serves the offsets that it has
+
+    load.begin("lost")
+    send = Requester._send
+    monkeypatch.setattr(Requester, "_send", send_unconfirmed)
+    assert "Retry the same command" in load.resume("--timeout", "1").err
+    assert [] == load.stored()
 
 
 @pytest.mark.sampled(1)
@@ -151,4 +196,4 @@ def test_the_printed_command_gives_the_shell_the_same_arguments():
     line = resume_command(words, "a b", None)
     assert line.isprintable()
     printed = subprocess.check_output(["bash", "-c", f"printf '%s|' {line}"], text=True)
-    assert "kraft|produce|-K|\t|-H|a='$HOME'|--resume|a b|--|t|" == printed
+    assert "kraft|produce|--resume|a b|-K|\t|-H|a='$HOME'|--|t|" == printed
