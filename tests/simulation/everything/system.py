@@ -11,7 +11,6 @@ import random
 import socket
 import time
 from collections.abc import Callable, Iterator
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -37,10 +36,8 @@ _TCP_OPTIONS = ("ssl", "resolver", "use_dns_cache")
 class _QuorumThread:
     """Runs a member of the quorum as a task of the node's loop."""
 
-    def __init__(self, target: Any, **_options: Any) -> None:
+    def __init__(self, target: Any, _name: str) -> None:
         self._quorum = target.__self__
-
-    def start(self) -> None:
         self._task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
@@ -136,7 +133,7 @@ def simulated_system(loop: VirtualLoop, seed: int, store_at: Callable[[str], Any
             (os, "urandom", entropy.randbytes),
             (random, "_urandom", entropy.randbytes),
             (asyncio, "run", _in_programs(lambda program, work: program.run_coroutine(work), asyncio.run)),
-            (threaded_quorum, "threading", SimpleNamespace(Thread=_QuorumThread)),
+            (threaded_quorum, "start_thread", _QuorumThread),
             (loop, "set_exception_handler", lambda _handler: None),  # the quorum would take all errors for its own
             (served_node, "READY_POLL_S", 0.1),  # nodes wait for many seconds here, and each poll costs time
             (transactional_ids, "POOL_SIZE", 1),  # each start asks the coordinators about all of them
