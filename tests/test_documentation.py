@@ -13,7 +13,8 @@ import click
 import pytest
 
 import kraft_log
-from api.http.metrics.declarations import METRICS, Kind
+from api.http.metrics.declarations import METRICS
+from api.http.metrics.metric import Kind
 from broker.configuration.broker_configs import describe_broker
 from broker.configuration.config import load_config
 from broker.configuration.config_keys import KEYS

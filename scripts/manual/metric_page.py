@@ -2,7 +2,8 @@
 
 import re
 
-from api.http.metrics.declarations import BY_SUBJECT, Metric
+from api.http.metrics.declarations import BY_SUBJECT
+from api.http.metrics.metric import Metric
 from scripts.manual.markup import FOLDER, link, prose, table
 
 

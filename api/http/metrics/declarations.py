@@ -1,26 +1,8 @@
 """Declares every metric of a node. The texts in `/metrics` and the manual's tables both come from here."""
 
-from collections.abc import Sequence
-from enum import Enum
-from typing import Final, NamedTuple
+from typing import Final
 
-
-class Kind(Enum):
-    COUNTER = "counter"
-    """A value that never falls while the process runs. Its name ends in `_total`."""
-    GAUGE = "gauge"
-    HISTOGRAM = "histogram"
-
-
-class Metric(NamedTuple):
-    name: str
-    kind: Kind
-    meaning: str
-    """The HELP text, which must be one line without a backslash or a double quote."""
-    labels: Sequence[str] = ()
-    page: str = ""
-    """The section of the manual that says more, if there is one."""
-
+from api.http.metrics.metric import Kind, Metric
 
 _OF_QUEUE: Final = ("sharegroup", "topic")
 BY_SUBJECT: Final = {
