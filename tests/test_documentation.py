@@ -22,7 +22,7 @@ from kraft_log.core.routes import Routes
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
 from scripts import condition_table
-from scripts.manual import references
+from scripts.manual import references, site
 from scripts.settings_tables import PAGES as PAGES_WITH_SETTINGS
 from scripts.settings_tables import filled
 from tests.programs import skip_without
@@ -307,11 +307,17 @@ def test_the_files_that_a_page_names_exist():
     assert set() == {name for name in named if not (ROOT / name).exists()}
 
 
-def test_every_page_is_in_the_index():
-    index = ROOT / "docs" / "README.md"
-    names = [str(page.relative_to(index.parent)) for page in PAGES if page != index]
-    text = index.read_text()
-    assert [] == [name for name in names if f"({name})" not in text]
+def test_every_page_is_in_an_index_and_so_in_the_navigation_of_the_site():
+    listed = re.findall(r"'([\w/-]+\.md)'", repr(site.navigation(site.INDEX)))
+    names = [str(page.relative_to(ROOT / "docs")).replace("README", "index") for page in PAGES]
+    assert [] == [name for name in names if name not in listed], "add a line to the README.md of the page's folder"
+
+
+def test_the_folders_and_patterns_in_the_table_of_features_exist():
+    table = rows((ROOT / "CONTRIBUTING.md").read_text(), "Where each feature is")
+    paths = [path for row in table for path in re.findall(r"`([^`]+)`", row[1] + row[2])]
+    assert paths
+    assert [] == [path for path in paths if not any(ROOT.glob(path))]
 
 
 def test_only_the_page_about_upgrades_says_which_metadata_version_a_feature_needs():

@@ -414,7 +414,7 @@ def test_what_has_a_shebang_can_be_run():
 
 def test_no_further_route_answers_differently_when_a_node_asks():
     files = [path for path in python_files(only="api") if "is_forwarded(" in text_of(path)]
-    assert len(files) <= FORWARDING_FILES_MAX, "ask another node with a BrokerCall: see CONTRIBUTING.md"
+    assert len(files) <= FORWARDING_FILES_MAX, "ask another node with a BrokerCall: see docs/internals/extending.md"
 
 
 def test_a_cited_invariant_is_defined():

@@ -15,7 +15,7 @@ from scripts.manual.references import WRITERS
 
 GUIDES: Final = ("start/", "guides/", "operate/", "project/SECURITY/", "project/examples/")
 GENERATED_PAGES: Final = {f"reference/{name.removesuffix('.md')}/" for name in WRITERS}
-FRONT_PAGES: Final = {"", "project/", "project/CHANGELOG/"}
+FRONT_PAGES: Final = {"", "guides/", "operate/", "reference/", "project/", "project/CHANGELOG/"}
 
 Section: TypeAlias = dict[str, Any]
 
@@ -33,15 +33,15 @@ def rank(index_file: Path, *, left_out: Collection[str]) -> None:
             page_title = section["title"]
         if page in left_out:
             continue
-        if page.startswith(GUIDES):
-            guides.append(section)
-        elif page.startswith("reference/") and page not in GENERATED_PAGES:
-            reference.append(
-                {**section, "title": "Reference", "path": [page_title, section["title"]]} if anchor else section
-            )
-        elif page in GENERATED_PAGES | FRONT_PAGES:
+        if page in GENERATED_PAGES | FRONT_PAGES:
             others.append(
                 {**section, "title": page_title, "path": [], "text": f"<p>{section['title']}</p> {section['text']}"}
+            )
+        elif page.startswith(GUIDES):
+            guides.append(section)
+        elif page.startswith("reference/"):
+            reference.append(
+                {**section, "title": "Reference", "path": [page_title, section["title"]]} if anchor else section
             )
     index_file.write_text(json.dumps({**index, "items": guides + reference + others}), encoding="utf-8")
 

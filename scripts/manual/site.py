@@ -1,7 +1,8 @@
 """Builds the manual as a site with Zensical; `scripts/site` runs it.
 
 The pages link to files all over the repository, but the generator reads one folder. So this module follows the links
-from the index, and copies what it finds to that folder. The index is also the site's navigation.
+from the index, and copies what it finds to that folder. The index and those of the manual's parts are also the site's
+navigation.
 """
 
 import argparse
@@ -51,16 +52,23 @@ def _address_of(source: Path) -> str:
     return re.sub(r"(\bindex)?\.md$", "", str(page_path_of(source)))
 
 
-def navigation() -> Navigation:
-    """Return the headings of the index, each with the pages that its list items begin with."""
-    levels: list[Navigation] = [[{"Home": "index.md"}]]
-    for line in INDEX.read_text(encoding="utf-8").replace("`", "").splitlines():
+def navigation(index: Path) -> Navigation:
+    """Return the headings of an index, each with the pages that its list items begin with.
+
+    An item that leads to the index of a part of the manual becomes a section of the top level, with that part's pages.
+    """
+    levels: list[Navigation] = [[{"Home" if index == INDEX else "Overview": str(page_path_of(index))}]]
+    for line in index.read_text(encoding="utf-8").replace("`", "").splitlines():
         if heading := re.fullmatch(r"#(#+) (.+)", line):
             levels[len(heading[1]) :] = [[]]
             levels[-2].append({heading[2]: levels[-1]})
         elif item := re.match(r"(?:-|\d+\.) \[([^]]+)\]\(([^)#]+)\)", line):
-            levels[-1].append({item[1]: str(page_path_of((DOCS / item[2]).resolve()))})
-    return levels[0]
+            page = (index.parent / item[2]).resolve()
+            if page.name == index.name and page.parent.parent == index.parent:
+                levels[0].append({item[1]: navigation(page)})
+            else:
+                levels[-1].append({item[1]: str(page_path_of(page))})
+    return [section for section in levels[0] if all(section.values())]
 
 
 def _markdown_of(source: Path) -> str:
@@ -106,7 +114,7 @@ def build(folder: Path) -> Path:
     shutil.rmtree(folder, ignore_errors=True)
     pages = _gather(folder / "pages")
     settings = folder / "zensical.yml"
-    settings.write_text((HERE / settings.name).read_text(encoding="utf-8") + yaml.safe_dump({"nav": navigation()}))
+    settings.write_text((HERE / settings.name).read_text(encoding="utf-8") + yaml.safe_dump({"nav": navigation(INDEX)}))
     if subprocess.call([sys.executable, "-m", "zensical", "build", "--strict", "--config-file", settings], cwd=folder):
         raise SiteError("the generator has found the problems above")
     site, problems = folder / "html", []

@@ -1,4 +1,4 @@
-# The settings of the site's generator. site.py adds the navigation, which it reads from docs/README.md.
+# The settings of the site's generator. site.py adds the navigation, which it reads from the manual's indexes.
 site_name: Kraft
 docs_dir: pages
 site_dir: html

@@ -33,7 +33,8 @@ class Block:
 def pages_that_run() -> list[Path]:
     """The pages whose commands and programs a newcomer types."""
     patterns = ("README.md", "docs/start/*.md", "docs/guides/*.md", "docs/operate/partition-moves.md")
-    return [page for pattern in patterns for page in sorted(PROJECT.glob(pattern))]
+    index = PROJECT / "docs/guides/README.md"
+    return [page for pattern in patterns for page in sorted(PROJECT.glob(pattern)) if page != index]
 
 
 def blocks_of(page: Path) -> list[Block]:

@@ -45,7 +45,9 @@ def test_each_suite_runs_every_night_and_is_described():
     assert ["long", *NAMED_SUITES] == workflow["jobs"]["suite"]["strategy"]["matrix"]["suite"]
     page = (PROJECT / "docs/internals/reliability.md").read_text(encoding="utf-8")
     assert [] == [suite for suite in NAMED_SUITES if f"\n| `{suite}` |" not in page]
-    assert f"for suite in long {' '.join(NAMED_SUITES)};" in (PROJECT / "CONTRIBUTING.md").read_text(encoding="utf-8")
+    assert f"for suite in long {' '.join(NAMED_SUITES)};" in (PROJECT / "docs/internals/releasing.md").read_text(
+        encoding="utf-8"
+    )
 
 
 @pytest.mark.long
