@@ -36,7 +36,8 @@ class Application:
         self.group = settings.name
         self.bindings_topic = f"{settings.name}.-bindings"
         self.signals_topic = f"{settings.name}.-signals"
-        self.worker_client = Client(**settings.client | {"timeout_s": math.inf})
+        without_timeout: dict[str, Any] = {**settings.client, "timeout_s": math.inf}
+        self.worker_client = Client(**without_timeout)
         """The client without a timeout. After a connection error, Celery would give back tasks that still run."""
         self._client = Client(**settings.client)
 
