@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import random
 
 import pytest
@@ -10,6 +11,7 @@ import pytest_asyncio
 from api.http.reads import leader_reads
 from api.http.routing.context import CONTEXT
 from api.http.settings import HttpSettings
+from api.http.streams import reader
 from api.kafka.settings import KafkaSettings
 from broker.fetches import large_batches
 from broker.fetches.large_batches import LargeBatches, Turn
@@ -105,6 +107,37 @@ async def test_a_stream_skips_no_record_that_is_large_only_after_decompression(a
     _, body = await reading
     assert [1, 1, 1] == [body.count(value) for value in (b"x-first", LARGE, b"x-last")]
     await until(lambda: not batches.held_bytes)
+
+
+@pytest.mark.long
+async def test_a_stream_does_not_end_while_its_leader_on_another_node_has_no_turn(api, monkeypatch):
+    refusals, error_for = [], leader_reads.no_memory_error
+    monkeypatch.setattr(leader_reads, "no_memory_error", lambda size: refusals.append(size) or error_for(size))
+    monkeypatch.setattr(leader_reads, "TURN_WAIT_S", 0.0)
+    monkeypatch.setattr(reader, "THROTTLED_PAUSE_S", 0.0)
+    queue, leader, other = await written(api, LARGE)
+    with occupied(memory_of(leader).forwarded):
+        reading = asyncio.create_task(read(api, other, f"topics/{queue.name}/partitions/0/{STREAM}"))
+        await until(lambda: len(refusals) > reader.FAILURES_SHOWN or reading.done())
+    _, body = await reading
+    assert (1, 0) == (body.count(LARGE), body.count(b"gap"))
+
+
+@pytest.mark.long
+async def test_a_read_of_many_partitions_holds_two_large_batches_at_most_and_starves_none(api, monkeypatch):
+    queue, served = await HttpQueue(api).create(partitions=6), api.cluster.nodes[0]
+    for index in range(6):
+        replica = api.cluster.leader(queue.topic, index).node.replica(queue.topic.topic_id, index)
+        await replica.append(build_batch([(None, LARGE, (), 1)]), acks=ACKS_ALL, timeout_ms=60_000)
+    fetched_sizes, delivered = [], set()
+    monkeypatch.setattr("api.http.reads.consume.reserve_large_read", lambda _, size: fetched_sizes.append(size))
+    for _ in range(6):
+        path = f"topics/{queue.name}/partitions/-/records:consume"
+        _, body = await read(api, served, path, {"from_beginning": True})
+        delivered |= {one["partition_id"] for one in json.loads(body)["partition_data_list"] if one["records"]}
+        await until(lambda: not memory_of(served).large.held_bytes)
+    assert max(fetched_sizes) < 3 * len(LARGE)
+    assert set(range(6)) == delivered
 
 
 async def test_a_backup_waits_for_its_turn(api):

@@ -194,6 +194,7 @@ async def fetch_batches(
     may_forward: bool,
     answer_by_s: float | None = None,
     waits_for_turn: bool = True,
+    is_first: bool = True,
 ) -> Batches:
     """Fetch batches from the partition's leader, on this node or another. Raises ApiError if that fails.
 
@@ -202,7 +203,8 @@ async def fetch_batches(
     `PARTITION_BYTES_MAX`, because it reads them in one iteration of the loop.
 
     A batch above these bounds needs the request's turn. Without `waits_for_turn`, the result has only the size of
-    that batch if the turn is not free.
+    that batch if the turn is not free. The same holds if the request has enough large batches already, unless this
+    partition `is_first` in its response: other nodes' batches arrive last, and would otherwise never be taken.
     """
     batch_bytes_max = min(context.in_flight.fetch_bytes_max, PARTITION_BYTES_MAX)
     max_bytes = min(wanted.max_bytes, batch_bytes_max)
@@ -220,7 +222,8 @@ async def fetch_batches(
     if (size_bytes := batches.withheld_bytes or len(batches.data)) <= batch_bytes_max:
         return batches
     turn = request_bytes().turn
-    if turn.take(turn.used_bytes + size_bytes):
+    total = turn.used_bytes + size_bytes
+    if (is_first or not turn.used_bytes or total <= context.in_flight.fetch_bytes_max) and turn.take(total):
         return batches if batches.data else await _fetch_withheld(target, wanted, batches)
     if batches.data:  # another node has sent the batch, because it does not know this node's memory
         batches = structs.replace(batches, data=b"", next_offset=batches.start_offset, withheld_bytes=size_bytes)

@@ -77,7 +77,7 @@ async def read_available(
         at, max_records = positions[key], min(limits.max_records, left.count or limits.max_records)
         max_bytes = share_bytes if left.count else 0
         wanted = FetchQuery(at.offset, at.timestamp_ms, max_bytes, 1, 0, limits.isolation, max_records)
-        result = await _fetch(context, at, wanted, answer_by_s)
+        result = await _fetch(context, at, wanted, answer_by_s, is_first=key == order[0])
         if isinstance(result, Batches) and result.data:
             if len(positions) > 1:
                 left.subtract(result)
@@ -152,10 +152,19 @@ async def _wait_until_set(event: asyncio.Event) -> None:
     await event.wait()
 
 
-async def _fetch(context: Context, at: Position, wanted: FetchQuery, answer_by_s: float | None) -> Batches | ApiError:
+async def _fetch(
+    context: Context, at: Position, wanted: FetchQuery, answer_by_s: float | None, *, is_first: bool = False
+) -> Batches | ApiError:
     try:
         return await fetch_batches(
-            context, at.topic, at.partition, wanted, may_forward=True, answer_by_s=answer_by_s, waits_for_turn=False
+            context,
+            at.topic,
+            at.partition,
+            wanted,
+            may_forward=True,
+            answer_by_s=answer_by_s,
+            waits_for_turn=False,
+            is_first=is_first,
         )
     except ApiError as error:
         return error.with_traceback(None)

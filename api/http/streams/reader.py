@@ -34,6 +34,7 @@ FETCH_S: Final = 2.0
 """The timeout of one read, and so the longest time for which a partition without a leader delays the others."""
 RETRY_FIRST_S: Final = 0.1
 RETRY_MAX_S: Final = 3.0
+THROTTLED_PAUSE_S: Final = 1.0
 FAILURES_SHOWN: Final = 3
 """The stream reports a gap after so many failed reads of a partition. An ordinary election ends sooner."""
 
@@ -72,6 +73,8 @@ class StreamReader:
         self._watched: dict[int, tuple[Tail, Callable[[], None]]] = {}
         self._retries: dict[int, asyncio.TimerHandle] = {}
         self._failures: dict[int, int] = {}
+        self._throttled: set[int] = set()
+        """The partitions whose leader, on another node, had no turn for their last read. They wait without a gap."""
         self._changed = asyncio.Event()
         self._held = request_bytes()
         self._postponed: set[int] = set()
@@ -88,6 +91,7 @@ class StreamReader:
             del self._unread[at]
             self.end_turn()
             self._postponed.discard(at)
+            self._throttled.discard(at)
             try:
                 batches = await self._fetch(at, max_bytes, max_records)
             except ApiError as error:
@@ -171,6 +175,11 @@ class StreamReader:
         A temporary error is retried after a pause. Records that are gone or unreadable are skipped. Any other error is
         raised, which ends the stream.
         """
+        if error.status == 429:
+            self._unread.pop(at, None)
+            self._throttled.add(at)
+            self._retries[at] = asyncio.get_running_loop().call_later(THROTTLED_PAUSE_S, self._on_change, at)
+            return None
         if error.status in PASSING_STATUSES:
             self._unread.pop(at, None)
             failures = self._failures[at] = self._failures.get(at, 0) + 1
@@ -191,7 +200,8 @@ class StreamReader:
     @property
     def is_unsettled(self) -> bool:
         """Whether a partition waits for a turn, or is being retried without a gap having been reported for it yet."""
-        return bool(self._postponed) or any(failures < FAILURES_SHOWN for failures in self._failures.values())
+        is_waiting = bool(self._postponed or self._throttled)
+        return is_waiting or any(failures < FAILURES_SHOWN for failures in self._failures.values())
 
     def close(self) -> None:
         for tail, on_change in self._watched.values():
