@@ -70,8 +70,13 @@ def compacted_keys(made: LimitedCluster) -> Iterator[Figure]:
     with client_of(made) as kraft:
         kraft.create_topic(TOPIC, configs={"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"})
         kraft.send_many(TOPIC, (Message(b"1", key=b"%d" % (number % KEYS)) for number in range(KEYS + 1)))
-        kraft.api.update_topic_config(TOPIC, "max.compaction.lag.ms", {"value": "1000"})
-        _wait(made, lambda: next(iter(kraft.read(TOPIC))).offset > 0)
+        kraft.api.update_topic_config(TOPIC, "segment.ms", {"value": "1000"})
+
+        def is_compacted() -> bool:
+            kraft.send(TOPIC, b"1", key=b"last")  # a write closes the active segment, which the cleaner leaves alone
+            return next(iter(kraft.read(TOPIC))).offset > 0
+
+        _wait(made, is_compacted)
     yield "compacted keys", KEYS
 
 
