@@ -2,11 +2,11 @@
 
 The client's reads are in `python -m scripts.bench.http --rows client-reads`.
 
-Celery is measured if `--celery` names a Python that has celery and redis, and redis-server is on the PATH.
+Celery is measured if `--celery` names a Python that has celery, redis and msgspec, and redis-server is on the PATH.
+Celery then also runs with Kraft as its broker.
 """
 
 import asyncio
-import os
 import shutil
 import socket
 import statistics
@@ -34,19 +34,35 @@ BULK: Final = 200_000
 JOBS: Final = 10_000
 CELERY_JOBS: Final = 2_000
 SLOTS: Final = 32
+CELERY_ROWS: Final = {
+    "threads": (f"Celery with {SLOTS} threads, to Redis", SLOTS, 0.9),
+    "prefork": ("Celery with 4 processes, to Redis", 4, 0.9),
+    "none": ("Celery's delay(), to Redis with appendfsync always", 0, 0.5),
+}
+"""The title, the concurrency and the lowest ratio for each pool."""
 CELERY_APP: Final = """
-import itertools, os, sys, time
+import multiprocessing, os, signal, sys, time
+import kraft_log.celery
 from celery import Celery
-app, numbers, began = Celery("jobs", broker=os.environ["BROKER"]), itertools.count(1), []
+broker, pool, slots, count = *sys.argv[1:4], int(sys.argv[4])
+app, started, first_s = Celery("jobs", broker=broker), multiprocessing.Value("i"), multiprocessing.Value("d")
+worker_pid = os.getpid()
 @app.task(name="nothing", acks_late=True, ignore_result=True)
 def nothing(value):
-    began.append(time.perf_counter())
-    if next(numbers) == int(os.environ["JOBS"]):
-        os.write(1, f"{len(began) / (began[-1] - began[0])}\\n".encode())
-        os._exit(0)
-for _ in range(int(os.environ["JOBS"])):
+    with started.get_lock():
+        started.value += 1
+        first_s.value = first_s.value or time.monotonic()
+        if started.value == count + 1:
+            os.write(1, f"rate {count / (time.monotonic() - first_s.value)}\\n".encode())
+            os.kill(worker_pid, signal.SIGTERM)
+nothing.delay("creates the queue")
+began_s = time.monotonic()
+for _ in range(count):
     nothing.delay("x" * 100)
-app.worker_main(["--quiet", "worker", "--pool=threads", "-c", sys.argv[1], "--without-mingle", "--without-gossip"])
+if pool == "none":
+    print("rate", count / (time.monotonic() - began_s))
+else:
+    app.worker_main(["--quiet", "worker", "--pool", pool, "-c", slots, "--without-mingle", "--without-gossip"])
 """
 
 
@@ -88,23 +104,40 @@ def jobs_a_second(address: str) -> float:
         return Workers(address, folder).rate(Path(sys.executable).parent, kind, SLOTS)
 
 
-def celery_jobs_a_second(python: str | None) -> float | None:
-    if python is None or shutil.which("redis-server") is None:
-        return None
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
-    with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "jobs.py").write_text(CELERY_APP, encoding="utf-8")
-        with running(["redis-server", "--bind", "127.0.0.1", "--port", str(port)], Path(folder)) as redis:
-            wait_for_port(port, redis, Path(folder))
-            environment = os.environ | {"BROKER": f"redis://127.0.0.1:{port}", "JOBS": str(CELERY_JOBS)}
-            command = [python, "jobs.py", str(SLOTS)]
-            ended = subprocess.run(
-                command, cwd=folder, env=environment, capture_output=True, text=True, timeout=90, check=False
-            )
+def celery_rate(python: str, broker: str, pool: str, slots: int) -> float:
+    """Return how many tasks a worker runs in a second, or with the pool "none" how many `delay()` sends."""
+    command = [python, "-c", CELERY_APP, broker, pool, str(slots), str(CELERY_JOBS)]
+    checkout = Path(__file__).resolve().parents[2]  # that Python imports kraft_log from here
+    ended = subprocess.run(command, cwd=checkout, capture_output=True, text=True, timeout=120, check=False)
     if ended.returncode:
         sys.exit(f"bench: Celery has failed: {ended.stderr[-2000:]}")
-    return float(ended.stdout.split()[-1])
+    return float(ended.stdout.partition("rate ")[2].split()[0])
+
+
+def celery_rate_on_redis(python: str, directory: Path, pool: str, slots: int) -> float:
+    """For `delay()`, Redis fsyncs each write, on the node's disk. For workers it has its defaults."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+    durability = ["--appendonly", "yes", "--appendfsync", "always"] if pool == "none" else []
+    with tempfile.TemporaryDirectory(dir=directory) as folder:
+        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", folder, *durability]
+        with running(command, Path(folder)) as redis:
+            wait_for_port(port, redis, Path(folder))
+            return celery_rate(python, f"redis://127.0.0.1:{port}", pool, slots)
+
+
+def celery_rates(python: str | None, address: str, directory: Path, rounds: int) -> dict[str, tuple[float, float]]:
+    """Return the median rates on Kraft and on Redis, by pool."""
+    if python is None or shutil.which("redis-server") is None:
+        return {}
+    rates = {}
+    for pool, (_, slots, _) in CELERY_ROWS.items():
+        on_kraft, on_redis = [], []
+        for number in range(rounds):
+            on_kraft.append(celery_rate(python, f"kraft://{address}/{pool}-{number}", pool, slots))
+            on_redis.append(celery_rate_on_redis(python, directory, pool, slots))
+        rates[pool] = statistics.median(on_kraft), statistics.median(on_redis)
+    return rates
 
 
 def import_ms(statement: str) -> float:
@@ -122,6 +155,7 @@ def main() -> None:
         address, kafka = f"127.0.0.1:{made.nodes[0].port}", f"127.0.0.1:{kafka_port(made.nodes[0].directory)}"
         rounds = [asyncio.run(one_round(address, kafka, number)) for number in range(chosen.rounds)]
         jobs = jobs_a_second(address)
+        celery = celery_rates(chosen.celery, address, made.nodes[0].directory.parent, chosen.rounds)
     rates = {name: statistics.median(rates[name] for rates in rounds) for name in rounds[0]}
     rows = [
         {
@@ -134,7 +168,8 @@ def main() -> None:
         for what, ours, theirs, least in (
             (f"send from {SENDERS} coroutines, to aiokafka", rates["send"], rates["their send"], 0.8),
             ("send_many, to the same", rates["send_many"], rates["their send"], 2),
-            (f"tasks, {SLOTS} at a time, to Celery with Redis", jobs, celery_jobs_a_second(chosen.celery), 3),
+            (f"tasks, {SLOTS} at a time, to Celery with Redis", jobs, celery["threads"][1] if celery else None, 3),
+            *((what, *celery[pool], least) for pool, (what, _, least) in CELERY_ROWS.items() if celery),
         )
     ]
     show("the Python client", rows, as_json=chosen.json)
