@@ -61,6 +61,8 @@ class Choice(NamedTuple):
                 continue
             text = f"Broker {broker_id}'s log {'' if log.is_intact else 'is damaged and '}ends at {log.end_offset}"
             sentences.append(f"{text}, and it sets the rest aside." if log.end_offset > end_offset else f"{text}.")
+            if broker_id == self.leader and not log.is_intact:
+                sentences.append("It serves only its intact records, and refuses writes until it is repaired.")
         sentences += [
             f"Broker {broker_id} does not respond. If it returns with more records, it sets them aside."
             for broker_id in sorted((*self.silent_ids, *self.absent_ids))
@@ -69,11 +71,12 @@ class Choice(NamedTuple):
 
 
 async def choose_leaders(
-    node: NodeContext, partitions: Iterable[PartitionName], *, leader: int | None = None
+    node: NodeContext, partitions: Iterable[PartitionName], *, leader: int | None = None, is_automatic: bool = False
 ) -> dict[PartitionName, Choice]:
     """Ask the replicas for their logs, and return the choice for each partition that has no leader but can get one.
 
-    `leader` is the broker that the operator has named, or None to choose the best log.
+    `leader` is the broker that the operator has named, or None to choose the best log. An automatic election exists to
+    keep a partition writable, so it prefers even an empty log to a damaged one.
     """
     image, states = node.image, dict[PartitionName, tuple[UUID, Partition]]()
     for name in partitions:
@@ -87,8 +90,9 @@ async def choose_leaders(
     for name, (topic_id, state) in states.items():
         running = _in_service(image, state)
         logs = {one: listed[one].get((topic_id, name.partition)) for one in running if one in listed}
+        ranked = logs if is_automatic else without_emptied(logs)
         # Among equal logs the last leader comes first, and then the order of the replicas decides.
-        best = max(running, key=lambda one: (one in logs, log_rank(logs.get(one)), one == state.last_known_leader))
+        best = max(running, key=lambda one: (one in logs, log_rank(ranked.get(one)), one == state.last_known_leader))
         choices[name] = Choice(
             leader=best if leader is None else leader,
             logs=logs,
@@ -96,6 +100,16 @@ async def choose_leaders(
             absent_ids=tuple(one for one in state.replicas if one not in running),
         )
     return choices
+
+
+def without_emptied(logs: Mapping[int, LogEnd | None]) -> dict[int, LogEnd]:
+    """Leave out the empty logs that end before the records of a damaged log do.
+
+    A damaged replica empties its log to copy the leader's. If that is damaged too, it has the only records left.
+    """
+    found = {one: log for one, log in logs.items() if log is not None}
+    end_offset = max((log.end_offset for log in found.values() if log.size_bytes and not log.is_intact), default=0)
+    return {one: log for one, log in found.items() if log.size_bytes or log.end_offset >= end_offset}
 
 
 def lacks_answers(choice: Choice) -> bool:

@@ -402,8 +402,9 @@ def _lost_reason(partitions: list[NamedPartition]) -> str:
     name = _names(partitions) if len(partitions) == 1 else topics.pop() if len(topics) == 1 else ""
     return (
         f"{len(partitions)} of them ({_names(partitions)}) lost the last replica that had all records: that "
-        "replica's directory is gone, or was replaced by an older copy. Put the newest directory back, or accept "
-        "that records may be lost and elect a leader from the replicas that are left. Start them all first, "
+        "replica is damaged, or its directory is gone or was replaced by an older copy. For damage after a power "
+        'failure, follow the runbook "A hole after a power failure". Otherwise put the newest directory back, '
+        "or accept that records may be lost and elect a leader from the replicas that are left. Start them all first, "
         "because the election chooses the running replica with the most complete log: "
         f"`kraft partition transfer-leader {name}{' ' if name else ''}--unclean`"
     )

@@ -4,6 +4,7 @@ import shutil
 import uuid
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -14,10 +15,11 @@ from broker.controller.unclean_elections import Choice
 from kraft.errors import PeerUnavailable
 from metadata.deciding.controller import Controller
 from metadata.deciding.recovery_plan import LogEnd, log_rank
-from metadata.requests import AlterConfigsRequest, ConfigChange, CreateTopicRequest
+from metadata.requests import AlterConfigsRequest, ConfigChange, CreateTopicRequest, PartitionName
 from tests.api.kafka.raw_client import RawClient
 from tests.broker.nodes import Three, leader_on, ready, send, three_nodes, values
 from tests.clusters import RealCluster, create
+from tests.metadata.world import SESSION_MS, World
 from tests.waiting import until
 from wire.messages import ApiKey
 from wire.messages.elect_leaders import UNCLEAN, ElectLeadersRequest, TopicPartitions
@@ -27,8 +29,8 @@ PARTITIONS = [{"topic_name": "t", "partition_id": 0}]
 VALUES = [b"on all", b"on two", b"on two too"]
 
 
-def log_end(end_offset: int, *, last_epoch: int = 1, is_intact: bool = True) -> LogEnd:
-    replica_fields = {"topic_id": uuid.UUID(int=1), "topic_name": "t", "partition": 0, "size_bytes": 1}
+def log_end(end_offset: int, *, last_epoch: int = 1, is_intact: bool = True, size_bytes: int = 1) -> LogEnd:
+    replica_fields = {"topic_id": uuid.UUID(int=1), "topic_name": "t", "partition": 0, "size_bytes": size_bytes}
     return LogEnd(**replica_fields, is_intact=is_intact, last_epoch=last_epoch, end_offset=end_offset)
 
 
@@ -45,6 +47,29 @@ def test_the_loss_names_a_longer_log_that_the_operator_passes_over():
         "the rest aside. Broker 3 has no records. Broker 4 does not respond. If it returns with more records, it sets "
         "them aside."
     ) == choice.describe_loss()
+
+
+@pytest.mark.parametrize(
+    ("intact", "is_automatic", "leader"),
+    [
+        pytest.param(log_end(0, size_bytes=0), False, 2, id="emptied"),
+        pytest.param(log_end(10, size_bytes=0), False, 2, id="emptied at its log start"),
+        pytest.param(log_end(40, size_bytes=0), False, 1, id="all records expired"),
+        pytest.param(log_end(30), False, 1, id="shorter"),
+        pytest.param(log_end(0, size_bytes=0), True, 1, id="automatic"),
+    ],
+)
+async def test_l2_an_operator_gets_a_damaged_log_instead_of_an_emptied_one(monkeypatch, intact, is_automatic, leader):
+    world, name = World(brokers=2), PartitionName(name="t", partition=0)
+    world.ask(CreateTopicRequest(name="t", replicas_assignments=((1, 2),)))
+    world.pass_time(SESSION_MS + 1000, alive=())
+    for broker_id in (1, 2):
+        world.start(broker_id, incarnation=2, directory=900 + broker_id)
+    key = world.image.topic_ids["t"], 0
+    listed = {1: {key: intact}, 2: {key: log_end(40, is_intact=False)}}
+    monkeypatch.setattr(unclean_elections, "list_logs", AsyncMock(return_value=listed))
+    choice = (await unclean_elections.choose_leaders(world, [name], is_automatic=is_automatic))[name]
+    assert (leader, leader == 2) == (choice.leader, "refuses writes" in choice.describe_loss())
 
 
 async def leave_two_incomplete_logs(three: Three, *configs: ConfigChange) -> uuid.UUID:
@@ -124,8 +149,8 @@ async def test_l2_an_automatic_election_waits_for_the_best_log(tmp_path: Path, m
             is_due = broker.broker_id != 2 or is_allowed_later or len(attempts) > 1
             return is_due and may_return(controller, broker, *arguments)
 
-        async def note_attempt(*arguments):
-            if choices := await unclean_elections.choose_leaders(*arguments):
+        async def note_attempt(*arguments, **options):
+            if choices := await unclean_elections.choose_leaders(*arguments, **options):
                 attempts.append(choices)
             return choices
 

@@ -241,6 +241,7 @@ def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_wri
     shell.await_status("lost the last replica")
     report = shell("kraft log verify access", may_fail=True)
     chosen = re.search(r"damage: \S*node-(\d)/data/access-0", report)[1]
+    assert "A hole after a power failure" in " ".join(shell("kraft status", may_fail=True).split())
     shell(*re.sub(r"(?m) 2$", f" {chosen}", recipe("A hole after a power failure")).splitlines())
     shell.await_status()
     shell.write("access", "tuesday")
