@@ -63,7 +63,10 @@ class CommandHandler:
         def interrupt() -> None:
             execution.is_interrupted = True
             if execution.process is not None:
-                threading.Thread(target=self._processes.end, args=(execution.process,), daemon=True).start()
+                try:
+                    threading.Thread(target=self._processes.end, args=(execution.process,), daemon=True).start()
+                except RuntimeError:  # no thread can be started, and the caller has no time for the grace period
+                    self._processes.end(execution.process, at_once=True)
 
         threading.Thread(target=run, daemon=True).start()
         return interrupt

@@ -207,8 +207,13 @@ class FunctionProcess:
         return lambda: self._interrupt(number, job)
 
     def flush(self) -> None:
-        """Send the prepared jobs."""
-        self._outbox.flush()
+        """Send the prepared jobs and other messages."""
+        try:
+            self._outbox.flush()
+        except RuntimeError as error:  # no thread can send the rest, for which the process would wait for ever
+            self._pool.fail(error)
+            with contextlib.suppress(OSError):
+                self._link.shutdown(socket.SHUT_RDWR)  # `_read_all` then ends the process and releases its jobs
 
     def close(self) -> None:
         """Let the process exit, which has no jobs any more, and wait until it has."""
@@ -235,7 +240,7 @@ class FunctionProcess:
 
     def _announce_stop(self) -> None:
         self._outbox.add(Stopping())
-        self._outbox.flush()
+        self.flush()
 
     def _retire(self, *, is_worn_out: bool = False) -> None:
         self.retired.set()
@@ -249,11 +254,14 @@ class FunctionProcess:
         if number not in self._jobs:
             return
         self._outbox.add(InterruptJob(number, job.has_lock, job.is_overdue))
-        self._outbox.flush()
+        self.flush()
         if job.is_overdue:
             timer = threading.Timer(GRACE_S, self._on_stuck, (number, job))
             timer.daemon = True
-            timer.start()
+            try:
+                timer.start()
+            except RuntimeError:  # no thread can be started, so the job gets no grace period
+                self._on_stuck(number, job)
 
     def _on_stuck(self, number: int, job: Job) -> None:
         with self._lock:

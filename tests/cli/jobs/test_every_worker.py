@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import os
 import signal
+import sys
 from pathlib import Path
 
 import pytest
@@ -301,3 +302,32 @@ async def test_a_job_longer_than_its_lock_runs_once_while_every_node_restarts(tm
             (folder / "go").touch()
             await ended(process)
             assert ["begin hold 1", "done hold 1"] == lines(folder / "log"), folder.name
+
+
+WITHOUT_LATE_THREADS = """
+import runpy, socket, sys, threading
+start, send = threading.Thread.start, socket.socket.send
+def refusing(thread):
+    if isinstance(thread, threading.Timer) or thread._target.__name__ in {"end", "_send_rest"}:
+        raise RuntimeError("can't start new thread")
+    start(thread)
+threading.Thread.start = refusing
+socket.socket.send = lambda link, data, *flags: send(link, data[:10_000], *flags)  # as if its buffer were small
+del sys.argv[0]
+runpy.run_path(sys.argv[0], run_name="__main__")
+"""
+"""Runs a worker that gets no thread to end a job, or to send the rest of a large one."""
+
+
+@for_kinds("command", "call")
+async def test_a_time_limit_ends_a_job_although_no_thread_can_start(nodes, kind, worker):
+    queue = await HttpQueue(nodes).create("hold", share_delivery_count_limit=1)
+    async with worker(queue, time_limit_s=1, launcher=(sys.executable, "-c", WITHOUT_LATE_THREADS)):
+        assert "time limit of 1 s" in (await reasons(queue, 1))[0]
+
+
+@for_kinds("call")
+async def test_a_worker_ends_if_no_thread_can_pass_a_large_job_to_its_process(nodes, kind, worker):
+    queue = await HttpQueue(nodes).create("x" * 20_000)
+    async with worker(queue, launcher=(sys.executable, "-c", WITHOUT_LATE_THREADS)) as process:
+        assert "can't start new thread" in await ended(process, 1)
