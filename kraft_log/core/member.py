@@ -160,12 +160,12 @@ class Member:
         self._has_entered = True
         try:
             await Background(self.runtime, self._join_alone()).result()
+            self.runtime.spawn(self._keep_alive())
         except BaseException:
             await self.exit(is_clean=False)
             raise
         if self._cluster.is_far:
             self.poll_records = FAR_POLL_RECORDS
-        self.runtime.spawn(self._keep_alive())
 
     async def exit(self, *, is_clean: bool) -> None:
         """Commit the finished records and leave the group.
@@ -182,24 +182,29 @@ class Member:
             self.warn_of_unconfirmed()
             self._held.finish()
         self._left.set()
-        leaving, began_s = Background(self.runtime, self._leave()), monotonic()
+        try:
+            await self._await_leaving()
+        except KraftError:
+            if is_clean:
+                raise
+
+    async def _await_leaving(self) -> None:
+        try:
+            leaving, began_s = Background(self.runtime, self._leave()), monotonic()
+        except RuntimeError:  # no thread can be started, and the group would wait for this member's timeout
+            await self._leave()
+            return
         probe: Background[None] | None = None
         await leaving.ended.wait(POLL_INTERVAL_S)
         while not leaving.ended.is_set() and not self._has_waited_enough(began_s):
             if self._is_hurried and (probe is None or probe.ended.is_set()):
                 probe = Background(self.runtime, self._instance.probe())  # its failure only means more silence
             await leaving.ended.wait(POLL_INTERVAL_S)
-        try:
-            if leaving.ended.is_set():
-                await leaving.result()
-            elif self._held.ranges_due():
-                message = (
-                    f"group {self._reading.group} has not confirmed the last commit: its records may be redelivered"
-                )
-                raise OutcomeUnknown(message)
-        except KraftError:
-            if is_clean:
-                raise
+        if leaving.ended.is_set():
+            await leaving.result()
+        elif self._held.ranges_due():
+            message = f"group {self._reading.group} has not confirmed the last commit: its records may be redelivered"
+            raise OutcomeUnknown(message)
 
     def _has_waited_enough(self, began_s: float) -> bool:
         """Whether `exit` should return, and leave the commit and the deletion of the instance to the background."""

@@ -149,7 +149,11 @@ class Background(Generic[T]):
     def __init__(self, runtime: Runtime, work: Coroutine[Any, Any, T]) -> None:
         self.ended = runtime.signal()
         self._error: BaseException | None = None
-        runtime.spawn(self._run(work))
+        try:
+            runtime.spawn(self._run(work))
+        except RuntimeError:  # no thread can be started
+            work.close()
+            raise
 
     async def _run(self, work: Coroutine[Any, Any, T]) -> None:
         try:

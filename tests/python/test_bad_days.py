@@ -225,6 +225,21 @@ def test_an_exception_that_has_no_text_still_fails_its_job(kraft, topic):
     assert ["TextlessError"] == [row["reason"] for row in kraft.api.list_share_group_dead_letters(topic)["letters"]]
 
 
+@pytest.mark.long
+@pytest.mark.ci
+def test_a_consumer_that_gets_no_more_threads_still_commits_and_leaves(kraft_client, topic, monkeypatch):
+    def refuse(runtime, work):
+        work.close()
+        raise RuntimeError("can't start new thread")
+
+    kraft_client.send_many(topic, ["a", "b"])
+    for expected in "ab":
+        with monkeypatch.context() as patch, kraft_client.consume(topic, group=topic) as consumer:
+            records = iter(consumer)
+            assert [expected] == values([next(records)])
+            patch.setattr(BlockingRuntime, "spawn", refuse)
+
+
 def test_a_job_that_gets_no_thread_is_given_back(kraft_client, topic, monkeypatch):
     start, deliveries = threading.Thread.start, []
 
