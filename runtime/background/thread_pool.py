@@ -26,9 +26,13 @@ class ThreadPool(Executor):
     def submit(
         self, work: Callable[Arguments, Result], /, *args: Arguments.args, **kwargs: Arguments.kwargs
     ) -> Future[Result]:
-        future = Future[Result]()
+        submitted = Future[Result]()
+        # An error's traceback keeps the variables of `run`. With the future among them, they would form a cycle, which
+        # would keep a refused batch in memory until the next garbage collection.
+        unstarted = [submitted]
 
         def run() -> None:
+            future = unstarted.pop()
             if self._cancels_futures:
                 future.cancel()
             if future.set_running_or_notify_cancel():
@@ -36,9 +40,10 @@ class ThreadPool(Executor):
                     future.set_result(work(*args, **kwargs))
                 except BaseException as error:  # noqa: BLE001 - the future raises it
                     future.set_exception(error)
+                    del future
 
         self._threads.submit(run)
-        return future
+        return submitted
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002 - as inherited
         self._cancels_futures = cancel_futures

@@ -1,11 +1,13 @@
 """Each job runs once, on no more threads than allowed, and a shutdown waits for all."""
 
 import threading
+import weakref
 from functools import partial
 
 import pytest
 
 from runtime.background.job_threads import JobThreads
+from runtime.background.thread_pool import ThreadPool
 
 
 def test_jobs_run_side_by_side_and_the_others_wait_for_a_thread():
@@ -43,3 +45,12 @@ def test_the_exception_of_a_job_is_its_result_and_the_thread_goes_on():
             failed.result()
     threads.shutdown()
     assert [1] == ran
+
+
+def test_the_arguments_of_failed_work_are_freed_without_a_garbage_collection():
+    pool, batch = ThreadPool(1, "checks"), memoryview(b"no number")
+    future, reference = pool.submit(int, batch), weakref.ref(batch)
+    pool.shutdown()
+    assert isinstance(future.exception(), ValueError)
+    del future, batch
+    assert reference() is None
