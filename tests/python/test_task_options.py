@@ -249,3 +249,18 @@ def test_work_outlasts_an_outage_beyond_its_clients_timeout(kraft_cluster, kraft
         finally:
             stop.set()
         assert working.result().accepted
+
+
+def test_async_jobs_still_run_after_one_has_cancelled_all_other_asyncio_tasks(kraft_cluster, topic):
+    queue = Queue(topic, retry_on=())
+
+    @queue.task
+    async def clean_up():
+        others = asyncio.all_tasks() - {asyncio.current_task()}
+        for other in others:
+            other.cancel()
+        await asyncio.gather(*others, return_exceptions=True)
+
+    for _ in range(3):
+        clean_up.enqueue()
+    assert (3, 0, 0) == queue.drain()

@@ -42,6 +42,7 @@ class TaskLoop:
     def _serve(self) -> None:
         with self._runner:
             while not self._closed.is_set():
-                # These leave the loop if a job's subtask raises them. The job gets them too, and must still end.
-                with contextlib.suppress(SystemExit, KeyboardInterrupt):
+                # The first two leave the loop if a job's subtask raises them. The job gets them too, and must still
+                # end. The third comes if a job cancels all of the loop's tasks.
+                with contextlib.suppress(SystemExit, KeyboardInterrupt, asyncio.CancelledError):
                     self._runner.run(self._closed.wait())
