@@ -162,7 +162,9 @@ class Channel(virtual.Channel):
         elif exchange:
             queues = shared.bindings.queues_for(exchange, routing_key)
         elif routing_key not in shared.declared_queues and _GENERATED_NAME.fullmatch(routing_key):
-            queues = {MAILBOXES}
+            # A result of rpc:// is no task. A forked process does not know the queues that its parent has declared.
+            is_private = "task" not in message["headers"] or routing_key in shared.signals.mailboxes
+            queues = {MAILBOXES if is_private else routing_key}
         else:
             queues = {routing_key} if routing_key else set()
         if not queues:

@@ -5,6 +5,7 @@ leaves nothing behind in the cluster. It belongs to a process and not to a conne
 queue on one connection and reads it on another.
 """
 
+import re
 import threading
 import time
 import weakref
@@ -31,15 +32,16 @@ GATHER_EVENTS_S: Final = 0.05
 LAST_EVENTS_S: Final = 2.0
 ABANDONED_S: Final = 600.0
 """How long an unused mailbox outlives its thread, which may have passed an `AsyncResult` on."""
+_EVENTS_EXCHANGE: Final = re.compile(r"celeryev(?![A-Za-z])")  # a queue `celeryevents` has an exchange of its name
 
 
 def has_only_mailboxes(exchange: str) -> bool:
     """Return whether this is an exchange for Celery's events or remote control, which need no stored bindings."""
-    return "celeryev" in exchange or exchange.endswith(".pidbox")
+    return bool(_EVENTS_EXCHANGE.search(exchange)) or exchange.endswith(".pidbox")
 
 
 def _partition_of(exchange: str) -> int:
-    if "celeryev" in exchange:
+    if _EVENTS_EXCHANGE.search(exchange):
         return EVENTS
     return REPLIES if not exchange or exchange.startswith("reply.") else BROADCASTS
 

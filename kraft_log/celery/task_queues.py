@@ -34,10 +34,13 @@ def put(application: Application, queue: str, envelope: Envelope) -> None:
 
 
 def _encode(envelope: Envelope) -> str:
-    """Return JSON that begins with the task's name and arguments, because lists of jobs read only the beginning."""
+    """Return JSON that begins with the task's name and arguments, because lists of jobs read only the beginning.
+
+    The null in `args` makes a worker of Kraft's own tasks reject the record, and not call the task without arguments.
+    """
     headers = envelope["headers"]
     arguments = {name: headers[name] for name in ("argsrepr", "kwargsrepr") if name in headers}
-    beginning = {"task": headers.get("task"), "headers": arguments | headers}
+    beginning = {"task": headers.get("task"), "headers": arguments | headers, "args": None}
     return str(json.dumps(beginning | envelope | beginning, separators=(",", ":")))
 
 

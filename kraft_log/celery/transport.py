@@ -17,6 +17,7 @@ from kraft_log._clock import monotonic
 from kraft_log.celery import worker_hooks
 from kraft_log.celery.channel import Channel, ClusterUnavailableError, ProcessState
 from kraft_log.celery.settings import DEFAULT_PORT, read_settings
+from kraft_log.core.handlers import enable_log
 from kraft_log.core.release import VERSION
 from kraft_log.core.worker import WATCH_S
 from kraft_log.errors import OutcomeUnknown, Refused, Unavailable
@@ -46,6 +47,7 @@ class Transport(virtual.Transport):
         self._hub: Hub | None = None
         self._wakeup_sockets: tuple[socket.socket, ...] = ()
         _transports.add(self)
+        enable_log()
         worker_hooks.install(self.driver_type)
         if client.password:
             worker_hooks.hide_broker_url()

@@ -2,6 +2,7 @@
 
 import datetime as dt
 import json
+import logging
 import socket
 import threading
 import uuid
@@ -11,7 +12,7 @@ from kombu import Exchange, Queue
 from kombu.common import Broadcast
 from kombu.exceptions import ChannelError, OperationalError
 
-from kraft_log import Client, Refused, Unavailable
+from kraft_log import Client, Refused, Unavailable, tasks
 from kraft_log.celery import signals
 from tests.cli.real_cluster import Cluster
 from tests.python.both_clients import configure
@@ -214,3 +215,31 @@ def test_job_list_names_a_pickled_task(app, connection, kraft_cluster, name, tmp
     assert ["shop.größe"] == [
         job["task"] for job in json.loads(commands.run("group", "jobs", name, "--format", "json"))
     ]
+
+
+@in_ci
+def test_task_for_an_undeclared_queue_that_is_named_like_an_rpc_client_is_stored(app, kraft, name):
+    """A forked web server declares nothing that its parent has declared."""
+    app.send_task("a", queue=(queue := str(uuid.uuid4())), declare=[])
+    assert ["a"] == tasks_in(kraft, f"{name}.{queue}")
+
+
+@in_ci
+def test_queue_whose_name_resembles_the_exchange_of_events_gets_its_tasks(app, connection):
+    app.send_task("a", queue="celeryevents")
+    queue = Queue("celeryevents", Exchange("celeryevents"), "celeryevents")
+    assert "a" == Inbox(connection, queue).next().headers["task"]
+
+
+@in_ci
+def test_worker_of_krafts_own_tasks_does_not_run_a_task_without_its_arguments(app, kraft, name):
+    app.send_task("delete_orders", kwargs={"customer": 7})
+    queue = tasks.Queue(name, topics=[f"{name}.celery"], client=kraft)
+    queue.task(name="delete_orders")(lambda customer=None: customer)
+    assert (0, 0, 1) == queue.drain()
+
+
+def test_warning_appears_after_dict_config_has_disabled_the_logger(app, caplog, monkeypatch):
+    monkeypatch.setattr(logging.getLogger("kraft_log"), "disabled", True)
+    app.send_task("a", priority=3)
+    assert "ignores the priority" in caplog.text
