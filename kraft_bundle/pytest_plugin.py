@@ -89,7 +89,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         getattr(item, "fixturenames", []).sort(key=lambda name: name != "kraft_cluster")
 
 
-@pytest.hookimpl(**_WRAPPER)
+@pytest.hookimpl(None, **_WRAPPER)
 def pytest_fixture_setup(
     fixturedef: "pytest.FixtureDef[object]", request: "SubRequest"
 ) -> Generator[None, Any, object]:
@@ -121,7 +121,7 @@ def _test_servers(stash: pytest.Stash) -> str | None:
     return getattr(values.get("kraft_cluster", clusters[0]), "http_servers", None)
 
 
-@pytest.hookimpl(tryfirst=True, **_WRAPPER)
+@pytest.hookimpl(None, tryfirst=True, **_WRAPPER)
 def pytest_runtest_teardown() -> Generator[None, object, object]:
     """Undo what a test broke, before fixtures close their clients, and what these fixtures broke."""
     try:
