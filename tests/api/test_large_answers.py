@@ -95,7 +95,7 @@ async def test_an_http_read_of_many_partitions_takes_steps_and_counts_its_bytes_
     context, held = SimpleNamespace(in_flight=InFlightBytes(256 * MIB)), []
     count_request_bytes(context.in_flight)
 
-    async def fetch(_context, _at, wanted, _deadline):
+    async def fetch(_context, _at, wanted, _deadline, **_):
         held.append(context.in_flight.answer_bytes)
         return Batches(bytes(wanted.max_bytes), 0, 1, 1, 0, 1, None, 1, committed_only=True)
 

@@ -138,10 +138,10 @@ def test_a_read_gives_whole_batches_and_at_least_one(owner):
     append(log, [bytes(500)])
     append(log, [b"a", b"b", b"c"])
     append(log, [b"d"])
-    assert (0, 1) == astuple(log.read(0, max_bytes=1, upper_offset=5))[1:]
-    assert (0, 0) == astuple(log.read(0, max_bytes=1, upper_offset=5, at_least_one=False))[1:]
-    assert (1, 4) == astuple(log.read(2, max_bytes=1, upper_offset=5))[1:], "the batch that holds offset 2 begins at 1"
-    assert (0, 5) == astuple(log.read(0, max_bytes=1 << 20, upper_offset=5))[1:]
+    assert (0, 1) == astuple(log.read(0, max_bytes=1, upper_offset=5))[1:3]
+    assert (0, 0) == astuple(log.read(0, max_bytes=1, upper_offset=5, at_least_one=False))[1:3]
+    assert (1, 4) == astuple(log.read(2, max_bytes=1, upper_offset=5))[1:3], "the batch that holds offset 2 begins at 1"
+    assert (0, 5) == astuple(log.read(0, max_bytes=1 << 20, upper_offset=5))[1:3]
 
 
 def test_nothing_at_or_above_the_upper_offset_is_shown(owner):
@@ -149,9 +149,11 @@ def test_nothing_at_or_above_the_upper_offset_is_shown(owner):
     log = owner.log()
     append(log, [b"a", b"b"])
     append(log, [b"c"])
-    assert (0, 2) == astuple(log.read(0, max_bytes=1000, upper_offset=2))[1:]
-    assert (b"", 0, 0) == astuple(log.read(0, max_bytes=1000, upper_offset=1)), "a batch across the bound is not split"
-    assert (b"", 2, 2) == astuple(log.read(2, max_bytes=1000, upper_offset=2))
+    assert (0, 2) == astuple(log.read(0, max_bytes=1000, upper_offset=2))[1:3]
+    assert (b"", 0, 0, 0) == astuple(log.read(0, max_bytes=1000, upper_offset=1)), (
+        "a batch across the bound is not split"
+    )
+    assert (b"", 2, 2, 0) == astuple(log.read(2, max_bytes=1000, upper_offset=2))
 
 
 @pytest.mark.parametrize("offset", [-1, 1, 4, 10])

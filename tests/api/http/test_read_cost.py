@@ -137,8 +137,8 @@ async def assert_as_without_the_limit(api, monkeypatch, topic, queries):
 
     limited, read = await answers(), leader_reads._read_visible
 
-    def read_all(context, replica, offset, wanted):
-        return read(context, replica, offset, wanted._replace(max_records=MAX_INT32))
+    def read_all(context, replica, offset, wanted, batch_bytes_max):
+        return read(context, replica, offset, wanted._replace(max_records=MAX_INT32), batch_bytes_max)
 
     monkeypatch.setattr(leader_reads, "_read_visible", read_all)
     assert await answers() == limited
