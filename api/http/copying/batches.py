@@ -198,7 +198,8 @@ async def post_batches(request: web.Request, query: CopyQuery) -> Reply[CopyRece
     """Write record batches at their own offsets, to a topic with `mirror.source`.
 
     The batches must have rising offsets, well-formed records and no producer id. The response comes when all in-sync
-    replicas have them.
+    replicas have them. After an unknown outcome, only the first batches may be written, and a retry then gets a 412
+    with the offset at which to continue.
     """
     target = await _find_target(request, query)
     context, topic, partition, _ = target
