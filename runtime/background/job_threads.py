@@ -14,6 +14,7 @@ from typing import Final
 
 import structlog
 
+from runtime.background.timer import Timer
 from runtime.system.threads import NoThreadError, start_thread
 
 RETRY_S: Final = 0.5
@@ -106,7 +107,7 @@ class JobThreads:
                 if self not in _starved:
                     _log.warning("thread not started, its work waits", reason=str(error))
                 _starved.add(self)
-                asyncio.get_running_loop().call_later(RETRY_S, self._grow)
+                Timer(asyncio.get_running_loop()).set_after(RETRY_S, self._grow)
 
     def _start_thread(self) -> None:
         self._threads.append(start_thread(self._work, f"{self.name}_{len(self._threads)}"))
