@@ -7,7 +7,7 @@ Invariant (P7): a batch counts as missing only if a confirmed leader has served 
 
 import math
 import os
-import tempfile
+import secrets
 import time
 from collections.abc import Iterator
 from functools import partial
@@ -29,6 +29,7 @@ from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
 from kraft_log.core.retries import WRITE_ATTEMPT_S
 from kraft_log.core.session import CALLS
+from runtime.system.durable_files import PRIVATE, make_folder, write_file
 from wire.record_batch import iterate_batches
 
 SETTLING_S: Final = WRITE_ATTEMPT_S
@@ -54,12 +55,9 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
     def save(self) -> str:
         """Write a new file that only this user can read, and return its path. Raises OSError or RuntimeError."""
         folder = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state", "kraft", "resume")
-        folder.mkdir(parents=True, exist_ok=True)
-        with tempfile.NamedTemporaryFile(dir=folder, prefix="", suffix=".json", delete=False) as file:
-            file.write(msgspec.json.encode(self))
-            file.flush()
-            os.fsync(file)
-        return file.name
+        make_folder(folder)
+        write_file(path := folder / f"{secrets.token_hex(6)}.json", msgspec.json.encode(self), mode=PRIVATE)
+        return str(path)
 
     @classmethod
     def read(cls, path: Path) -> Self:
