@@ -79,7 +79,8 @@ def test_no_other_module_syncs_or_asks_for_the_system_by_itself():
     files = [file for package in packages for file in (PROJECT / package).rglob("*.py")]
     words = ("os.fsync", "os.fdatasync", "sys.platform")
     found = {str(file.relative_to(PROJECT)) for file in files if any(map(file.read_text().__contains__, words))}
-    assert {"runtime/system/__init__.py", "runtime/system/syncs.py"} == found
+    # The launcher only refuses Windows, where `runtime.system` can't be imported.
+    assert {"kraft_bundle/launcher.py", "runtime/system/__init__.py", "runtime/system/syncs.py"} == found
 
 
 @pytest.mark.long

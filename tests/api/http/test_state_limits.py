@@ -1,5 +1,6 @@
 """Stored state has a share of a node's memory: health warns, and then only new names are refused (L10)."""
 
+from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 from types import SimpleNamespace
 from uuid import uuid4
@@ -26,6 +27,12 @@ from wire.messages.init_producer_id import InitProducerIdRequest
 from wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
 OFFSETS = {("t", 0): 0}
+
+
+@asynccontextmanager
+async def kafka_client(api):
+    with closing(await RawClient.connect(api.cluster.nodes[0].listener.port)) as client:
+        yield client
 
 
 def fill(node, host, ratio):
@@ -88,8 +95,8 @@ def test_high_memory_is_reported_after_a_minute_without_a_break(monkeypatch):
 @pytest.mark.long
 @pytest.mark.ci
 async def test_l10_new_groups_of_every_kind_are_refused_while_existing_ones_grow(tmp_path):
-    async with group_cluster(tmp_path, size=1) as api:
-        node, client = api.cluster.running_nodes[0], await RawClient.connect(api.cluster.nodes[0].listener.port)
+    async with group_cluster(tmp_path, size=1) as api, kafka_client(api) as client:
+        node = api.cluster.running_nodes[0]
         await api.ready("t", 2)
         await api.commit("g", OFFSETS)
         queue, new_queue = await HttpQueue(api).create("a", "b"), await HttpQueue(api).create()
@@ -127,8 +134,8 @@ async def test_l10_new_groups_of_every_kind_are_refused_while_existing_ones_grow
 @pytest.mark.long
 @pytest.mark.ci
 async def test_l10_state_above_the_limit_loads_with_the_same_estimate_and_deletion_frees_it(tmp_path, monkeypatch):
-    async with group_cluster(tmp_path, size=1) as api:
-        node, client = api.cluster.running_nodes[0], await RawClient.connect(api.cluster.nodes[0].listener.port)
+    async with group_cluster(tmp_path, size=1) as api, kafka_client(api) as client:
+        node = api.cluster.running_nodes[0]
         await api.ready("t", 2)
         await api.commit("g", OFFSETS)
         await until(lambda: len(node.groups.loaded_shards()) == 6)
@@ -159,8 +166,8 @@ async def test_l10_new_transactional_ids_and_writers_are_refused_until_old_ones_
         entries = [{"topic_name": "t", "value": {"type": "STRING", "data": "a"}}]
         return await api("POST", f"{C}/records:batch", json={"atomic": True, "entries": entries, **fields})
 
-    async with group_cluster(tmp_path, size=1) as api:
-        node, client = api.cluster.running_nodes[0], await RawClient.connect(api.cluster.nodes[0].listener.port)
+    async with group_cluster(tmp_path, size=1) as api, kafka_client(api) as client:
+        node = api.cluster.running_nodes[0]
         await api.ready("t", 1)
         assert 200 == (await write(writer="old", sequence=1)).status
         await until(lambda: len(node.transactions.loaded_shards()) == 3)

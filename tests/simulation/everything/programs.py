@@ -162,6 +162,9 @@ class ProgramSocket(asyncio.Protocol):
         self.is_closed_by_peer = True
         self._has_news.set()
 
+    def getpeername(self) -> tuple[str, int]:
+        return self._transport.get_extra_info("peername")
+
     def settimeout(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
 
