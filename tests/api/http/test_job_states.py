@@ -7,7 +7,6 @@ import pytest
 import pytest_asyncio
 
 from api.http.shares import dead_letters
-from broker.shares import tracebacks
 from broker.shares.context import ShareContext
 from broker.shares.leader import ShareLeader
 from broker.transactions.calls import AwaitEnd, EndTransaction
@@ -169,7 +168,8 @@ async def test_the_commands_show_it(queue, words, expected):
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_dead_letter_has_the_end_of_the_traceback_of_its_last_delivery_only(nodes, monkeypatch):
-    monkeypatch.setattr(tracebacks, "KEPT_MAX", 2)
+    for node in nodes.cluster.running_nodes:
+        monkeypatch.setattr(node.shares.context.tracebacks, "_count_max", 2)
     queue = await HttpQueue(nodes).create(*"abcde", share_delivery_count_limit=2, share_retry_delays_ms=0)
     response = (await queue.ask(5, timeout=60_000)).body
     assert 8192 == response["traceback_bytes_max"]
