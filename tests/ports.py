@@ -20,13 +20,14 @@ _claims: Final[deque[int]] = deque()
 def free_ports(number: int) -> list[int]:
     found: list[int] = []
     for _ in range(100):
-        found += filter(_claim, ports.free_ports(number - len(found)))
+        found += filter(claim_port, ports.free_ports(number - len(found)))
         if len(found) == number:
             return found
     raise OSError(f"{number} free ports could not be claimed")
 
 
-def _claim(port: int) -> bool:
+def claim_port(port: int) -> bool:
+    """Keep `free_ports` from choosing this port, or return False if it is claimed already."""
     with socket.socket(socket.AF_UNIX) as claim:
         try:
             claim.bind(f"\0kraft-test-port-{port}")

@@ -20,6 +20,7 @@ from typing import Any
 
 from cli.local import node_process
 from tests.faults.client import Client, DoubtfulError, NotSentError
+from tests.ports import claim_port
 from tests.waiting import wait_until
 
 KRAFT = Path(sys.executable).parent / "kraft"
@@ -180,6 +181,8 @@ class Cluster:
             node_id, port = node["node_id"], int(node["http"].rsplit(":", 1)[1])
             kafka_port = int(node["kafka"].rsplit(":", 1)[1]) if node["kafka"] else None
             self.nodes[node_id] = Node(node_id, directory / f"node-{node_id}", port, node["pid"], kafka_port=kafka_port)
+            for address in filter(None, (node["http"], node["kafka"], node["peer"])):
+                claim_port(int(address.rsplit(":", 1)[1]))  # it looks free while the node is down
 
     def __getitem__(self, node_id: int) -> Node:
         return self.nodes[node_id]
