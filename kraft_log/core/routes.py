@@ -320,7 +320,8 @@ class Routes:
         """Write record batches at their own offsets, to a topic with `mirror.source`.
 
         The batches must have rising offsets, well-formed records and no producer id. The response comes when all
-        in-sync replicas have them.
+        in-sync replicas have them. After an unknown outcome, only the first batches may be written, and a retry
+        then gets a 412 with the offset at which to continue.
         """
         return build(
             f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/batches",
