@@ -54,6 +54,10 @@ class Shop:
     def wait_for(self, *lines):
         wait_until(lambda: set(lines) <= set(self.ledger()), f"the ledger has {lines}")
 
+    def count_at_gate(self):
+        active = self.app.control.inspect(limit=1).active() or {}
+        return sum("gate" in task["args"] for tasks in active.values() for task in tasks)
+
     def open_gate(self):
         (self.folder / "gate").touch()
 
@@ -108,6 +112,8 @@ def test_orderly_restart_runs_each_task_once(shop, kraft, name, install, pool, p
     for text in "abcde":
         shop.note(text, "gate")
     shop.wait_for("began-a")
+    if pool == "prefork":  # at a shutdown, this pool forgets the tasks whose start it has not seen, and never acks them
+        wait_until(lambda: 3 == shop.count_at_gate(), "Celery knows that all its processes are busy")
     first.terminate()
     wait_until(lambda: "Warm shutdown" in shop.log())
     shop.open_gate()
