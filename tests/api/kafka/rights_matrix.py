@@ -154,6 +154,18 @@ class Matrix:
             assert await self.is_refused("alice", named), f"{named}: DENY {right} beats ALLOW"
         return needed
 
+    async def alternatives(self, named: NamedRequest) -> list[Right]:
+        """The rights of which each is enough in place of those that a refusal names."""
+        self.rights.set()
+        if not await self.is_refused("alice", named):
+            return []
+        enough = []
+        for right in list(self.rights.unseen):
+            self.rights.set(allow("alice", *right))
+            if not await self.is_refused("alice", named):
+                enough.append(right)
+        return enough
+
     async def unseen(self, named: NamedRequest, needed: list[Right]) -> list[Right]:
         """The rights of which each is enough to see the name in the answer to a request that does not have it."""
         request = named.message(self.node.image.topic_ids[NAME])
@@ -179,8 +191,9 @@ class Matrix:
             found: dict[tuple[str, str], list[int]] = {}
             for version in versions:
                 for named in requests(key, version):
-                    needed = await self.needed(named)
+                    alternatives, needed = await self.alternatives(named), await self.needed(named)
                     rights = " + ".join(map(_text, needed)) or "nothing"
+                    rights = ", or ".join([rights, *(_text(one) for one in alternatives if one not in needed)])
                     if unseen := await self.unseen(named, needed):
                         rights += f"; to see a name: {' or '.join(map(_text, unseen))}"
                     if [] in named.choice.values() and not unseen:

@@ -17,6 +17,7 @@ from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from wire.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from wire.messages.describe_cluster import DescribeClusterRequest
 from wire.messages.fetch import FetchRequest
 from wire.messages.find_coordinator import FindCoordinatorRequest
 from wire.messages.init_producer_id import InitProducerIdRequest
@@ -171,6 +172,8 @@ async def test_metadata_says_what_the_client_may_do(cluster):
     both = MetadataRequest(include_cluster_authorized_operations=True)
     assert ALL_CLUSTER_OPERATIONS == (await root.ask(ApiKey.METADATA, both, 9)).cluster_authorized_operations
     assert 0 == (await alice.ask(ApiKey.METADATA, both, 9)).cluster_authorized_operations
+    of_cluster = DescribeClusterRequest(include_cluster_authorized_operations=True)
+    assert 0 == (await alice.ask(ApiKey.DESCRIBE_CLUSTER, of_cluster)).cluster_authorized_operations
 
 
 async def test_a_topic_id_has_the_permissions_of_its_topics_name(cluster):

@@ -1,6 +1,7 @@
 """Share groups over Kafka's protocol: members, sessions, acknowledgements and offsets (Q1, Q3)."""
 
 import asyncio
+from contextlib import closing
 
 import pytest
 import pytest_asyncio
@@ -372,6 +373,26 @@ async def test_a_session_needs_the_right_to_read_at_every_request(tmp_path):
             ]
         assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == await member.acknowledge((0, 0, ACCEPT))
         member.client.close()
+
+
+async def test_a_share_group_shows_a_topic_only_to_who_may_describe_it(tmp_path):
+    async def shown(*acls):
+        await set_acls(broker, *acls)
+        (group,) = (await bob.ask(ApiKey.SHARE_GROUP_DESCRIBE, ShareGroupDescribeRequest([queue.name]))).groups
+        of_all_topics = DescribeShareGroupOffsetsRequest([RequestGroup(queue.name, None)])
+        (listed,) = (await bob.ask(ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, of_all_topics)).groups
+        return group.error_code, len(group.members), [topic.topic_name for topic in listed.topics]
+
+    async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
+        queue, broker = await HttpQueue(api).create(), api.cluster.running_nodes[0]
+        await coordinate(broker)
+        root, bob = [await connect_as(api.cluster.nodes[0].listener, user) for user in ("root", "bob")]
+        with closing(root), closing(bob):
+            await join(queue, client=root)
+            on_group = allow("bob", Operation.DESCRIBE, ResourceType.GROUP, queue.name)
+            on_topic = allow("bob", Operation.DESCRIBE, ResourceType.TOPIC, queue.name)
+            assert (ErrorCode.NONE, 1, [queue.name]) == await shown(on_group, on_topic)
+            assert (ErrorCode.TOPIC_AUTHORIZATION_FAILED, 0, []) == await shown(on_group)
 
 
 async def test_a_renewal_gives_the_lock_that_its_answer_names(node):
