@@ -291,10 +291,11 @@ async def test_a_compacted_copy_begins_again_once_for_each_lag(tmp_path, folder,
             assert [] == (await site.checkpoint())["stale_partitions"]
             assert first[0] == site.uploaded().manifest, "the old copy stays in use"
         await until_gone(folder, site.checkpoint)
-        second = await objects()
+        second, manifests = await objects(), set(backup.rglob("*.manifest"))
         assert {} == marks_in(backup)
         site.replica().log.compaction.removals_count += 1
         assert second == await objects(), "within the lag"
+        assert manifests == set(backup.rglob("*.manifest")), "a renewal would reuse the objects, but not the manifest"
         site.replica().log.compaction.removals_count -= 1
         move_time(DAY_MS)
         third = await objects()
