@@ -107,7 +107,6 @@ async def test_each_task_has_a_row_whose_discard_spares_the_other_tasks(tab, nod
     await until(lambda: ask(node, "GET", "/share-groups/rows")["dead_count"] == 7)
     await tab.goto(f"{address(node)}/queues?queue=rows")
     rows, dialog = tab.get_by_label("Kinds of failure").get_by_role("listitem"), tab.get_by_role("dialog")
-    await tab.wait_for_timeout(1500)
     await button(tab, "Show all 6 rows").click()
     await tab.set_viewport_size({"width": 390, "height": 900})
     for chosen, words, left in ((rows.last, "They have", names[1:]), (rows.first, "jobs of thumbnail", names[2:])):
