@@ -24,3 +24,13 @@ def put_packages_first() -> None:
     folder = packages_folder()
     if sys.path[:1] != [folder]:
         sys.path.insert(0, folder)
+
+
+def restore_ssl_context() -> None:
+    """Make `ssl.SSLContext` the standard class again. Call it first, and only in a process that runs no user's code.
+
+    The package pip-system-certs replaces the class in every process of its environment. The replacement can't serve,
+    and trusts the system's authorities on every link, so a certificate from any of them would pass for a node's.
+    """
+    if (ssl := sys.modules.get("ssl")) is not None:  # it is slow to import, and whoever replaced the class has done so
+        vars(ssl)["SSLContext"] = next(base for base in ssl.SSLContext.__mro__ if base.__module__ == "ssl")

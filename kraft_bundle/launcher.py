@@ -8,7 +8,7 @@ loaded already, since every `kraft --help` runs it.
 import os
 import sys
 
-from kraft_bundle import RELEASE_FILE, packages_folder, put_packages_first
+from kraft_bundle import RELEASE_FILE, packages_folder, put_packages_first, restore_ssl_context
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,6 +22,7 @@ def main() -> None:
     if sys.platform == "win32":
         sys.exit("kraft: on Windows only the Python client kraft_log works, so run nodes and this command in WSL")
     put_packages_first()
+    restore_ssl_context()
     if problem := _client_problem():
         sys.exit(f"kraft: {problem}. Run `pip uninstall kraft-log kraft-log-client`, and install Kraft again.")
     from cli.main import main as command_line  # noqa: PLC0415 - only importable once the path is set

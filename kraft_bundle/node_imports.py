@@ -5,7 +5,7 @@ This module imports only what the interpreter has loaded already, and makes kraf
 
 import gc
 
-from kraft_bundle import compiled_modules, packages_folder, put_packages_first
+from kraft_bundle import compiled_modules, packages_folder, put_packages_first, restore_ssl_context
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ def import_node() -> None:
     put_packages_first()
     compiled_modules.use(packages_folder())
     gc.disable()  # little of what an import creates can be collected
-    _restore_ssl_context()
+    restore_ssl_context()
     import api.server  # noqa: F401, PLC0415 - only importable once the path is set
 
     # A node must report the version that it runs. An upgrade replaces the files before it restarts the node.
@@ -27,18 +27,6 @@ def import_node() -> None:
 
     gc.freeze()
     gc.enable()
-
-
-def _restore_ssl_context() -> None:
-    """Make `ssl.SSLContext` the standard class again, before any module of the node subclasses or uses it.
-
-    The package pip-system-certs replaces it in every process of its environment. The replacement can't serve, and
-    trusts the system's authorities on every link, so a certificate from any of them would pass for a node's.
-    """
-    import ssl  # noqa: PLC0415 - see the module
-
-    standard = next(base for base in ssl.SSLContext.__mro__ if base.__module__ == "ssl")
-    ssl.SSLContext = standard  # type: ignore[misc, assignment]  # mypy allows no assignment to a class
 
 
 def run_node(arguments: "Sequence[str]", parent: "ParentProcess | None" = None) -> int:

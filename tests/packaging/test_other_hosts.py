@@ -1,5 +1,6 @@
 """Kraft on hosts that differ from ours: Windows, an old pytest, a replaced SSLContext, a setuptools that breaks."""
 
+import re
 import shutil
 import socket
 import ssl
@@ -9,7 +10,7 @@ import sys
 import pytest
 
 from tests.api.certificate_kinds import AUTHORITY, NAMES, ROOT, Kind, issue
-from tests.cli.real_cluster import SecureCluster
+from tests.cli.real_cluster import KRAFT, SecureCluster
 from tests.packaging.wheels import PROJECT, pip, run
 from tests.programs import skip_without
 
@@ -70,18 +71,18 @@ def test_the_plugin_works_with_the_pytest_of_debian_12(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.regression
-def test_a_node_beside_pip_system_certs_does_not_trust_the_authorities_of_the_system(tmp_path):
+def test_a_node_and_the_command_beside_pip_system_certs_do_not_trust_the_authorities_of_the_system(tmp_path):
     public_root = issue("public", None, AUTHORITY)
     stranger = Kind([issue("admin", public_root, NAMES)], [public_root]).write(tmp_path / "stranger")
     member = Kind([issue("admin", ROOT, NAMES)], [ROOT]).write(tmp_path / "member")
     pip("install", "--no-compile", "--target", tmp_path, "truststore", cwd=tmp_path)
     (tmp_path / "sitecustomize.py").write_text("import truststore; truststore.inject_into_ssl()")  # as that package
-    cluster = SecureCluster(tmp_path)
+    cluster, own_authority = SecureCluster(tmp_path), tmp_path / "kraft-data/security/ca.pem"
     cluster.environment |= {"PYTHONPATH": str(tmp_path), "SSL_CERT_FILE": str(stranger["authorities"])}
     subprocess.run([sys.executable, "-c", "import sitecustomize"], env=cluster.environment, check=True)
 
     def status_line(files):
-        context = ssl.create_default_context(cafile=tmp_path / "kraft-data/security/ca.pem")
+        context = ssl.create_default_context(cafile=own_authority)
         context.maximum_version = ssl.TLSVersion.TLSv1_2  # so that a refusal arrives during the handshake
         context.load_cert_chain(files["certificate"], files["key"])
         plain = socket.create_connection(("localhost", cluster.nodes[0]["http_port"]), timeout=30)
@@ -89,12 +90,23 @@ def test_a_node_beside_pip_system_certs_does_not_trust_the_authorities_of_the_sy
             connection.sendall(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
             return connection.recv(12)
 
+    def list_topics(authorities, exit_code):
+        """Run the command on a host whose system trusts the node's authority."""
+        login = f"security.protocol=SASL_SSL\nsasl.username=admin\nsasl.password={cluster.password}"
+        (elsewhere := tmp_path / "client").mkdir(exist_ok=True)  # beside kraft-data it would use that CA file
+        (elsewhere / "client.properties").write_text(f"{login}\nssl.ca.location={authorities}")
+        server = ("-b", f"https://localhost:{cluster.nodes[0]['http_port']}", "--command-config", "client.properties")
+        system = {"PYTHONPATH": str(tmp_path), "SSL_CERT_FILE": str(own_authority)}
+        return run(*KRAFT, "topic", "list", *server, cwd=elsewhere, exit_code=exit_code, **system)
+
     settings = ("--set", "http.ssl.client.auth=requested", "--set", f"http.ssl.authorities={member['authorities']}")
     cluster.run("up", "--secure", "--host", "localhost", "--any-port", *settings)
     try:
         assert b"HTTP/1.1 200" == status_line(member)
         with pytest.raises(ssl.SSLError, match="UNKNOWN_CA"):
             status_line(stranger)
+        list_topics(own_authority, 0)
+        assert "not trusted" in list_topics(stranger["authorities"], 1)
     finally:
         cluster.run("down")
 
@@ -119,4 +131,4 @@ def test_the_scripts_build_pysyncobj_although_the_newest_setuptools_is_broken(tm
 
 def test_the_manual_gives_the_constraint_that_the_scripts_use():
     constraint = (PROJECT / CONSTRAINTS).read_text().splitlines()[-1]
-    assert f"'{constraint}'" in (PROJECT / "docs/start/install.md").read_text()
+    assert {constraint} == set(re.findall(r"'(setuptools.*)'", (PROJECT / "docs/start/install.md").read_text()))
