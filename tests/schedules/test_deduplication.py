@@ -44,13 +44,14 @@ async def test_d6_deduplication_id_lasts_ten_minutes_from_its_first_use(site):
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_deduplicated_job_and_its_duplicate_wait_for_the_record_but_succeed_without_it(site, monkeypatch):
-    write, is_writing, may_write, waiting = Target.answer, asyncio.Event(), asyncio.Event(), []
+@pytest.mark.parametrize("step", [(Deliveries, "_serve"), (Target, "answer")], ids=["before a delivery", "during it"])
+async def test_deduplicated_job_and_its_duplicate_wait_for_the_record_but_succeed_without_it(site, monkeypatch, step):
+    write, is_writing, may_write, waiting = getattr(*step), asyncio.Event(), asyncio.Event(), []
 
-    async def write_late(target, call):
+    async def write_late(*arguments):
         is_writing.set()
         await may_write.wait()
-        return await write(target, call)
+        return await write(*arguments)
 
     async def end_offset_after_response():
         await is_duplicate(site)
@@ -63,7 +64,7 @@ async def test_deduplicated_job_and_its_duplicate_wait_for_the_record_but_succee
         finally:
             waiting.remove(wait)
 
-    monkeypatch.setattr(Target, "answer", write_late)
+    monkeypatch.setattr(*step, write_late)
     for name in ("_wait_until_written", "_wait_until_free"):  # a duplicate waits in the second during a delivery
         monkeypatch.setattr(changes, name, partial(watch, getattr(changes, name)))
     with patch.multiple(changes, WRITE_WAIT_S=600, ANSWER_S=600):
