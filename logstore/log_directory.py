@@ -565,6 +565,10 @@ class LogDirectory:
         try:
             with naming_file(self._disk.proof.path):
                 self._disk.proof.write(content)
+                if syncs:
+                    # Fill the other slot too. Later writes reach both slots without a sync between them, so a power
+                    # failure can tear either slot, and leave the other one as it is now.
+                    self._disk.proof.write(content)
         except OSError as error:
             self._disk.refuse_or_fail(error, f"no space to write {self._disk.proof.path}")
         if syncs:

@@ -11,7 +11,7 @@ import pytest
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaner import replace_segments
 from logstore.files.partition_folder import PartitionName
-from logstore.files.proof_file import ProofFile
+from logstore.files.proof_file import SLOT_BYTES, ProofFile
 from logstore.log_config import LogConfig
 from logstore.producers.producer_snapshots import remove_snapshots_beyond, snapshot_path
 from logstore.redo.frames import RING_START
@@ -104,6 +104,19 @@ def test_s22_a_proof_is_durable(storage, after):
         ProofFile(storage, "data").open()
     storage.lose_power()
     assert b"proof" == ProofFile(storage, "data").open()
+
+
+@pytest.mark.parametrize("torn_slot", [0, 1])
+def test_a_synced_proof_survives_if_one_later_write_is_lost_and_another_is_torn(storage, torn_slot):
+    directory = Owner(storage).open().directory
+    directory.open_proof()
+    directory.store_proof(b"previous start", syncs=True)
+    directory.store_proof(b"this start", syncs=True)
+    for position in (b"1", b"2"):
+        directory.store_proof(position, syncs=False)
+    storage.file("data/registration").durable[torn_slot * SLOT_BYTES] ^= 1
+    storage.lose_power()
+    assert b"this start" == ProofFile(storage, "data").open()
 
 
 def test_deleted_unplaced_records_do_not_return(storage):
