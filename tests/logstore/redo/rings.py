@@ -46,6 +46,11 @@ def give_rings(monkeypatch, module_name):
             self.settle()
             return self
 
+        def close(self):
+            # A node ends its ticks before it closes a directory. A later tick would take the ring into use again.
+            self.directory.close()
+            super().settle()
+
         def settle(self):
             self.settles += 1
             if self.settles % 2 == 0:
