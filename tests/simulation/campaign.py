@@ -86,7 +86,8 @@ def shrink(ran: RunResult, without: frozenset[str]) -> tuple[RunResult, frozense
         while at < len(names):
             fewer = without | frozenset(names[at : at + size])
             smaller = run(ran.seed, without=fewer, kind=ran.kind)
-            if smaller.found is not None and smaller.found.name == broken:
+            # Without a fault, the run may break later, and so meet more faults than before.
+            if smaller.found is not None and smaller.found.name == broken and len(smaller.fault_names) < len(names):
                 ran, without, names = smaller, fewer, smaller.fault_names
             else:
                 at += size
