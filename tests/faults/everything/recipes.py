@@ -101,8 +101,11 @@ def rejecting_link(world: World) -> None:
             time.sleep(world.chance.uniform(1, 6))  # sleeps: how long it lasts is what the seed draws
             links.heal()
             world.go_on()
-        world.stop(*world.nodes, may_kill=False)
-    world.start(*world.nodes)
+        # All advertised addresses go with the proxies, and librdkafka does not always return to its bootstrap servers.
+        with world.applications_stopped():
+            world.stop(*world.nodes, may_kill=False)
+            stack.close()
+            world.start(*world.nodes)
 
 
 def new_disk(world: World) -> None:

@@ -333,11 +333,15 @@ class World:
         def have_read_all() -> bool:
             return not any(unread(self.evidence, due) for due in dues())
 
-        def have_new_records() -> bool:
-            return readers.keys() <= {got.reader for got in self.evidence.deliveries[before:]}
+        def idle() -> list[str]:
+            return sorted(readers.keys() - {got.reader for got in self.evidence.deliveries[before:]})
 
         before = len(self.evidence.deliveries)
-        self.advisor.wait_for_service(lambda: have_read_all() or have_new_records(), "every reader gets some record")
+        try:
+            self.advisor.wait_for_service(lambda: have_read_all() or not idle(), "every reader gets some record")
+        except AssertionError as error:
+            error.add_note(f"readers without a record: {', '.join(idle())}")
+            raise
         # A reader that a log loss has moved far back reads all those records again. It gets more time while it does so.
         surveyed = texts_of(self.evidence.surveys[-1].logs)
         for _ in range(READING_WAITS_MAX):
