@@ -67,6 +67,8 @@ class Passwords:
             running = asyncio.get_running_loop().run_in_executor(self._executor_of_checks(), check)
             self._running[key] = running
             running.add_done_callback(partial(self._on_checked, key, address))
+        if running.done():  # newer Pythons return a finished future if the thread was faster than the loop
+            await asyncio.sleep(0)  # lets `_on_checked` run before the caller's next check
         # Logins with the same user and password share one check, so a cancelled login must not cancel the check.
         with counted_wait("checks of passwords"):
             return await asyncio.shield(running)

@@ -69,6 +69,19 @@ async def test_a_right_password_is_computed_once(passwords, checks):
     assert ["secret"] == checks
 
 
+async def test_checks_that_end_at_once_do_not_count_as_waiting(passwords, checks, monkeypatch):
+    def run_at_once(_executor, check):
+        done = asyncio.Future()
+        done.set_result(check())
+        return done
+
+    monkeypatch.setattr(asyncio.get_running_loop(), "run_in_executor", run_at_once)
+    guesses = [f"guess {number}" for number in range(CHECKS_PER_ADDRESS_MAX + 1)]
+    for guess in guesses:
+        assert not await passwords.check("alice", guess, address="10.0.0.1")
+    assert guesses == checks
+
+
 async def test_a_wrong_password_and_an_unknown_user_are_computed_each_time(passwords, checks):
     for user in ("alice", "alice", "carol", "carol"):
         assert not await passwords.check(user, "wrong", address="10.0.0.1")
