@@ -56,7 +56,10 @@ def interrupt(action, number):
     """Raise in `action` at the point with this number where Python may run a signal handler. False if there is none."""
     points = itertools.count(1)
 
-    def profile(_, event, __):
+    def profile(_, event, function):
+        # Only Python 3.14 runs a handler between a lock's `__enter__` and its block. The manual names that limit.
+        if event == "c_return" and function.__name__ == "__enter__":
+            return
         if event in ("call", "c_return") and next(points) == number:
             raise KeyboardInterrupt
 
