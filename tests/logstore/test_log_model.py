@@ -226,12 +226,22 @@ def test_longer_histories_find_what_the_fast_set_rarely_reaches():
     )
 
 
+class LogWithReplays(LogAgainstList):
+    @rule(seed=st.integers(0, 2**32))
+    def lose_power_after_small_appends(self, seed):
+        """The other rules rarely come in this order, which leaves entries in the redo log."""
+        for _ in range(2):
+            self.append(count=1, size=0, jump_ms=0)
+            self.sync()
+        self.lose_power(seed)
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_the_model_holds_with_a_redo_log(monkeypatch):
     seen = give_rings(monkeypatch, __name__)
     run_state_machine_as_test(
-        LogAgainstList,
+        LogWithReplays,
         settings=settings(LogAgainstList.TestCase.settings, max_examples=200, stateful_step_count=60),
     )
     assert seen["replayed"]

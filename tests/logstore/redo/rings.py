@@ -48,8 +48,8 @@ def give_rings(monkeypatch, module_name):
 
         def close(self):
             # A node ends its ticks before it closes a directory. A later tick would take the ring into use again.
-            self.directory.close()
-            super().settle()
+            self.directory.redo.is_allowed = False
+            super().close()
 
         def settle(self):
             self.settles += 1
