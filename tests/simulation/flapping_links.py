@@ -60,6 +60,7 @@ class FlappingLinks(Nemesis):
         cluster = self.cluster
         elections, terms = cluster.watch.elections - self._before[0], cluster.metadata.term - self._before[1]
         # Each leadership may go once, and return once to its preferred leader.
-        if elections > 2 * cluster.partitions_count or terms > 1 or self._fences_count > 1:
+        # A controller that is the victim takes the others for dead, and may move it once more before it is replaced.
+        if elections > (2 + terms) * cluster.partitions_count or terms > 1 or self._fences_count > 1:
             changes = f"{self._fences_count} fences, {elections} elections and {terms} new controllers"
             raise ViolationError("L3", f"{self._number} rejections of {self._links} caused {changes}")
