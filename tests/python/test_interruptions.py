@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import itertools
+import signal
 import subprocess
 import sys
 import threading
@@ -50,6 +51,29 @@ def test_parent_and_child_both_use_a_client_after_a_fork(kraft_client, kraft_clu
     subprocess.run([sys.executable, "-c", FORKING, kraft_cluster.http_servers, topic], check=True, timeout=60)
     expected = ["before", *["child", "parent"] * 3, "async child", *["async parent"] * 2]
     assert sorted(expected) == sorted(values(kraft_client.read(topic)))
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("kind", [KeyboardInterrupt, RuntimeError, TimeoutError])
+def test_exception_of_a_signal_handler_ends_a_waiting_send(kraft_client, kraft_cluster, topic, kind, request):
+    """A client that waited for its socket in the caller's thread would take a TimeoutError for that socket's own."""
+
+    def on_alarm(*_):
+        raise kind("the application's limit")
+
+    former = signal.signal(signal.SIGUSR1, on_alarm)  # pytest's own timeout uses SIGALRM
+    request.addfinalizer(lambda: signal.signal(signal.SIGUSR1, former))
+    kraft_client.send(topic, "before")
+    kraft_cluster.pause(1)
+    alarm = threading.Timer(0.3, signal.pthread_kill, [threading.get_ident(), signal.SIGUSR1])
+    request.addfinalizer(alarm.cancel)
+    alarm.start()
+    with pytest.raises(kind, match="the application's limit"):
+        kraft_client.send(topic, "interrupted")
+    kraft_cluster.resume(1)
+    kraft_client.send(topic, "after")
+    assert values(kraft_client.read(topic)) in (["before", "after"], ["before", "interrupted", "after"])
 
 
 def interrupt(action, number):

@@ -4,6 +4,7 @@ import dataclasses
 import datetime as dt
 import json
 import math
+import socket
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
@@ -285,3 +286,10 @@ def test_a_following_read_from_offsets_notices_added_partitions(kraft_client, to
     kraft_client.send(topic, "b", partition=0)
     with pytest.warns(UserWarning, match="no offset for them: 1"):
         assert "b" == next(part).text
+
+
+def test_small_request_leaves_in_one_write(kraft_client, topic, monkeypatch):
+    writes, send = [], socket.socket.send
+    monkeypatch.setattr(socket.socket, "send", lambda self, data: writes.append(bytes(data)) or send(self, data))
+    kraft_client.send(topic, "a small value")
+    assert [b"POST"] == [write[:4] for write in writes if b"a small value" in write]
