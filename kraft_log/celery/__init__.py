@@ -1,18 +1,15 @@
 """Kraft as Celery's broker: a transport for kombu, which docs/guides/celery.md explains.
 
-    broker_transport = "kraft_log.celery:Transport"
-    broker_url = "kraft://host:8082/shop"
+    CELERY_BROKER_URL=kraft://host:8082/shop
 
-kombu has no entry points for transports. Importing this package makes the first setting unnecessary.
+`kraft_log/_kombu_plugin.py` tells kombu of that scheme. Where entry points are missing, as in a frozen program, import
+this package, or set `broker_transport = "kraft_log.celery:Transport"`.
 
 Only `Transport` is public. It and `channel.py` implement kombu's interface. Queues that workers share are in
 `task_queues.py` and `feed.py`, and queues that belong to one process in `signals.py`.
 """
 
-from kombu.transport import TRANSPORT_ALIASES
-
+from kraft_log import _kombu_plugin  # noqa: F401 - registers the scheme
 from kraft_log.celery.transport import Transport
 
 __all__ = ["Transport"]
-
-TRANSPORT_ALIASES["kraft"] = "kraft_log.celery:Transport"
