@@ -38,7 +38,9 @@ METADATA_V10 = 10
 """From this version on every node runs release 0.8.0 or a later one, and reads what that release stores and sends."""
 METADATA_V11 = 11
 """From this version on every node runs release 0.9.0 or a later one, and reads what that release stores and sends."""
-LATEST_METADATA_VERSION = 11
+METADATA_V12 = 12
+"""From this version on every node runs release 0.10.0 or a later one, and reads what that release stores and sends."""
+LATEST_METADATA_VERSION = 12
 LATEST_TRANSACTION_VERSION = 2
 SESSION_TIMEOUT_MS = 3_000
 """The default session timeout of a cluster that this release forms. It spans six heartbeats and a quorum election."""

@@ -5,7 +5,7 @@ a topic whose older records are only in the store, and a backup. The fourth has 
 adds schedules, and records that a power cut has left only in the redo logs. The sixth adds a group of
 the Python client, which numbered its requests. The seventh adds a paused queue with a rate limit. The eighth adds an
 ordered queue with an urgent topic, a deduplication id, and the last run of a schedule. The ninth adds snoozed and
-periodic tasks with their declared settings, and a long backlog of one key.
+periodic tasks with their declared settings, and a long backlog of one key. The tenth adds Celery's tasks.
 """
 
 import contextlib
@@ -37,7 +37,7 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.sampled(1, rest="regression")  # the latest format, so that the fast tests share one cluster
 
 KRAFT = [sys.executable, "-P", "-m", "kraft_bundle"]
-FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9)
+FORMATS = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10)
 LAST_FORMAT_IN_CI = pytest.param(FORMATS[-1], marks=pytest.mark.ci)
 NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117)) | {
     4: record_batches.Producer(2, 0, 117),
@@ -46,6 +46,7 @@ NEXT_IN_ORDERS = dict.fromkeys((1, 2, 3), record_batches.Producer(2001, 0, 117))
     7: record_batches.Producer(809919003, 0, 117),
     8: record_batches.Producer(680244002, 0, 117),
     9: record_batches.Producer(537790001, 0, 117),
+    10: record_batches.Producer(564924004, 0, 117),
 }
 """Where the last producer of orders-0 stopped, by format."""
 
@@ -378,6 +379,23 @@ def test_snoozed_tasks_run_and_a_declaration_keeps_the_setting_of_an_operator(st
     configs = {row["name"]: row["value"] for row in listed}
     assert "4" == configs["share.delivery.count.limit"]
     assert tasks["set_by_an_operator"] == configs["share.retry.delays.ms"]
+
+
+@pytest.mark.long
+@pytest.mark.regression
+@pytest.mark.parametrize("number", [*FORMATS[9:-1], LAST_FORMAT_IN_CI])
+def test_celery_runs_the_tasks_that_were_waiting_and_keeps_the_scheduled_one(started, number, tmp_path):
+    released, notes = started(number), tmp_path / "notes"
+    stored = released.manifest["celery"]
+    (tmp_path / "store.py").write_text(stored["module"].replace("///", f"//127.0.0.1:{released.http_port}/"))
+    notes.touch()
+    command = [sys.executable, "-m", "celery", "-A", "store", "worker", "--pool", "solo"]
+    with subprocess.Popen(command, cwd=tmp_path) as worker:
+        try:
+            wait_until(lambda: stored["notes"] == sorted(notes.read_text().split()), "both tasks have run")
+        finally:
+            worker.terminate()
+    assert stored["scheduled"] == released.kraft("-q", "schedule", "list", stored["topic"]).split()
 
 
 @pytest.mark.parametrize("number", FORMATS[8:])
