@@ -111,7 +111,8 @@ def main(arguments: Sequence[str], parent: "ParentProcess | None" = None, *, com
     try:
         config, warnings = load_config(options.config, os.environ, _overrides(options))
         config = descriptors.fit_to_limit(config, descriptors.raise_limit(), warnings)
-        config = fit_to_memory(config, usable_memory_bytes())
+        share_bytes = usable_memory_bytes(unthrottled=True) // max(options.local_nodes, 1)
+        config = fit_to_memory(config, usable_memory_bytes(), share_bytes)
         tls = read_node_tls(config, warnings)
         event_log.configure(
             node_id=config.node_id, level=config.log_level, log_format=config.log_format, stream=sys.stderr
@@ -175,6 +176,8 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--set", metavar="KEY=VALUE", action="append", default=[], help="override one setting")
     parser.add_argument("--format-directory", action="store_true", help="format an empty data directory for this node")
     parser.add_argument("--ends-with", metavar="FOLDER", help="end when FOLDER, the working directory, is gone")
+    # This is no setting, because an earlier release would refuse it in the node's file after a rollback.
+    parser.add_argument("--local-nodes", metavar="N", type=int, default=1, help="how many nodes share the memory")
     parser.add_argument("--ready-line", metavar="TEXT", help="print TEXT on standard output when the node is ready")
     parser.add_argument(
         "--insecure-listeners", action="store_true", help="let other machines connect without a login or encryption"

@@ -195,11 +195,12 @@ class NodeConfig:
         "a machine without a limit of its own. The kernel does not enforce it.",
         default_text="the limit of the node's container or cgroup, or else the machine's memory",
     )
+    memory_share_bytes: int = MAX_INT64  # the part of `memory_bytes` that other nodes and `memory.high` leave it
     queued_max_request_bytes: int = setting(
         "queued.max.request.bytes", Integer(1024, MAX_INT64), 256 * 2**20,
         "Memory for the requests and unread responses of HTTP clients, who get 429 when it is used up. Kafka clients "
         "get the same amount again, and wait when it is used up. The default shrinks in proportion if "
-        "`node.memory.bytes` is below 2 GiB.",
+        "the node has less than 2 GiB of memory.",
     )
     fetch_max_bytes: int = setting(  # Kafka: 55 MiB; as above
         "fetch.max.bytes", Integer(1024, MAX_INT32), 8 * 2**20,

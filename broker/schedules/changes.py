@@ -19,7 +19,7 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from archive.schedules import Schedule
-from broker.configuration.memory_budgets import shrunk
+from broker.configuration.memory_budgets import shrunk_limit
 from broker.coordination.effects import LogRecord
 from broker.coordination.shard import not_coordinator
 from broker.errors import OutcomeUnknownError
@@ -222,7 +222,7 @@ async def transfer(shard: ScheduleShard, call: TransferSchedules) -> int:
 def _check_space(shard: ScheduleShard, added_count: int, *, receipts_count: int = 0, is_restore: bool = False) -> None:
     """Refuse what exceeds the partition's limits. They shrink with the node's memory, but not for a restore."""
     is_fixed = is_restore or shard.node.image.cluster_metadata_version < METADATA_V11
-    count_max = core.SCHEDULES_MAX if is_fixed else shrunk(core.SCHEDULES_MAX, shard.node.config)
+    count_max = core.SCHEDULES_MAX if is_fixed else shrunk_limit(core.SCHEDULES_MAX, shard.node.config)
     if added_count and shard.core.count + added_count > count_max:
         reason = "pending schedules: cancel some, or wait until they are due"
     elif receipts_count and len(shard.core.timetable(RECEIPTS)) + receipts_count > count_max:

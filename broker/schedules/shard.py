@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from broker.configuration.memory_budgets import shrunk
+from broker.configuration.memory_budgets import shrunk_limit
 from broker.coordination.effects import Call, LogRecord, Now
 from broker.coordination.host import MAX_MESSAGE_BYTES
 from broker.coordination.shard import Shard, not_coordinator
@@ -110,7 +110,7 @@ class ScheduleShard(Shard[ScheduleCore]):
 
     def state_use(self, kind: StateKind) -> StateUse:
         count = self.core.count if kind is StateKind.SCHEDULES else len(self.core.timetables.get(RECEIPTS, ()))
-        return StateUse(kind, count, count / shrunk(SCHEDULES_MAX, self.node.config))
+        return StateUse(kind, count, count / shrunk_limit(SCHEDULES_MAX, self.node.config))
 
     def present(self) -> Present:
         """Return the present time, or raise a RefusedError that clients retry."""

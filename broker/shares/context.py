@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import Answer, BrokerCall
-from broker.configuration.memory_budgets import shrunk
+from broker.configuration.memory_budgets import shrunk, shrunk_limit
 from broker.fetches.large_batches import Turn
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
@@ -86,7 +86,7 @@ class ShareContext:
 
     @property
     def blocked_max(self) -> int:
-        return shrunk(limits.NODE_BLOCKED_MAX, self.node.config)
+        return shrunk_limit(limits.NODE_BLOCKED_MAX, self.node.config)
 
     @property
     def look_ahead_max(self) -> int:

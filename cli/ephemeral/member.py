@@ -40,7 +40,7 @@ class Member:
         """
         assert self.pid is None
         self.channel, its_channel = socket.socketpair()
-        arguments = ["-c", str(self.node.config_file)]
+        arguments = ["-c", str(self.node.config_file), "--local-nodes", str(self.node.count_local_nodes())]
         self.pid = self._fork_node(
             arguments,
             channel=its_channel,

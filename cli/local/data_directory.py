@@ -61,6 +61,10 @@ class LocalNode:
     def pid_file(self) -> Path:
         return self.directory / "pid"
 
+    def count_local_nodes(self) -> int:
+        """Return how many nodes of this local cluster share the machine, whether they run now or not."""
+        return len(list(self.directory.parent.glob(f"node-*/{self.config_file.name}")))
+
     def reached_by(self, host: str) -> "LocalNode":
         """Return a copy of this node that is marked as secure, and that others reach at `host`."""
         return replace(self, host=host, is_secure=True, trusted_file=self.authority_file)

@@ -34,12 +34,13 @@ def start(node: LocalNode, settings: Sequence[str], environment: Mapping[str, st
     If this function raises OSError, it leaves no process behind.
     """
     overrides = [text for setting in settings for text in ("--set", setting)]
+    sharing = ["--local-nodes", str(node.count_local_nodes())]
     # NOTIFY_SOCKET belongs to the systemd service that runs this command, if there is one. A node in the background is
     # not that service, so it must not send notifications there.
     environment = {name: value for name, value in environment.items() if name != "NOTIFY_SOCKET"}
     with node.log_file.open("ab") as log:
         process = subprocess.Popen(  # noqa: S603 - our own command, no shell
-            node_command(["-c", str(node.config_file), "--ends-with", str(node.directory), *overrides]),
+            node_command(["-c", str(node.config_file), "--ends-with", str(node.directory), *sharing, *overrides]),
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,

@@ -29,16 +29,18 @@ def usable_cores(cpu_max: Path = CPU_MAX) -> int:
     return cores if quota == "max" else max(1, min(cores, int(quota) // int(period)))
 
 
-def usable_memory_bytes(cgroups: Path = CGROUPS, own_cgroups: Path = OWN_CGROUPS) -> int:
+def usable_memory_bytes(cgroups: Path = CGROUPS, own_cgroups: Path = OWN_CGROUPS, *, unthrottled: bool = False) -> int:
     """Return the lowest of the machine's memory and the limits of this process's cgroup and that cgroup's parents.
 
     A container may have its own cgroup mounted as the root, so folders that do not exist are skipped. Version 1 also
-    reports the limits of parents that the container can't see, in `memory.stat`.
+    reports the limits of parents that the container can't see, in `memory.stat`. With `unthrottled`, `memory.high`
+    counts too, above which the kernel slows the process down instead of killing it.
     """
+    names = ("memory.max", "memory.high") if unthrottled else ("memory.max",)
     limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     for controllers, path in re.findall(r"^\d+:(memory|):/(.*)$", _text_of(own_cgroups), re.MULTILINE):
         for folder in (Path(path), *Path(path).parents):
-            for name in ("memory.limit_in_bytes", "memory.stat") if controllers else ("memory.max",):
+            for name in ("memory.limit_in_bytes", "memory.stat") if controllers else names:
                 text = _text_of(cgroups / controllers / folder / name)
                 limits += map(int, re.findall(r"^(?:hierarchical_memory_limit )?(\d+)$", text, re.MULTILINE))
     return min(limits)

@@ -489,7 +489,7 @@ BY_SUBJECT: Final = {
         Metric("process_cpu_seconds_total", Kind.COUNTER, "User and system CPU time."),
         Metric("process_resident_memory_bytes", Kind.GAUGE, "Memory in use."),
         Metric("kraft_memory_used_bytes", Kind.GAUGE, "Memory in use that the kernel can't reclaim (Linux only)."),
-        Metric("kraft_memory_limit_bytes", Kind.GAUGE, "The memory that the node has: `node.memory.bytes`."),
+        Metric("kraft_memory_limit_bytes", Kind.GAUGE, "The node's memory, or its share under `kraft up`."),
         Metric(
             "kraft_stored_state_used_ratio",
             Kind.GAUGE,

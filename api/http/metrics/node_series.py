@@ -8,6 +8,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from api.http.metrics.exposition import Family, labels_of
+from broker.configuration.memory_budgets import own_bytes
 from runtime.system.limits import open_files_count, resident_bytes
 
 if TYPE_CHECKING:
@@ -123,7 +124,7 @@ def _memory_families(node: Node) -> list[Family]:
     used = Family("kraft_memory_used_bytes")
     if (used_bytes := node.memory.used_bytes()) is not None:
         used.add(used_bytes)
-    return [state, used, Family("kraft_memory_limit_bytes").add(node.config.memory_bytes)]
+    return [state, used, Family("kraft_memory_limit_bytes").add(own_bytes(node.config))]
 
 
 def _time_families(node: Node) -> list[Family]:

@@ -259,6 +259,7 @@ class FakeNode:
             num_partitions=1,
             stated={},
             memory_bytes=2**31,
+            memory_share_bytes=2**31,
             topic_defaults=cluster.topic_defaults,
             socket_request_max_bytes=100 << 20,
             advertised_http=Listener("http", "127.0.0.1", 0),

@@ -6,7 +6,7 @@ from api.http.protocol.errors import ApiError
 from api.http.protocol.in_flight import InFlightBytes, RequestBytes
 from broker.configuration.broker_configs import describe_setting
 from broker.configuration.config import ConfigError, load_config
-from broker.configuration.memory_budgets import fit_to_memory
+from broker.configuration.memory_budgets import fit_to_memory, own_bytes, shrunk_limit
 from runtime.system.limits import usable_memory_bytes
 
 MIB = 2**20
@@ -48,7 +48,8 @@ def test_memory_without_cgroups_is_that_of_the_machine(tmp_path):
     ],
 )
 def test_default_budgets_shrink_but_stated_ones_and_request_limits_stay(usable_mib, settings, expected_mib, tmp_path):
-    config = fit_to_memory(load_config(None, {}, [f"node.directory={tmp_path}", *settings])[0], usable_mib * MIB)
+    stated, _ = load_config(None, {}, [f"node.directory={tmp_path}", *settings])
+    config = fit_to_memory(stated, usable_mib * MIB, usable_mib * MIB)
     in_force = {
         "node.memory.bytes": config.memory_bytes,
         "queued.max.request.bytes": config.queued_max_request_bytes,
@@ -58,6 +59,28 @@ def test_default_budgets_shrink_but_stated_ones_and_request_limits_stay(usable_m
     assert expected_mib == [size_bytes / MIB for size_bytes in in_force.values()]
     assert expected_mib == [int(describe_setting(name, config, {}).value) / MIB for name in in_force]
     assert 128 * MIB == config.log_dir_producer_memory_bytes, "S13"
+
+
+@pytest.mark.parametrize(
+    ("usable_mib", "share_mib", "settings", "expected"),
+    [
+        (2048, 512, [], (512, 64, 2048, 1000)),
+        (1024, 100, [], (128, 16, 1024, 500)),
+        (96, 32, [], (96, 12, 96, 46)),
+        (2048, 512, ["node.memory.bytes=1GiB"], (1024, 128, 1024, 500)),
+    ],
+)
+def test_a_share_of_memory_shrinks_buffers_but_no_limit_on_state(usable_mib, share_mib, settings, expected, tmp_path):
+    stated, _ = load_config(None, {}, [f"node.directory={tmp_path}", *settings])
+    config = fit_to_memory(stated, usable_mib * MIB, share_mib * MIB)
+    sizes = own_bytes(config), config.queued_max_request_bytes, config.memory_bytes
+    assert expected == (*(size_bytes / MIB for size_bytes in sizes), shrunk_limit(1000, config))
+
+
+def test_memory_high_bounds_only_the_unthrottled_memory(tmp_path):
+    for name, text in {"own": "0::/a", "memory.max": 8192, "memory.high": 4096}.items():
+        (tmp_path / name).write_text(f"{text}\n")
+    assert [8192, 4096] == [usable_memory_bytes(tmp_path, tmp_path / "own", unthrottled=one) for one in (False, True)]
 
 
 def test_memory_setting_without_its_unit_is_refused(tmp_path):
