@@ -98,7 +98,7 @@ async def answer_fetch(context: Context, call: FetchRecords) -> FetchedBatches |
     try:
         found = await fetch_batches(context, topic, call.partition, call.wanted, may_forward=False)
         held.reserve_answer(size_bytes := len(found.data))
-        held.set_answer(0)  # the link counts what it can't send at once
+        held.set_answer(held.turn_bytes)  # beyond the turn, the link counts what it can't send at once
     except ApiError as error:
         return RelayedError.of(error)
     except (RefusedError, AssertionError):

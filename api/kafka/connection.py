@@ -58,7 +58,7 @@ from broker.fetches.refills import WINDOW_REQUESTS
 from broker.metrics import FOLLOWERS
 from kraft.peers.mutual_tls import is_certificate_of
 from runtime.background.client_tasks import ClientRequest, adopt
-from runtime.background.work_queue import Admission, WorkQueue
+from runtime.background.work_queue import Admission, Flow, WorkQueue
 from runtime.sockets.dead_peers import watch_for_dead_peer
 from wire.answer_errors import error_codes
 from wire.codec import TooManyEntriesError
@@ -192,9 +192,12 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self.identity = login.identity
         self._transport = transport
         self._on_open(self)
-        self._outgoing = OutgoingAnswers(transport, self._account, on_taken=self.resume)
+        self._outgoing = OutgoingAnswers(transport, self._account, on_taken=self.resume, client=self._as_reader)
         self.turn = self._outgoing.turn
         self._outgoing.start()
+
+    def _as_reader(self) -> Flow:
+        return Flow("Fetch", self.address, self.client_software, principal=self.identity.principal)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's
         self._transport = None

@@ -109,7 +109,7 @@ class KafkaContext:
         self.connections = connections or ConnectionCount(
             connections_max=settings.connections_max, per_address_max=settings.connections_per_address_max
         )
-        self.bytes_in_flight = BytesInFlight(settings.in_flight_bytes_max)
+        self.bytes_in_flight = BytesInFlight(settings.in_flight_bytes_max, node.memory.downloads)
         self.refusals = Refusals()
         self.led = LedReplicas(image=lambda: node.image, find=node.replica)
         self.spare_destinations = SPARE_DESTINATIONS
@@ -142,6 +142,7 @@ class KafkaContext:
         self.is_draining = False
         self._when_serving: list[Callable[[], None]] = []
         node.reporter.requests_wait_ms = self._requests_wait_ms  # HTTP requests never wait for memory
+        node.memory.count_connections = lambda: self.connections.total
         node.counts.request_bytes = lambda: self.bytes_in_flight.held_bytes
         node.counts.waiting_fetches = lambda: self.fetches.waiting_count
         node.counts.kept_fetch_partitions = lambda: self.kept_partitions.count

@@ -425,8 +425,8 @@ class _Reading:
 
     def _read_in_turn(self, partition: FetchedPartition, found: Fetched, turn: Turn, *, is_first: bool) -> FetchResult:
         """Read the batch that `found` withholds if it is this consumer's turn, and otherwise ask for that turn."""
-        if found.slice.data and turn.subject is partition.replica:
-            turn.release()  # enough memory has become free for a read without a turn
+        if found.slice.data and turn.subject is not None:
+            turn.withdraw(partition.replica)  # enough memory has become free for a read without a turn
         size_bytes = found.slice.withheld_bytes
         if not (size_bytes and is_first):
             return FetchResult(found, None)

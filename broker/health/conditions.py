@@ -122,6 +122,11 @@ class Condition(Enum):
         "A node has used over 85% of its memory for a minute.",
         "operate/memory.md#a-node-uses-nearly-all-its-memory",
     )
+    READERS_WAIT = (
+        "warning",
+        "Readers of large records have waited over 10 s for memory that other clients hold.",
+        "operate/memory.md#readers-wait-for-slow-downloads",
+    )
     STATE_NEARLY_FULL = (
         "warning",
         "Groups, transactional ids or schedules take 80% of the memory that a node has for them.",

@@ -101,16 +101,25 @@ class OverloadWatch:
         load_s_min = max(load_s_min, KIND_SHARE_MIN * loads_s[largest])
         large = [one for one, load_s in loads_s.items() if one.kind == largest.kind and load_s >= load_s_min]
         client = max(large, key=lambda one: (sum(map(bool, one)), loads_s[one]))
-        fields = zip(("user", "client id", "address", "program"), client[1:], strict=True)
-        names = ", ".join(f'{label} "{_UNSAFE.sub("?", name)}"' for label, name in fields if name)
+        names = client_text(*client[1:])
         return f"{text}, {loads_s[client] / loads_s[largest]:.0%} of it from {names}" if names else text
+
+
+def client_text(user: str, client_id: str, address: str, program: str) -> str:
+    """Name a client in a finding, by those of its names that are not empty."""
+    fields = {"user": user, "client id": client_id, "address": address, "program": program}
+    return ", ".join(f'{label} "{_UNSAFE.sub("?", name)}"' for label, name in fields.items() if name)
+
+
+def user_of(principal: str) -> str:
+    return "" if principal == ANONYMOUS else principal.partition(":")[2]
 
 
 def _largest_sources(cpu_s: dict[Flow, float]) -> dict[_Source, float]:
     """Add up the flows by what they have in common, because one application may have many addresses or client ids."""
     loads_s = defaultdict[_Source, float](float)
     for (kind, address, program, _, client_id, principal), load_s in cpu_s.items():
-        user = "" if principal == ANONYMOUS else principal.partition(":")[2]
+        user = user_of(principal)
         sources = (
             _Source(kind),
             _Source(kind, user),

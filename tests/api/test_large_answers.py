@@ -62,7 +62,7 @@ async def growth_by_iteration(size, is_done) -> list[int]:
 async def test_a_kafka_client_that_reads_fast_gets_its_answers_in_steps_and_in_order(monkeypatch, is_direct):
     transport, account = EagerTransport(is_direct=is_direct), BytesInFlight(256 * MIB)
     monkeypatch.setattr(outgoing, "os", transport)
-    answers = OutgoingAnswers(transport, account, on_taken=lambda: None)
+    answers = OutgoingAnswers(transport, account, on_taken=lambda: None, client=pytest.fail)
     buffers = [bytes([number]) * size for number, size in enumerate([50, MIB] * 8)]
     answers.write(buffers)
     answers.write([b"the next answer"])

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import random
+from urllib.parse import urlsplit
 
 import pytest
 import pytest_asyncio
@@ -14,8 +15,10 @@ from api.http.settings import HttpSettings
 from api.http.streams import reader
 from api.kafka.settings import KafkaSettings
 from broker.fetches import large_batches
-from broker.fetches.large_batches import LargeBatches, Turn
+from broker.fetches.large_batches import LargeBatches, SlowDownloads, Turn, TurnState
+from broker.health import node_memory
 from broker.replication.replica import ACKS_ALL
+from runtime.background.work_queue import Flow
 from tests.api.http.queues import HttpQueue
 from tests.api.http.real_groups import C, GroupApi
 from tests.api.kafka.large_records import request_of
@@ -47,6 +50,7 @@ async def api(tmp_path_factory):
 def long_waits(monkeypatch):
     monkeypatch.setattr(leader_reads, "TURN_WAIT_S", 20.0)
     monkeypatch.setattr("api.kafka.connection.PRESSED_DEADLINE_S", 60.0)
+    monkeypatch.setattr("api.http.protocol.sending.PRESSED_DEADLINE_S", 60.0)
 
 
 async def written(api, *records, compression=Compression.NONE):
@@ -173,8 +177,9 @@ async def test_a_large_job_waits_for_its_turn_without_using_up_a_delivery(api, i
     await until(lambda: not (batches.held_bytes or memory_of(served).large.held_bytes))
 
 
-async def test_a_consumer_that_stops_reading_delays_only_other_consumers_of_large_batches(api):
+async def test_a_consumer_that_stops_reading_delays_only_other_consumers_of_large_batches(api, monkeypatch):
     queue, leader, _ = await written(api, LARGE, b"small")
+    monkeypatch.setattr(leader.node.memory.downloads, "bytes_max", 0)
     topic_id, port, memory = queue.topic.topic_id, leader.listener.port, leader.listener._context.bytes_in_flight
     waiting, small = await RawClient.connect(port), await RawClient.connect(port)
     with contextlib.closing(waiting), contextlib.closing(small):
@@ -193,6 +198,90 @@ async def test_a_consumer_that_stops_reading_delays_only_other_consumers_of_larg
         await until(lambda: not memory.held_bytes)
 
 
+@contextlib.asynccontextmanager
+async def downloading(api, queue, served, routes):
+    """Begin a download for each HTTP route, or with a Kafka consumer for None, and read none of them."""
+    http_port = urlsplit(api.cluster.url("/", node=served.node.broker_id)).port
+    with contextlib.ExitStack() as stack:
+        for route in routes:
+            head = f"GET {C}/topics/{queue.name}/partitions/0/{route} HTTP/1.1\r\nHost: 127.0.0.1\r\n"
+            port, request = http_port, f"{head}User-Agent: far`away\r\n\r\n".encode()
+            if route is None:
+                wanted = fetch(queue.topic.topic_id, max_wait_ms=30_000)
+                port, request = served.listener.port, request_of(ApiKey.FETCH, wanted)
+            await asyncio.to_thread(stack.enter_context, asking(port, None, request))
+        await until(lambda: len(routes) == len(downloads_of(served)))
+        yield
+    await until(lambda: not (downloads_of(served) or served.node.memory.downloads.held_bytes))
+
+
+def downloads_of(served):
+    return [turn.state for queue in served.node.memory.downloads.queues for turn in queue.sending]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_replication_and_readers_of_many_partitions_make_progress_beside_slow_downloads(api):
+    slow, served, _ = await written(api, LARGE)
+    wide = await HttpQueue(api).create(partitions=6, replicas=3)
+    async with downloading(api, slow, served, ["records?offset=0", "batches?offset=0", STREAM, None, None]):
+        await until(lambda: [TurnState.SLOW] * 5 == downloads_of(served))
+        for index, value in enumerate([b"small", *[LARGE] * 5]):
+            replica = api.cluster.leader(wide.topic, index).node.replica(wide.topic.topic_id, index)
+            await replica.append(build_batch([(None, value, (), 1)]), acks=ACKS_ALL, timeout_ms=60_000)
+        delivered, path = set(), f"topics/{wide.name}/partitions/-/records:consume"
+        for _ in range(6):  # the small record is in each response, so these reads never join the queue
+            _, body = await read(api, served, path, {"from_beginning": True})
+            delivered |= {one["partition_id"] for one in json.loads(body)["partition_data_list"] if one["records"]}
+            await until(lambda: 5 == len(downloads_of(served)))
+        assert set(range(6)) == delivered
+        with contextlib.closing(await RawClient.connect(served.listener.port)) as consumer:
+            response = await consumer.ask(ApiKey.FETCH, fetch(slow.topic.topic_id))
+        assert [len(LARGE)] == list(map(len, values(fetched(response))))
+        assert 5 == downloads_of(served).count(TurnState.SLOW), "no slow client was disconnected"
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_health_names_the_downloads_for_which_a_retrying_reader_waits(api, monkeypatch):
+    queue, served, _ = await written(api, LARGE)
+    memory, path = served.node.memory, f"topics/{queue.name}/partitions/0/records?offset=0"
+    monkeypatch.setattr(memory.downloads, "bytes_max", 0)
+    monkeypatch.setattr(leader_reads, "TURN_WAIT_S", 0.0)
+    monkeypatch.setattr(node_memory, "READERS_WAIT_S", 0.0)
+    async with downloading(api, queue, served, ["records?offset=0", None]):
+        assert [] == list(memory.findings())
+        assert 429 == (await read(api, served, path))[0]
+        [finding] = memory.findings()
+    assert "readers_wait" == finding.condition.label
+    assert '3 MiB for address "127.0.0.1", program "far?away on ' in finding.text
+    assert 2 == finding.text.count("MiB for")
+    assert 200 == (await read(api, served, path))[0]
+    assert [] == list(memory.findings())
+
+
+async def test_a_wait_lasts_across_retries_and_ends_when_the_readers_have_gone(monkeypatch):
+    batches = LargeBatches(100, lambda: 0)
+    with occupied(batches), monkeypatch.context() as clock:
+        for now_s in (100, 104, 108, 112):
+            clock.setattr(asyncio.get_running_loop(), "time", lambda now_s=now_s: now_s)
+            assert not Turn(batches).take(60)
+        assert [13, 0] == [batches.waited_s(113), batches.waited_s(118)]
+
+
+async def test_a_batch_that_needs_most_of_the_memory_is_not_built_beside_slow_downloads(monkeypatch):
+    monkeypatch.setattr(large_batches, "SLOW_S", 0.0)
+    batches = LargeBatches(32 * MIB, lambda: 0, SlowDownloads(128 * MIB))
+    slow, other = Turn(batches), Turn(batches)
+    assert slow.take(50 * MIB)
+    slow.on_sending(Flow("Fetch", "far"))
+    assert await other.wait(25 * MIB, 30)
+    granted = other.ask(50 * MIB)
+    assert not granted.done()
+    slow.end()
+    assert other.take(50 * MIB)
+
+
 async def test_a_granted_turn_that_is_not_used_goes_to_the_next_reader(monkeypatch):
     monkeypatch.setattr(large_batches, "UNUSED_S", 0.0)
     batches = LargeBatches(100, lambda: 0)
@@ -202,22 +291,28 @@ async def test_a_granted_turn_that_is_not_used_goes_to_the_next_reader(monkeypat
 
 
 @pytest.mark.parametrize("seed", range(5))
-async def test_turns_keep_their_order_and_their_limit_in_any_history(seed):
-    draw, batches = random.Random(seed), LargeBatches(100, lambda: 0)
+async def test_turns_keep_their_order_and_their_limit_in_any_history(seed, monkeypatch):
+    monkeypatch.setattr(large_batches, "SLOW_S", 0.0)
+    draw, batches = random.Random(seed), LargeBatches(100, lambda: 0, SlowDownloads(60))
     turns, waits = [Turn(batches) for _ in range(6)], {}
     for _ in range(500):
         turn, size_bytes = draw.choice(turns), draw.choice([10, 20, 40, 200])
         if draw.random() < 0.4:
-            turn.release()
+            turn.end()
             waits.pop(turn, None)
+        elif draw.random() < 0.5:
+            turn.on_sending(Flow("Fetch", "far"))
+            await asyncio.sleep(0)
         elif not turn.take(size_bytes):
             waits.setdefault(turn, (turn.ask(size_bytes), size_bytes))
         granted = [one for one, (wait, _) in waits.items() if wait.done()]
         assert list(waits)[: len(granted)] == granted
         assert all(one.take(waits.pop(one)[1]) for one in granted)
-        used = [one.used_bytes for one in turns if one.used_bytes]
+        used = [one.used_bytes for one in turns if one.used_bytes and one.state is not TurnState.SLOW]
+        slow_bytes = sum(one.used_bytes for one in turns if one.state is TurnState.SLOW)
+        assert slow_bytes == batches.downloads.held_bytes <= 60
         assert len(used) == 1 or sum(used) <= 50
-        assert used or not waits
+        assert used or slow_bytes or not waits
     for turn in turns:
         turn.close()
     assert (False, 0) == (turns[0].take(1), batches.held_bytes)

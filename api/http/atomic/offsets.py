@@ -188,7 +188,7 @@ async def _find_skipped(context: Context, instance: ConsumerInstance, consumed: 
             # Deleted records do not count as skipped, so go on at the log's start. Damage counts as a record.
             runs, following = [], error.details.get("earliest_offset", at)
         finally:
-            held.end_turn()
+            held.set_answer(0)
         if runs:
             offset = runs[0][1][0].offset
             return offset if offset < consumed.start else None

@@ -337,7 +337,7 @@ async def _read(response: aiohttp.ClientResponse, call: Call) -> bytes:
     if call.headers.get("Accept") not in (RECORD_BATCH, STORE_FILE) or response.content_length is None:
         return await response.read()
     held = request_bytes().separate()
-    held.reserve_answer(max(response.content_length - request_bytes().turn.used_bytes, 0))
+    held.reserve_answer(max(response.content_length - request_bytes().turn_bytes, 0))
     try:
         return await response.read()
     finally:

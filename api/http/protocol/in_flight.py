@@ -15,7 +15,7 @@ from contextvars import ContextVar
 from typing import Final
 
 from api.http.protocol.errors import THROTTLED, ApiError
-from broker.fetches.large_batches import LargeBatches, Turn
+from broker.fetches.large_batches import LargeBatches, SlowDownloads, Turn
 from broker.steps import PARTITION_BYTES_MAX
 from wire.errors import ErrorCode, RefusedError
 
@@ -38,14 +38,16 @@ class InFlightBytes:
         "large",
     )
 
-    def __init__(self, bytes_max: int, *, alone_bytes_max: int = 0) -> None:
+    def __init__(self, bytes_max: int, downloads: SlowDownloads | None = None, *, alone_bytes_max: int = 0) -> None:
         self._alone_bytes_max = alone_bytes_max
         self.bytes_max = bytes_max
         self.held_bytes = 0
         self.answer_bytes_max = bytes_max // 2
         self.answer_bytes = 0
         """The part of `held_bytes` that belongs to answers."""
-        self.large = LargeBatches(self.answer_bytes_max, lambda: self.answer_bytes + self.forwarded.held_bytes)
+        self.large = LargeBatches(
+            self.answer_bytes_max, lambda: self.answer_bytes + self.forwarded.held_bytes, downloads
+        )
         self.forwarded = LargeBatches(self.answer_bytes_max // 2, lambda: 0)
         """The turns of other nodes' calls. In one queue with the clients, two nodes could wait for each other."""
 
@@ -147,10 +149,10 @@ class RequestBytes:
             self._turn.close()
         return self._turn
 
-    def end_turn(self) -> None:
-        """Give up the turn, if there is one, because the request no longer holds its large batches."""
-        if self._turn is not None:
-            self._turn.release()
+    @property
+    def turn_bytes(self) -> int:
+        """The size of the large batches that the request holds in its turn."""
+        return 0 if self._turn is None else self._turn.used_bytes
 
     def try_answer(self, total: int) -> bool:
         """Set the counted size of the answer to `total`, or return False if the node has no memory for that now.
@@ -178,12 +180,17 @@ class RequestBytes:
             raise no_memory_error(self.answer_bytes + count)
 
     def set_answer(self, total: int) -> None:
-        """Set the counted size of the answer to `total`, without checking a limit."""
+        """Set the counted size of the answer to `total`, without checking a limit.
+
+        0 says that the request holds no records any more, and ends its turn.
+        """
         counted_bytes, turn = total, self._turn
         if turn is not None and turn.used_bytes:
             counted_bytes = 0 if turn.take(total) else total - turn.used_bytes
         self._account.change_answers(counted_bytes - self._counted_bytes)
         self.answer_bytes, self._counted_bytes = total, counted_bytes
+        if turn is not None and not total:
+            turn.end()
 
     def release(self) -> None:
         self._account.held_bytes -= self.body_bytes

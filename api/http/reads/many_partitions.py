@@ -66,7 +66,7 @@ async def read_available(
     """
     results: dict[Key, Batches | ApiError] = {}
     left_bytes, held = limits.max_bytes, RequestBytes(context.in_flight)
-    request_bytes().end_turn()
+    request_bytes().set_answer(0)
 
     async def fetch(key: Key, share_bytes: int, index: int) -> Batches | ApiError | None:
         # The fetches of a round begin together. Each skips one loop iteration for every step that those before it take.
@@ -116,7 +116,7 @@ async def wait_for_any(
 
     Each fetch counts the timeout from its own start, so that thousands of them do not end in the same loop iteration.
     """
-    request_bytes().end_turn()
+    request_bytes().set_answer(0)
     wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
     fetches = (_fetch(context, at, FetchQuery(at.offset, None, *wanted), None) for at in positions.values())
     if until is None:

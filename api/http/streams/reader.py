@@ -89,7 +89,7 @@ class StreamReader:
         while self._unread:
             at = next(iter(self._unread))
             del self._unread[at]
-            self.end_turn()
+            self._drop_batches()
             self._postponed.discard(at)
             self._throttled.discard(at)
             try:
@@ -112,19 +112,20 @@ class StreamReader:
                 self.postpone(at, batches.withheld_bytes)
             else:
                 self._watch(at, batches.start_offset)
-        self.end_turn()
+        self._drop_batches()
         return None
 
     def postpone(self, at: int, size_bytes: int) -> None:
         """Read the partition again when the stream has its turn for so much memory."""
         self._unread.pop(at, None)
         self._postponed.add(at)
-        self._held.turn.ask(size_bytes).add_done_callback(partial(self._on_turn, at))
+        self._held.turn.ask(size_bytes, self).add_done_callback(partial(self._on_turn, at))
 
-    def end_turn(self) -> None:
-        """Give up the stream's turn, unless a postponed partition has yet to use it."""
-        if not self._postponed or self._held.turn.used_bytes:
-            self._held.end_turn()
+    def _drop_batches(self) -> None:
+        """Stop counting what was read before. The stream keeps its claim only for a partition that is postponed."""
+        self._held.set_answer(0)
+        if not self._postponed:
+            self._held.turn.withdraw(self)
 
     def _on_turn(self, at: int, _: object) -> None:
         self._unread[at] = None

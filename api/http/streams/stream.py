@@ -48,7 +48,7 @@ from api.http.streams.search import SEARCHES, SLICE_BYTES, batches_to_parse, cou
 from api.http.streams.tails import PIECE_BYTES, TAILS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
-from runtime.background.client_tasks import current_request, pause
+from runtime.background.client_tasks import current_flow, current_request, pause
 from runtime.background.work_queue import LATE_S
 
 HEARTBEAT_S: Final = 15.0
@@ -269,7 +269,6 @@ class RecordStream:
             await self._copy_next()
             if self._owes_pause:
                 self._owes_pause = False
-                self._reader.end_turn()
                 await self._wait_for_quota()
 
     async def _copy_next(self) -> None:
@@ -287,7 +286,7 @@ class RecordStream:
             except _NoMemoryError as lack:
                 self._searched_records = searched_records
                 self._reader.postpone(found.partition, lack.size_bytes)
-            self._held.set_answer(0)
+        self._held.set_answer(0)
 
     def _hold(self, size_bytes: int) -> None:
         """Count at least so many bytes until the piece is sent. Raises `_NoMemoryError` if they are not free."""
@@ -387,7 +386,6 @@ class RecordStream:
     # -- search -----------------------------------------------------------------------------------------------------
 
     async def _read_slice(self) -> Piece | Gap | None:
-        self._reader.end_turn()
         await self._wait_for_quota()
         return await self._reader.read(self._quota.bound_read(SLICE_BYTES))
 
@@ -460,6 +458,8 @@ class RecordStream:
             # This starts the write, and lets other requests run.
             await pause()
             if not writing.done():
+                if self._held.turn_bytes:  # the stream keeps the batch, its records and their text
+                    self._held.turn.on_sending(current_flow(), copies=3)
                 self._on_wait()
                 await self._context.poll(_finish(writing))
             if writing.done():
@@ -472,7 +472,7 @@ class RecordStream:
             self._quota.charge_read(-self._charged_bytes)
             self._charged_bytes = 0
             # Other readers must not wait for this client's quota, so a stream ends its turn first.
-            self._owes_pause = self._held.turn.used_bytes > 0
+            self._owes_pause = self._held.turn_bytes > 0
             if not self._owes_pause:
                 await self._wait_for_quota()
 

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from broker.fetches.fetch_values import AnswerMemory
-from broker.fetches.large_batches import LargeBatches
+from broker.fetches.large_batches import LargeBatches, SlowDownloads
 
 SMALL_REQUEST_BYTES: Final = 64 * 1024
 """Requests up to this size are read without waiting for memory."""
@@ -129,10 +129,10 @@ class BytesInFlight(AnswerMemory):
 
     __slots__ = ("answers", "exempt_bytes", "large", "requests")
 
-    def __init__(self, bytes_max: int) -> None:
+    def __init__(self, bytes_max: int, downloads: SlowDownloads | None = None) -> None:
         self.requests = Share(bytes_max // 2)
         self.answers = Share(bytes_max // 2)
-        self.large = LargeBatches(bytes_max // 2, lambda: self.answers.held_bytes)
+        self.large = LargeBatches(bytes_max // 2, lambda: self.answers.held_bytes, downloads)
         self.exempt_bytes = 0
 
     @property

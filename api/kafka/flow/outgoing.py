@@ -20,6 +20,7 @@ from typing import Final
 from api.kafka.flow.bytes_in_flight import BytesInFlight
 from broker.fetches.large_batches import Turn
 from broker.steps import STEP_BYTES
+from runtime.background.work_queue import Flow
 from runtime.sockets.unsent_bytes import can_send, unacknowledged_bytes, unsent_bytes
 from wire.schema import Buffer
 
@@ -35,6 +36,7 @@ class OutgoingAnswers:
 
     __slots__ = (
         "_account",
+        "_client",
         "_counted_bytes",
         "_given_bytes",
         "_held_bytes",
@@ -56,11 +58,18 @@ class OutgoingAnswers:
         "turn",
     )
 
-    def __init__(self, transport: asyncio.Transport, account: BytesInFlight, on_taken: Callable[[], None]) -> None:
-        """`on_taken` is called when the client has read a part of the queue."""
+    def __init__(
+        self,
+        transport: asyncio.Transport,
+        account: BytesInFlight,
+        on_taken: Callable[[], None],
+        client: Callable[[], Flow],
+    ) -> None:
+        """`on_taken` is called when the client has read a part of the queue. `client` names it for health."""
         self._transport = transport
         self._account = account
         self._on_taken = on_taken
+        self._client = client
         self._loop = asyncio.get_running_loop()
         socket = transport.get_extra_info("socket")
         is_encrypted = transport.get_extra_info("ssl_object") is not None
@@ -107,8 +116,8 @@ class OutgoingAnswers:
             if self._writes_directly:
                 count, self._sent_of_first = self._write_now(buffers)
                 if count == len(buffers):
-                    if self.turn.used_bytes > self._kept_bytes:
-                        self.turn.release()
+                    if self.turn.used_bytes:
+                        self._pass_turn()
                     return
                 buffers = buffers[count:]
             self._taken_s = self._loop.time()
@@ -207,11 +216,18 @@ class OutgoingAnswers:
             self.queued_bytes -= len(queue.popleft())
             self._sent_of_first = 0
             self._transport.write(self._with_following(memoryview(first)[start:] if start else first))
-        if self.turn.used_bytes > self._kept_bytes and not queue:
-            self.turn.release()
+        if self.turn.used_bytes:
+            self._pass_turn()
         self._note()
         if self._is_closing and not queue:
             self._end()
+
+    def _pass_turn(self) -> None:
+        """End the turn if its batch has been sent, or note that the batch only waits for the client."""
+        if self._queue:
+            self.turn.on_sending(self._client())
+        elif self.turn.used_bytes > self._kept_bytes:  # otherwise the batch waits behind an unfinished answer
+            self.turn.end()
 
     def _with_following(self, first: Buffer) -> Buffer:
         """Return `first` joined with as many of the next queued buffers as fit into a piece, and dequeue those buffers.

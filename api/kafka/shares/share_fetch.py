@@ -194,8 +194,7 @@ class _ShareFetch:
         if budget is not None and budget.withheld_bytes and not self._acquired:
             turn.ask(budget.withheld_bytes, self._session).add_done_callback(self._on_turn)
             return False
-        if turn.subject is self._session:
-            turn.release()  # another worker has got the large job, or it no longer needs a turn
+        turn.withdraw(self._session)  # another worker has got the large job, or it no longer needs a turn
         return True
 
     def _reserve(self, size_bytes: int) -> bool:

@@ -80,7 +80,7 @@ def test_estimate_of_offsets_does_not_depend_on_their_history(changes):
 
 
 def test_high_memory_is_reported_after_a_minute_without_a_break(monkeypatch):
-    node = SimpleNamespace(broker_id=1, config=SimpleNamespace(memory_bytes=100 << 20))
+    node = SimpleNamespace(broker_id=1, config=SimpleNamespace(memory_bytes=300 << 20, memory_share_bytes=100 << 20))
     memory = node_memory.NodeMemory(node, list)
 
     def is_reported(now_s, used_mib):
@@ -90,6 +90,16 @@ def test_high_memory_is_reported_after_a_minute_without_a_break(monkeypatch):
 
     samples = {0: 99, 59: 99, 60: 84, 61: 86, 120: 86, 121: 86, 122: 84}
     assert [121] == [now_s for now_s, used_mib in samples.items() if is_reported(now_s, used_mib)]
+
+
+@pytest.mark.parametrize(("count", "is_named"), [(300, False), (4000, True)])
+def test_high_memory_names_the_connections_only_if_they_can_be_its_cause(count, is_named, monkeypatch):
+    monkeypatch.setattr(node_memory, "HIGH_S", 0)
+    monkeypatch.setattr(node_memory, "anonymous_bytes", lambda: 480 << 20)
+    config = SimpleNamespace(memory_bytes=512 << 20, memory_share_bytes=512 << 20)
+    memory = node_memory.NodeMemory(SimpleNamespace(broker_id=1, config=config, loop=SimpleNamespace(time=float)), list)
+    memory.count_connections = lambda: count
+    assert [is_named] == [f"{count:,} connections" in finding.text for finding in memory.findings()]
 
 
 @pytest.mark.long

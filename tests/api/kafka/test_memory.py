@@ -179,6 +179,7 @@ class TestPressedBySlowReaders:
     @pytest.mark.ci
     async def test_a_reader_that_takes_nothing_makes_way_for_others(self, cluster, monkeypatch):
         monkeypatch.setattr(connection, "PRESSED_DEADLINE_S", 0.5)
+        cluster.context.node.memory.downloads.bytes_max = 0
         topic = await filled(cluster, batches=3)
         port = cluster.nodes[0].listener.port
         idle = [await RawClient.connect(port, window_bytes=WINDOW_BYTES) for _ in range(4)]
