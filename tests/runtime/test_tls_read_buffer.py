@@ -60,6 +60,30 @@ def test_connections_share_one_buffer_in_each_thread_and_get_their_own_bytes(tmp
     assert [1, 1, 2] == [len(set(map(id, buffers))) for buffers in (here, there.result(), here + there.result())]
 
 
+@pytest.mark.long
+@pytest.mark.ci
+async def test_openssl_buffers_never_hold_more_than_about_one_record(tmp_path, monkeypatch):
+    sizes, bios, new_bio = [], [], ssl.MemoryBIO
+
+    def measured(operation):
+        def run(*arguments):
+            sizes.extend(bio.pending for bio in bios)
+            result = operation(*arguments)
+            sizes.extend(bio.pending for bio in bios)
+            return result
+
+        return run
+
+    monkeypatch.setattr(ssl, "MemoryBIO", lambda: bios.append(new_bio()) or bios[-1])
+    for name in ("read", "write"):
+        monkeypatch.setattr(ssl.SSLObject, name, measured(getattr(ssl.SSLObject, name)))
+    pem_file = tmp_path / "node.pem"
+    pem_file.write_bytes(b"".join(Authority.create("test").certify_node(1, ["127.0.0.1"])))
+    share_read_buffers()
+    await echo_through_tls(pem_file, 3)
+    assert 16_384 < max(sizes) < 18_000
+
+
 def test_sharing_does_nothing_in_a_python_without_the_private_names(monkeypatch):
     class Renamed:
         def __init__(self):
