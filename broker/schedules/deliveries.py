@@ -11,6 +11,8 @@ to each partition in four steps:
 A successor that finds an intent begins with the revocation. A replaced coordinator can't commit an intent, so it sends
 nothing that its successor does not know of. A schedule whose record was not written waits at an obstacle
 (`timetable.py`).
+
+All coordinators of a node share one budget for the records that they have read (`due_records.py`).
 """
 
 import asyncio
@@ -19,7 +21,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final
 from uuid import UUID
 
 from msgspec.structs import replace
@@ -29,9 +31,11 @@ from broker.access.authorizer import Authorizer
 from broker.access.identity import Identity
 from broker.calls.messages import Answer, BrokerCall
 from broker.controller.producer_ids import ProducerIds
+from broker.coordination.copy_budget import CopyBudget
 from broker.coordination.effects import LogRecord
 from broker.errors import OutcomeUnknownError
 from broker.schedules.calls import ANSWER_S, AppendDueRecords, IssueTicket, RevokeTicket, Send
+from broker.schedules.due_records import Due, DueRecords
 from broker.schedules.local_times import by_own_rules, local_time, stores_local_times
 from broker.schedules.log_reading import RecordReader
 from broker.schedules.record_checks import batch_bytes_max, batch_bytes_of, check_size
@@ -60,6 +64,8 @@ ROUND_RECORDS: Final = 500
 ROUND_BYTES: Final = 1 << 20
 ROUND_WAIT_S: Final = 0.5
 """How long the next round waits for a partition of the last round, before it goes on with the other partitions."""
+KEEP_S: Final = 0.25
+"""How long a delivery keeps its records in memory while it waits for its ticket and its intent."""
 POLL_INTERVAL_S: Final = 1.0
 """The longest sleep. Timers follow the monotonic clock, so they would not notice that the wall clock was set."""
 PROBE_PAUSE_MS: Final = 5_000
@@ -83,12 +89,7 @@ class Surroundings:
     authorizer: Authorizer
     producer_ids: ProducerIds
     counts: Counter[str]
-
-
-class _Due(NamedTuple):
-    digest: bytes
-    schedule: Schedule
-    when: Occurrence
+    budget: CopyBudget
 
 
 class Deliveries:
@@ -118,7 +119,10 @@ class Deliveries:
             ]
             self._core.hold(intent.topic_id, [digest for digest, _ in pending])
             self._busy.add((intent.topic_id, intent.partition))
-            self._shard.tasks.start(self._resume(replace(intent, occurrences=pending), batch_ms), "inherited delivery")
+            some = DueRecords(self._shard, self._around.budget, intent.topic_id)
+            some.due = [Due(digest, when) for digest, when in pending]
+            task = self._shard.tasks.start(self._resume(intent, some, batch_ms), "inherited delivery")
+            task.add_done_callback(some.drop)
         self._shard.inherited.clear()
         for topic_id in self._core.timetables:
             self._core.wake_times.set(topic_id, 0)
@@ -147,11 +151,11 @@ class Deliveries:
             if is_deleted:
                 timetable.retry_all()
             timetable.begin_retries(present.earliest_ms, ROUND_RECORDS, self._probe_pause_ms)
-            if not (due := timetable.due(TIME_MS_MAX * 2 if is_deleted else present.earliest_ms, ROUND_RECORDS)):
+            until_ms = TIME_MS_MAX * 2 if is_deleted else present.earliest_ms
+            if not timetable.due(until_ms, 1):
                 break
-            digests = [entry.digest for entry in due]
             if topic is None:
-                await self._remove(topic_id, digests)
+                await self._remove(topic_id, [entry.digest for entry in timetable.due(until_ms, ROUND_RECORDS)])
             elif topic.configs.get(MIRROR_SOURCE):
                 timetable.stalls[WHOLE_TOPIC] = (
                     "the topic is a read-only copy: `kraft mirror promote` or the end of `kraft restore` opens it"
@@ -161,7 +165,9 @@ class Deliveries:
                 await wait_for_event(changed, POLL_INTERVAL_S * len(self._served))
                 del self._shard.topic_changes[topic_id]
             else:
-                await self._round(topic, digests, present.earliest_ms)
+                async with self._around.budget.reading(topic_id):
+                    tasks = await self._begin_round(topic_id)
+                await (asyncio.wait(tasks, timeout=ROUND_WAIT_S) if tasks else asyncio.sleep(0))
         self._served.remove(topic_id)
         self._shard.release(topic_id, ())
 
@@ -172,37 +178,51 @@ class Deliveries:
 
     # ---- rounds
 
-    async def _round(self, topic: Topic, digests: list[bytes], now_ms: int) -> None:
-        """Deliver as many of these due schedules as fit into one batch, and postpone those that can't be written."""
-        topic_id, reader, pace = topic.topic_id, RecordReader(self._shard.replica), Pace()
+    async def _begin_round(self, topic_id: UUID) -> list[asyncio.Task[None]]:
+        """Begin to deliver as many due schedules as fit into one batch, and postpone those that can't be written."""
+        topic, present = self._node.image.topics.get(topic_id), present_at(self._node)
+        if topic is None or present is None:  # that has changed during the wait for memory
+            return []
+        digests = [entry.digest for entry in self._core.timetable(topic_id).due(present.earliest_ms, ROUND_RECORDS)]
         self._core.hold(topic_id, digests)
+        tasks, left = [], set(digests)
+        for partition, some in (await self._read_round(topic, digests, present.earliest_ms)).items():
+            if (topic_id, partition) in self._busy:
+                stall = self._core.timetable(topic_id).stalls.get(partition)
+                await self._postpone(topic_id, some.due, stall or f"writes to {topic.name}-{partition} are slow")
+            else:
+                self._busy.add((topic_id, partition))
+                left.difference_update(some.schedules)
+                tasks.append(self._shard.tasks.start(self._deliver(topic_id, partition, some), "delivery"))
+                some.claim()
+                tasks[-1].add_done_callback(some.drop)  # also if the task is cancelled before it starts
+        self._shard.release(topic_id, left)
+        return tasks
+
+    async def _read_round(self, topic: Topic, digests: list[bytes], now_ms: int) -> dict[int, DueRecords]:
+        """Read the first of these held schedules, up to the size of a batch, and return them by their partitions."""
+        reader, pace = RecordReader(self._shard.replica), Pace()
         limit_bytes, size_bytes = batch_bytes_max(self._node, topic), 0
-        by_partition: defaultdict[int, list[_Due]] = defaultdict(list)
+        found = defaultdict[int, DueRecords](lambda: DueRecords(self._shard, self._around.budget, topic.topic_id))
         unkeyed_partition = self._next_partition(topic)
         for digest in digests:
             await pace.pause_if_due()
-            if (due := self._prepare(topic, digest, reader, now_ms, limit_bytes)) is None:
+            if (prepared := self._prepare(topic, digest, reader, now_ms, limit_bytes)) is None:
                 continue
-            size_bytes += batch_bytes_of(due.schedule)
-            if by_partition and size_bytes > min(limit_bytes, ROUND_BYTES):
+            schedule, when = prepared
+            size_bytes += batch_bytes_of(schedule)
+            if found and size_bytes > min(limit_bytes, ROUND_BYTES):
                 break
-            key, partition = due.schedule.key, due.schedule.partition
+            key, partition = schedule.key, schedule.partition
             if partition is None:
                 partition = unkeyed_partition if key is None else partition_for_key(key, len(topic.partitions))
-            by_partition[partition].append(due)
-        tasks, left = [], set(digests)
-        for partition, some in by_partition.items():
-            if (topic_id, partition) in self._busy:
-                stall = self._core.timetable(topic_id).stalls.get(partition)
-                await self._postpone(topic_id, some, stall or f"writes to {topic.name}-{partition} are slow")
-            else:
-                self._busy.add((topic_id, partition))
-                left.difference_update(due.digest for due in some)
-                tasks.append(self._shard.tasks.start(self._deliver(topic_id, partition, some), "delivery"))
-        self._shard.release(topic_id, left)
-        await (asyncio.wait(tasks, timeout=ROUND_WAIT_S) if tasks else asyncio.sleep(0))
+            found[partition].due.append(Due(digest, when, may_move=key is None and schedule.partition is None))
+            found[partition].schedules[digest] = schedule
+        return found
 
-    def _prepare(self, topic: Topic, digest: bytes, reader: RecordReader, now_ms: int, limit_bytes: int) -> _Due | None:
+    def _prepare(
+        self, topic: Topic, digest: bytes, reader: RecordReader, now_ms: int, limit_bytes: int
+    ) -> tuple[Schedule, Occurrence] | None:
         """Read a due schedule and check its record. If the record is refused, postpone the schedule and return None."""
         entry = self._core.entry(topic.topic_id, digest)
         assert entry is not None, "the schedule is held"
@@ -219,7 +239,7 @@ class Deliveries:
                 self._postpone_one(topic.topic_id, digest, reason, Cause.PERMISSION)
                 return None
             check_size(schedule, limit_bytes)
-            return _Due(digest, schedule, occurrence(schedule.timing, schedule.due_ms, now_ms))
+            return schedule, occurrence(schedule.timing, schedule.due_ms, now_ms)
         except RefusedError as refused:
             self._postpone_one(topic.topic_id, digest, refused.message, Cause.RECORD)
             return None
@@ -231,7 +251,7 @@ class Deliveries:
         free = (one for one in partitions if (topic.topic_id, one) not in self._busy and image.leader_of(topic, one))
         return next(free, first % count)
 
-    async def _postpone(self, topic_id: UUID, some: Iterable[_Due], reason: str) -> None:
+    async def _postpone(self, topic_id: UUID, some: Iterable[Due], reason: str) -> None:
         """Postpone held schedules whose partition takes no writes.
 
         Those that may go to any partition get their own obstacle, because they need not wait for this partition.
@@ -239,8 +259,7 @@ class Deliveries:
         topic, pace = self._node.image.topics.get(topic_id), Pace()
         has_others = topic is not None and len(topic.partitions) > 1
         for due in some:
-            may_move = has_others and due.schedule.key is None and due.schedule.partition is None
-            own_reason = f"{reason} (another partition is tried next)" if may_move else reason
+            own_reason = f"{reason} (another partition is tried next)" if has_others and due.may_move else reason
             self._postpone_one(topic_id, due.digest, own_reason, Cause.OUTAGE)
             await pace.pause_if_due()
 
@@ -258,59 +277,73 @@ class Deliveries:
 
     # ---- one batch
 
-    async def _deliver(self, topic_id: UUID, partition: int, some: list[_Due]) -> None:
+    async def _deliver(self, topic_id: UUID, partition: int, some: DueRecords) -> None:
+        try:
+            intent, now_ms = await self._commit_intent(topic_id, partition, some)
+        except _FAILURES as error:
+            await self._postpone(topic_id, some.due, error.message)
+        else:
+            await self._append(intent, some, now_ms)
+        self._end(topic_id, partition, some)
+
+    async def _commit_intent(self, topic_id: UUID, partition: int, some: DueRecords) -> tuple[Intent, int]:
+        """Get a ticket and commit its intent. Return that intent and the time of its batch."""
+        timings = {digest: schedule.timing for digest, schedule in some.schedules.items()}
+        dropping = self._node.loop.call_later(KEEP_S, some.drop)
         try:
             if self._producer_id is None:
                 self._producer_id = (await self._around.producer_ids.allocate(timeout_s=ANSWER_S)).producer_id
             ticket = await self._ask_leader(topic_id, partition, IssueTicket(topic_id, partition, self._producer_id))
-            now_ms = max(self._shard.present().earliest_ms, *(due.when.due_ms for due in some))
-            intent = Intent(topic_id, partition, ticket, [(due.digest, due.when) for due in some])
+            now_ms = max(self._shard.present().earliest_ms, *(due.when.due_ms for due in some.due))
+            intent = Intent(topic_id, partition, ticket, [(due.digest, due.when) for due in some.due])
             if stores_local_times(self._node.image):
-                times = ((due.digest, local_time(due.schedule.timing, due.when.next_ms)) for due in some)
+                times = ((due.digest, local_time(timings[due.digest], due.when.next_ms)) for due in some.due)
                 intent = replace(intent, next_local_times={digest: local for digest, local in times if local})
             await self._shard.write([LogRecord(intent_key(intent), encode_value(now_ms, intent))])
-        except _FAILURES as error:
-            await self._postpone(topic_id, some, error.message)
-        else:
-            await self._append(intent, some, now_ms)
-        self._end(topic_id, partition, [due.digest for due in some])
+        finally:
+            dropping.cancel()
+        return intent, now_ms
 
-    async def _append(self, intent: Intent, some: list[_Due], now_ms: int) -> None:
-        """Send the batch of a committed intent, and commit its outcome."""
+    async def _send(self, intent: Intent, some: DueRecords, now_ms: int) -> list[InvalidRecord]:
         topic_id, partition, ticket = intent.topic_id, intent.partition, intent.ticket
-        records = [delivered_record(due.schedule, due.when, now_ms) for due in some]
+        await some.load()
+        if len(some.schedules) < len(some.due):  # D2: a successor takes the batch to have all records of its intent
+            raise RefusedError(
+                ErrorCode.CORRUPT_MESSAGE, f"{self._shard.replica.name} can't be read: see `kraft status`"
+            )
+        records = [delivered_record(some.schedules[due.digest], due.when, now_ms) for due in some.due]
         batch = build_batch(records, producer_id=ticket.producer_id, producer_epoch=0, base_sequence=ticket.sequence)
-        invalid, failure = list[InvalidRecord](), None
+        return await self._ask_leader(topic_id, partition, AppendDueRecords(topic_id, partition, ticket, batch))
+
+    async def _append(self, intent: Intent, some: DueRecords, now_ms: int) -> None:
+        """Send the batch of a committed intent, and commit its outcome."""
+        topic_id, invalid, failure, is_unknown = intent.topic_id, list[InvalidRecord](), None, False
         try:
-            invalid = await self._ask_leader(topic_id, partition, AppendDueRecords(topic_id, partition, ticket, batch))
+            invalid = await self._send(intent, some, now_ms)
         except RefusedError as refused:
             failure = refused.message
             if refused.code in _PRODUCER_ERRORS:
                 self._producer_id = None
         except OutcomeUnknownError as unknown:
-            failure = None if await self._was_written(intent) else unknown.message
-        await self._settle(intent, [] if invalid or failure is not None else some, now_ms)
+            failure, is_unknown = unknown.message, True
+        if is_unknown:  # this waits outside the handler, whose traceback has the batch
+            some.drop()
+            failure = None if await self._was_written(intent) else failure
+        await self._settle(intent, some, [] if invalid or failure is not None else some.due, now_ms)
         if failure is not None:
-            await self._postpone(topic_id, some, failure)
+            await self._postpone(topic_id, some.due, failure)
         # The valid records of a refused batch stay due, so the next round writes them without the invalid ones.
         pace = Pace()
         for index, message in invalid:
             # The rest of such a message may quote the record, which not every reader of the reason may see.
             reason = message.partition(": ")[0]
-            self._postpone_one(topic_id, some[index].digest, reason, Cause.RECORD)
+            self._postpone_one(topic_id, some.due[index].digest, reason, Cause.RECORD)
             await pace.pause_if_due()
 
-    async def _resume(self, intent: Intent, batch_ms: int) -> None:
+    async def _resume(self, intent: Intent, some: DueRecords, batch_ms: int) -> None:
         """Finish a delivery that an earlier coordinator has begun."""
-        written, reader, pace = [], RecordReader(self._shard.replica), Pace()
-        for digest, when in intent.occurrences if await self._was_written(intent) else ():
-            entry = self._core.entry(intent.topic_id, digest)
-            assert entry is not None, "the schedule is held"
-            with suppress(RefusedError):  # the next round reports a damaged record
-                written.append(_Due(digest, reader.read(entry.offset, Schedule), when))
-            await pace.pause_if_due()
-        await self._settle(intent, written, batch_ms)
-        self._end(intent.topic_id, intent.partition, [digest for digest, _ in intent.occurrences])
+        await self._settle(intent, some, some.due if await self._was_written(intent) else [], batch_ms)
+        self._end(intent.topic_id, intent.partition, some)
 
     async def _was_written(self, intent: Intent) -> bool:
         """Have the intent's ticket revoked, and return whether its batch is committed. This waits for a leader."""
@@ -330,14 +363,20 @@ class Deliveries:
             offset = use.search_offset
         return False
 
-    async def _settle(self, intent: Intent, written: list[_Due], batch_ms: int) -> None:
+    async def _settle(self, intent: Intent, some: DueRecords, written: list[Due], batch_ms: int) -> None:
         """Commit the end of an intent, and the end or the next time of each schedule whose record was written."""
+        if any(due.when.next_ms is not None for due in written):
+            await some.load()
+            written = [due for due in written if due.when.next_ms is None or due.digest in some.schedules]
+        else:
+            some.drop()
         self._core.timetable(intent.topic_id).on_written(due.digest for due in written)
         records, run_ms = [], batch_ms if self._node.image.cluster_metadata_version >= METADATA_V9 else None
-        for digest, schedule, when in written:
+        for digest, when, _ in written:
             if when.next_ms is None:
                 records.append(LogRecord(entry_key(intent.topic_id, digest), None))
             else:
+                schedule = some.schedules[digest]
                 local, missed_count = intent.next_local_times.get(digest), schedule.missed_count + when.missed_count
                 moved = replace(
                     schedule, due_ms=when.next_ms, due_local=local, missed_count=missed_count, last_run_ms=run_ms
@@ -347,10 +386,10 @@ class Deliveries:
         self._around.counts["delivered"] += len(written)
         self._around.counts["missed"] += sum(due.when.missed_count for due in written)
 
-    def _end(self, topic_id: UUID, partition: int, digests: list[bytes]) -> None:
+    def _end(self, topic_id: UUID, partition: int, some: DueRecords) -> None:
         self._busy.remove((topic_id, partition))
         self._core.timetable(topic_id).stalls.pop(partition, None)
-        self._shard.release(topic_id, digests)
+        self._shard.release(topic_id, [due.digest for due in some.due])
 
     async def _write_surely(self, records: list[LogRecord]) -> None:
         """Write the records, and try again until they are committed or the end of this coordinator cancels the task."""

@@ -11,6 +11,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from broker.calls.record_links import NoLinkError
+from broker.coordination.copy_budget import CopyBudget
 from broker.coordination.host import CoordinatorHost, internal_topic
 from broker.schedules.log_events import EVENTS
 from broker.state_limits import StateKind, StateUse
@@ -60,6 +61,7 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
         super().__init__(node, topic, EVENTS)
         self.counts = Counter[str]()
         """How many records this node's coordinators have `delivered`, and how many times they have `missed`."""
+        self.budget = CopyBudget(node.config)
         self._calls = broker_calls
         self._authorizer = authorizer
         self._producer_ids = producer_ids
@@ -112,7 +114,7 @@ class ScheduleHost(CoordinatorHost["ScheduleShard"]):
         from broker.schedules.deliveries import Deliveries, Surroundings  # noqa: PLC0415 - see the module's docstring
         from broker.schedules.shard import ScheduleShard  # noqa: PLC0415 - as above
 
-        surroundings = Surroundings(self.send, self._authorizer, self._producer_ids, self.counts)
+        surroundings = Surroundings(self.send, self._authorizer, self._producer_ids, self.counts, self.budget)
         return ScheduleShard(replica, self._node, lambda shard: Deliveries(shard, surroundings).start())
 
     def _on_loaded(self, shard: ScheduleShard, seconds: float) -> None:

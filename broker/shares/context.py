@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import Answer, BrokerCall
 from broker.configuration.memory_budgets import shrunk, shrunk_limit
+from broker.coordination.copy_budget import CopyBudget
 from broker.fetches.large_batches import Turn
 from broker.groups.host import GroupHost
 from broker.groups.share.settings import Presets, ShareSettings, settings_of, values_in_force
@@ -51,6 +52,7 @@ class ShareContext:
         self.answer_room: Callable[[], AnswerRoom] | None = None
         """Returns the memory for the response of the running task. The HTTP API sets it."""
         self.tracebacks = Tracebacks(shrunk(KEPT_MAX, node.config))
+        self.letter_budget = CopyBudget(node.config)
         self.delivery_totals = defaultdict[tuple[str, str], DeliveryTotals](DeliveryTotals)
         """The deliveries that have ended at this broker, by group and topic."""
         self.blocked_count = 0

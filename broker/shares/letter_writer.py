@@ -2,6 +2,9 @@
 
 Invariant (Q2): a record is copied only after the state that gives it up is stored, and is finished only after its copy
 is committed.
+
+All queues of a node share one `CopyBudget`. Retries count as one destination there, so that any number of unavailable
+topics leave memory for the others.
 """
 
 import asyncio
@@ -81,6 +84,7 @@ class LetterWriter:
                 self.failure = None
             except (RefusedError, OutcomeUnknownError) as error:
                 self.failure = error.message
+            if self.failure is not None:  # this waits outside the handler, whose traceback has the letters
                 await asyncio.sleep(COPY_PAUSE_S)
         self._copying = self.failure = None
 
@@ -91,16 +95,25 @@ class LetterWriter:
         # Take the list before the wait, so that only records are copied whose failure is in the stored state.
         sequence, dying = self._queue.sequence, self._core.dead_letters()
         await self._queue.wait_until_stored(sequence)
-        if not self._core.limits.has_dead_letters:  # an operator has removed the setting
-            for span, _ in dying:
-                self._core.drop(span.first, span.end)
-            self._queue.changed()
-            return
-        origin = Origin(self._queue.group_id, self._queue.replica.topic, self._queue.partition.partition)
-        letters = self._read_letters(origin, [(*span, state) for span, state in dying])
-        self._queue.store_if_changed()
+        budget, destination = (
+            self._context.letter_budget,
+            None if self.failure else self._queue.settings.dead_letter_topic,
+        )
+        async with budget.reading(destination):
+            if not self._core.limits.has_dead_letters:  # an operator has removed the setting
+                for span, _ in dying:
+                    self._core.drop(span.first, span.end)
+                self._queue.changed()
+                return
+            origin = Origin(self._queue.group_id, self._queue.replica.topic, self._queue.partition.partition)
+            letters = self._read_letters(origin, [(*span, state) for span, state in dying])
+            self._queue.store_if_changed()
+            claim = budget.claim(destination, sum(len(letter.fields) for letter in letters.values()))
         if letters:
-            await send_letters(self._context, self._queue.settings, origin, list(letters.values()))
+            try:
+                await send_letters(self._context, self._queue.settings, origin, list(letters.values()))
+            finally:
+                claim.release()
             for offset, letter in letters.items():
                 if letter.number is not None and self._core.is_unfinished(offset):
                     self._book.add(letter.number, offset)

@@ -1,5 +1,6 @@
 """Dead letters have reasons, and make their original records jobs again exactly once (Q1, Q6)."""
 
+import asyncio
 import base64
 import json
 
@@ -10,7 +11,7 @@ import pytest_asyncio
 
 from archive.checkpoints import decode_checkpoint
 from broker.replication.replica import ACKS_ALL
-from broker.shares import dead_letters
+from broker.shares import dead_letters, letter_writer
 from broker.shares.calls import OpenShare
 from broker.shares.context import ShareContext
 from cli.copying.state_restore import _queue_restores
@@ -332,3 +333,29 @@ async def test_q6_a_client_that_may_only_describe_a_group_gets_no_key_and_its_ba
         assert 204 == (await api("POST", call.target, json=json.loads(call.body))).status
         assert (0, {0: "it has no seal"}, 1) == outcome(await retry(queue, node=1))
         assert (1, {}, 0) == outcome(await retry(queue, 0, node=1))
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_dead_letters_for_an_unavailable_topic_take_only_a_part_of_the_memory(tmp_path, monkeypatch):
+    stuck, is_back = [], asyncio.Event()
+
+    async def send_slowly(context, settings, origin, letters):
+        if origin.topic == queue.name:
+            stuck.append(origin.partition)
+            await is_back.wait()
+        await dead_letters.send_letters(context, settings, origin, letters)
+
+    monkeypatch.setattr(letter_writer, "send_letters", send_slowly)
+    async with group_cluster(tmp_path, size=1) as api:
+        budget = api.cluster.running_nodes[0].shares.context.letter_budget.total
+        budget.bytes_max = 80_000
+        queue = await HttpQueue(api).create(partitions=10)
+        for partition in range(10):
+            await queue.produce("x" * 10_000, partition=partition)
+            await queue.acknowledge("reject", await queue.acquire(1, timeout=30_000))
+        await failed_queue(api, "of another queue")
+        assert 2 == len(stuck)
+        is_back.set()
+        await queue.described(dead_count=10, lag=0)
+        assert 0 == budget.held_bytes
