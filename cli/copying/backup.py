@@ -16,6 +16,7 @@ from cli.copying.backup_run import BackupChoices, copy_cluster, prepare, publish
 from cli.copying.checkpoint_history import check_age
 from cli.copying.checkpoint_texts import checkpoint_facts, contents_text, lines_text, names_text, size_of
 from cli.copying.cluster_state import read_cluster_state
+from cli.copying.group_memory import warn_if_groups_do_not_fit
 from cli.copying.pruning import Deletion, Keep, Pruning, plan_deletion
 from cli.copying.store_checkpoint import back_up_to_store
 from cli.terminal.durations import Duration
@@ -146,7 +147,8 @@ def backup(
 
 async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | None, *, wait_s: float) -> None:
     invocation, store = current(), open_store(url)
-    result = await copy_cluster(HttpClient.of_one_cluster(invocation), store, choices, wait_s=wait_s)
+    client = HttpClient.of_one_cluster(invocation)
+    result = await copy_cluster(client, store, choices, wait_s=wait_s)
     checkpoint = result.checkpoint
     pruning = Pruning(store, keep) if keep is not None and is_complete(checkpoint) else None
     if pruning is not None:
@@ -160,6 +162,7 @@ async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | 
     )
     lines = [text, *_deletion_lines(deletion, choices, is_done=True)]
     print_document(invocation, facts | _deletion_facts(deletion), lines)
+    warn_if_groups_do_not_fit(client, checkpoint)
     # This is printed even with --quiet, because the operator must learn that the backup keeps growing.
     if deletion.failure is not None:
         click.echo(f"kraft: the backup succeeded, but --keep could not delete everything: {deletion.failure}", err=True)

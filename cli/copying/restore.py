@@ -263,7 +263,7 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
         for topic in checkpoint.topics
         if is_half_restored(topic)
     ]
-    if (failure := outcome.failure_text(can_repeat=not takes_over)) is not None:
+    if (failure := outcome.failure_text(checkpoint, can_repeat=not takes_over)) is not None:
         raise Failure(failure)
 
 

@@ -1,15 +1,22 @@
 """What a restore has done and what it has left undone, so that its report claims nothing else."""
 
+import tempfile
 from dataclasses import dataclass, field
+from typing import Final
 
+import click
 from msgspec.structs import replace
 
 from archive.checkpoints import Checkpoint
 from cli.client.http_client import HttpClient
-from cli.copying.checkpoint_texts import lines_text
+from cli.copying.checkpoint_texts import lines_text, names_text
 from cli.copying.cluster_state import read_cluster_state
+from cli.copying.group_memory import needed_mib
+from cli.copying.group_requests import group_text
 from cli.copying.left_groups import seek_commands
 from cli.terminal.rendering import count
+
+COMMANDS_SHOWN_MAX: Final = 10
 
 
 @dataclass
@@ -34,18 +41,41 @@ class RestoreOutcome:
         groups = {key: offsets for key, offsets in self.attempted.groups.items() if key not in self.refused_groups}
         return replace(self.attempted, groups=groups, access=access)
 
-    def failure_text(self, *, can_repeat: bool) -> str | None:
+    def failure_text(self, whole: Checkpoint, *, can_repeat: bool) -> str | None:
         """Return the message about the items that were not restored, or None if there are none.
 
-        `can_repeat` says whether the same command sets the offsets of the refused groups later.
+        `whole` also has what earlier runs have restored. `can_repeat` says whether the same command sets the offsets of
+        the refused groups later. The message fits on a screen, so a long list of commands is written to a file.
         """
-        if not (lines := [*self.problems, *sorted(self.refused_groups.values())]):
+        if not (total := len(self.problems) + len(self.refused_groups)):
             return None
-        text = lines_text(f"{count(len(lines), 'item')} {'was' if len(lines) == 1 else 'were'} not restored", lines)
+        unfit = {group_id for group_id, message in self.refused_groups.items() if "node.memory.bytes" in message}
+        lines = [*self.problems, *sorted(self.refused_groups[one] for one in self.refused_groups.keys() - unfit)]
+        text = lines_text(f"{count(total, 'item')} {'was' if total == 1 else 'were'} not restored", lines)
         if not self.refused_groups:
             return text
+        if unfit:
+            names = names_text([group_text(group_id) for group_id in sorted(unfit)])
+            text += (
+                f"\nkraft: the nodes have no memory for {count(len(unfit), 'group')}: {names}"
+                f"\nkraft: the checkpoint's groups need nodes with about {needed_mib(whole):,} MiB "
+                "(node.memory.bytes), and more if the cluster has other groups"
+            )
+        once = "you have restarted the nodes with that memory" if unfit else "the groups are idle"
         repeat = f"run this again with --checkpoint {self.attempted.number}, or " if can_repeat else ""
-        commands = "".join(f"\n  {command}" for command in seek_commands(self.attempted, self.refused_groups))
-        lacks_memory = any("node.memory.bytes" in message for message in self.refused_groups.values())
-        once = "the nodes have memory for the groups" if lacks_memory else "the groups are idle"
-        return f"{text}\nkraft: once {once}, {repeat}set their offsets yourself:{commands}"
+        commands = _offer(list(seek_commands(self.attempted, self.refused_groups)))
+        return f"{text}\nkraft: once {once}, {repeat}set their offsets yourself{commands}"
+
+
+def _offer(commands: list[str]) -> str:
+    """Return the end of a sentence that has these commands, or that says where they are."""
+    if len(commands) <= COMMANDS_SHOWN_MAX:
+        return ":" + "".join(f"\n  {command}" for command in commands)
+    script = "".join(f"{command}\n" for command in commands)
+    try:
+        with tempfile.NamedTemporaryFile(prefix="kraft-groups-", suffix=".sh", dir=".", delete=False) as file:
+            file.write(script.encode())
+    except OSError:  # the folder is read-only, as in many containers
+        click.echo(script, err=True, nl=False)
+        return " with the commands above"
+    return f" with the {len(commands):,} commands in {file.name}"

@@ -1,5 +1,6 @@
 """Stored state has a share of a node's memory: health warns, and then only new names are refused (L10)."""
 
+import re
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 from types import SimpleNamespace
@@ -239,12 +240,51 @@ async def test_restore_names_the_groups_that_do_not_fit_and_adds_them_with_more_
 
         code, output = await run_command(target, capfd, "restore", tmp_path / "backup", "-y")
         assert code
-        for words in ("1 item was not restored", "group billing", "node.memory.bytes", "--checkpoint 1"):
+        for words in ("1 item was not restored", "1 group: billing", "node.memory.bytes", "--checkpoint 1"):
             assert words in output
         assert 20 == len((await target("GET", f"{C}/topics/t/schedules")).body["data"])
         node.config = replace(node.config, memory_bytes=2**31)
         assert 0 == (await run_command(target, capfd, "restore", tmp_path / "backup", "--checkpoint", 1, "-y"))[0]
         assert OFFSETS == await target.committed("billing")
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_backup_and_restore_name_a_memory_with_which_all_groups_fit(tmp_path, capfd, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("cli.copying.group_memory.NODE_MIB_MIN", 0)
+    (tmp_path / "a").mkdir()
+    (tmp_path / "b").mkdir()
+    offsets = [{"topic_name": "t", "partition_id": at, "offset": 0, "metadata": "x" * 4000} for at in range(5)]
+    async with group_cluster(tmp_path / "a", size=1) as source, group_cluster(tmp_path / "b", size=1) as target:
+
+        def set_memory(api, mib):
+            node = api.cluster.running_nodes[0]
+            node.config = replace(node.config, memory_bytes=mib << 20)
+
+        async def group_ids():
+            return {one["consumer_group_id"] for one in (await target("GET", f"{C}/consumer-groups")).body["data"]}
+
+        await source.ready("t", 5)
+        await source.produce("t", 0, "a")
+        for number in range(40):
+            response = await source("POST", f"{C}/consumer-groups/g{number}/offsets:commit", json={"offsets": offsets})
+            assert response.status < 300, response
+        assert "warning" not in (await run_command(source, capfd, "backup", "backup"))[1]
+        set_memory(source, 1)
+        set_memory(target, 1)
+        code, output = await run_command(source, capfd, "--quiet", "backup", "backup")
+        assert (0, True) == (code, "these 40 groups needs about 5 MiB in each node: a node of this" in output)
+
+        code, output = await run_command(target, capfd, "restore", "backup", "-y")
+        [script] = tmp_path.glob("kraft-groups-*.sh")
+        assert (1, True, True) == (code, "about 5 MiB" in output, str(script) in output)
+        assert len(output) < 12 * 80
+        left_out = {f"g{number}" for number in range(40)} - await group_ids()
+        assert left_out == set(re.findall(r"kraft group seek (\w+) -t t:0,1,2,3,4 --to 0\n", script.read_text()))
+        set_memory(target, 5)
+        assert 0 == (await run_command(target, capfd, "restore", "backup", "-y"))[0]
+        assert left_out < await group_ids()
 
 
 @pytest.mark.long
