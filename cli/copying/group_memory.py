@@ -55,5 +55,6 @@ def _smallest_node(client: HttpClient) -> tuple[int, float]:
     brokers = list_brokers(client)
     listed = (client.api.list_broker_configs(one["broker_id"])["data"] for one in brokers if not one["is_fenced"])
     settings = [{row["name"]: row["value"] or "" for row in rows} for rows in listed]
-    replicas = max(int(one["offsets.topic.replication.factor"]) for one in settings)
+    factor = max(int(one["offsets.topic.replication.factor"]) for one in settings)
+    replicas = 3 if factor == -1 else factor  # with -1, the topic gets up to three
     return min(int(one["node.memory.bytes"]) for one in settings) >> 20, min(replicas / len(brokers), 1)
