@@ -133,6 +133,11 @@ class _Runtime(BlockingRuntime):
         return await super().exchange(attempt)
 
 
+def _warn_of_cluster(notice: str) -> None:
+    """Say that an address leads to another cluster, even with --quiet."""
+    click.echo(f"kraft: {notice}", err=True)
+
+
 class HttpClient:
     """Sends requests to the first server that answers, and stays with that server until it fails.
 
@@ -148,8 +153,7 @@ class HttpClient:
     ) -> None:
         """`cluster` is that of another client of the same command. By default it comes from the servers."""
         cluster = cluster or next((server.learned_by for server in servers if server.learned_by), None)
-        # A change of the cluster is printed even with --quiet.
-        self.cluster = cluster or ClusterCheck(servers, lambda notice: click.echo(f"kraft: {notice}", err=True))
+        self.cluster = cluster or ClusterCheck(servers, _warn_of_cluster)
         self.timeout_s = timeout_s
         self.user_agent: str | None = None
         self.append_bytes_max: int | None = None
@@ -159,6 +163,7 @@ class HttpClient:
         self.api = Api(lambda call, options: self.ask(call, **options))
         self.runtime = _Runtime(has_given_server=any(server.learned_by is None for server in servers))
         self._requester = Requester(self.runtime, servers, _Credentials(), timeout_s, self.cluster)
+        self._requester.warn = _warn_of_cluster
 
     @classmethod
     def of(cls, invocation: Invocation) -> "HttpClient":

@@ -111,9 +111,13 @@ class ClusterCheck(Generic[S]):
         port = self._ports.get(_endpoint(server)) if server.guesses_port else None
         return server if port is None else server._replace(port=port, guesses_port=False)
 
+    def is_given(self, server: S) -> bool:
+        """Whether the user has given this address."""
+        return _endpoint(self.with_known_port(server)) in self._given
+
     def knows(self, server: S) -> bool:
         """Whether the server was given, or was learned from the present cluster."""
-        return _endpoint(self.with_known_port(server)) in self._given or _endpoint(server) in self._confirmed_s
+        return self.is_given(server) or _endpoint(server) in self._confirmed_s
 
     def has_worked(self, server: S) -> bool:
         """Whether a node's own response has ever come from this address."""
@@ -161,6 +165,10 @@ class ClusterCheck(Generic[S]):
             with self._changing:
                 if self.identity == UNKNOWN or found.startswith(f"{self.identity}/"):
                     self.identity = found
+
+    def contradicts(self, answer: Answer) -> bool:
+        """Whether the answer names another cluster than the client's."""
+        return _differ(answer.headers.get("kraft-cluster", self.identity), self.identity)
 
     async def on_misdirected(self, server: S, ask: Question[S], *, timeout_s: float, expected: str) -> None:
         """Follow to the cluster of a server that has refused a request for `expected`, or raise NoAnswerError."""
@@ -225,6 +233,12 @@ def is_misdirected(answer: Answer) -> bool:
         return bool(answer.document()["error_code"] == OTHER_CLUSTER)
     except (ValueError, LookupError, TypeError):
         return False
+
+
+def are_of_different_clusters(first: Answer, second: Answer) -> bool:
+    """Whether both answers name their clusters, and these differ."""
+    one, other = first.headers.get("kraft-cluster"), second.headers.get("kraft-cluster")
+    return one is not None and other is not None and _differ(one, other)
 
 
 def _identity_in(answer: Answer) -> str | None:

@@ -10,13 +10,16 @@ from __future__ import annotations
 
 import logging
 import math
+import sys
 from http import HTTPStatus
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar, cast
 
 from kraft_log._clock import monotonic
 from kraft_log.core.access.addresses import PUBLIC_PORT
 from kraft_log.core.calls import JSON
 from kraft_log.core.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, QuestionThrottledError, is_misdirected
+from kraft_log.core.first_contact import Race, may_race
 from kraft_log.core.foreign_answers import (
     is_own_answer,
     is_proxy_failure,
@@ -97,6 +100,7 @@ class Requester(Generic[S]):
         """The servers in the order in which they are tried. The list is only ever replaced, so it needs no lock."""
         self.timeout_s = timeout_s
         self.user_agent: str | None = None
+        self.warn: Callable[[str], None] = _log.warning
         self.has_connected = False
         self.cluster = cluster
         self._changes_count = 0
@@ -138,14 +142,16 @@ class Requester(Generic[S]):
         while is_given_up is None or not is_given_up():
             try:
                 answer = None
-                if server.guesses_port:
-                    server = await self._find_port(server, attempts)
+                if not self.has_connected and early is None and (rivals := self._rivals(server, call)):
+                    server, answer = await self._race([server, *rivals], call, options, attempts)
+                server = await self._find_port(server, attempts) if server.guesses_port else server
                 if early is not None and early.call == call:
                     server, first, early = early.server, early, None
                     answer = await self._receive_early(first, attempts)
                 numbered = call if call.number is None else call._replace(target=call.number(call.target))
                 answer = answer or await self._exchange(server, numbered, options, attempts)
             except NoAnswerError as silence:
+                server = self.cluster.with_known_port(server)  # a race may have found the port
                 following = self._on_silence(server, silence, attempts)
             except QuestionThrottledError as throttled:
                 following = attempts.on_refusal(throttled.answer, monotonic(), jitter_s())
@@ -160,6 +166,46 @@ class Requester(Generic[S]):
             if following.pause_s:
                 await self.runtime.sleep(following.pause_s)
         raise OutcomeUnknown("the caller has given the request up")
+
+    def _rivals(self, first: S, call: Call[Any]) -> list[S]:
+        """Return the servers to ask too if `first` is silent. Only given addresses may decide on the cluster (N1)."""
+        if (
+            not may_race(call)
+            or self.cluster.has_worked(first)
+            or not self.cluster.is_given(first)
+            or sys.is_finalizing()
+        ):
+            return []
+        return [
+            one
+            for one in self.servers
+            if one != first and self.cluster.is_given(one) and not self.was_silent_lately(one)
+        ]
+
+    async def _race(
+        self, servers: list[S], call: Call[Any], options: Options, attempts: Attempts
+    ) -> tuple[S, Answer | None]:
+        """Make the first contact, and stay with the server that wins. Without an answer, `_exchange` must decide."""
+
+        async def send(attempt: Attempt) -> tuple[S, Answer]:
+            server = cast("S", attempt.server)
+            try:
+                if server.guesses_port:
+                    server = await self._find_port(server, attempts)
+                return server, await self._send(attempt._replace(server=server))
+            except NoAnswerError:
+                self._silent_s[server.host, server.port] = monotonic()
+                raise
+
+        race, cluster = Race(self.runtime, send, self.warn), self.cluster
+        winner, answer = await race.run(
+            servers, lambda one: self._attempt(one, call, options, attempts, cluster.identity)
+        )
+        for overtaken in takewhile(lambda one: one != winner, map(cluster.with_known_port, servers)):
+            self.put_last(overtaken)
+        cluster.note_answer(winner, answer)
+        # Another thread's race may have chosen another cluster meanwhile.
+        return winner, None if is_misdirected(answer) or cluster.contradicts(answer) else answer
 
     def _drop_former_cluster(self) -> None:
         """If the client has followed to another cluster, drop the addresses that it has learned from the former one."""

@@ -1,0 +1,158 @@
+"""A silent first server does not delay a new client, and the race for its first read weakens none of N1, N2 and P1."""
+
+import contextlib
+import json
+import multiprocessing
+import socket
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from cli.client.bootstrap import Server
+from cli.client.http_client import HttpClient
+from kraft_log import Client
+from kraft_log.core import first_contact, retries, session
+from kraft_log.core.calls import Call
+from tests.waiting import wait_until
+
+LONG_S = 600
+NO_BROKERS = json.dumps({"kind": "KafkaBrokerList", "data": []}).encode()
+
+
+class Stand(ThreadingHTTPServer):
+    """A node or a proxy, which holds its responses until `may_respond` is set."""
+
+    def __init__(self, cluster="shop/1", status=200, body=NO_BROKERS, *, is_frozen=False, wakes=None):
+        super().__init__(("127.0.0.1", 0), Responder)
+        self.cluster, self.status, self.body, self.wakes = cluster, status, body, wakes
+        self.requests, self.may_respond, self.address = [], threading.Event(), f"127.0.0.1:{self.server_port}"
+        if not is_frozen:
+            self.may_respond.set()
+
+    def handle_error(self, *_):
+        """A client that has lost its race may have gone."""
+
+
+class Responder(BaseHTTPRequestHandler):
+    def do_GET(self):
+        stand = self.server
+        stand.requests.append(self.headers)
+        if stand.wakes:
+            stand.wakes.may_respond.set()
+        stand.may_respond.wait(LONG_S)
+        self.send_response(stand.status)
+        if stand.cluster:
+            self.send_header("Kraft-Cluster", stand.cluster)
+        self.send_header("Content-Length", str(len(stand.body)))
+        self.end_headers()
+        self.wfile.write(stand.body)
+
+    def do_POST(self):
+        self.do_GET()
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def stand(monkeypatch):
+    """Make stand-ins. No attempt times out, so that only a race gets a client past a silent one."""
+    monkeypatch.setattr(first_contact, "HEAD_START_S", 0.01)
+    for module, name in ((retries, "CONNECT_S"), (retries, "READ_ATTEMPT_S"), (session, "WRITE_ATTEMPT_S")):
+        monkeypatch.setattr(module, name, LONG_S)
+    with contextlib.ExitStack() as stack:
+
+        def start(*arguments, **keywords):
+            made = stack.enter_context(Stand(*arguments, **keywords))
+            threading.Thread(target=made.serve_forever, args=(0.005,)).start()
+            stack.callback(made.shutdown)
+            stack.callback(made.may_respond.set)
+            return made
+
+        yield start
+
+
+def ask(connect, *stands, **options):
+    client = connect([one.address for one in stands], timeout_s=LONG_S, **options)
+    assert [] == client.api.list_brokers()["data"]
+    return client
+
+
+def test_frozen_servers_get_only_the_first_read(stand, connect):
+    stands = stand(is_frozen=True), stand(is_frozen=True), stand()
+    ask(connect, *stands)
+    wait_until(lambda: [1, 1, 2] == [len(one.requests) for one in stands])
+
+
+def test_a_server_that_drops_packets_is_overtaken(stand, connect):
+    # Linux drops the SYN for a listener whose queue is full.
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
+        client = connect([f"127.0.0.1:{full.getsockname()[1]}", stand().address], timeout_s=LONG_S)
+        assert [] == client.api.list_brokers()["data"]
+
+
+def test_a_prompt_server_causes_no_further_request(stand, connect, monkeypatch):
+    monkeypatch.setattr(first_contact, "HEAD_START_S", LONG_S)
+    stands = stand(), stand()
+    ask(connect, *stands)
+    assert [2, 0] == [len(one.requests) for one in stands]
+
+
+@pytest.mark.parametrize(
+    ("status", "body"), [(200, b"<html>"), (502, b"Bad Gateway"), (401, b'{"error_code": 40101, "message": "no"}')]
+)
+def test_p1_only_a_nodes_success_overtakes_a_far_server(stand, connect, status, body):
+    far, quick = stand(is_frozen=True), stand(None, status, body)
+    ask(connect, far, quick, stand(is_frozen=True, wakes=far))
+    wait_until(lambda: [2, 1] == [len(far.requests), len(quick.requests)])
+
+
+def test_n2_a_further_address_gets_no_password_before_a_node_has_responded_there(stand, connect):
+    tls_port, node = stand(None, 400, b"plain HTTP was sent to an HTTPS port"), stand()
+    ask(connect, stand(is_frozen=True), tls_port, node, user="alice", password="secret")
+    wait_until(lambda: tls_port.requests)
+    assert [False, False, True, True] == ["Authorization" in one for one in (*tls_port.requests, *node.requests)]
+
+
+def test_n1_a_late_response_of_another_cluster_causes_a_warning_and_changes_nothing(stand, connect, caplog):
+    late, node = stand("shop/2", is_frozen=True), stand()
+    client = ask(connect, late, node)
+    late.may_respond.set()
+    wait_until(lambda: client.api.list_brokers() and caplog.messages)
+    assert f"{node.address} and {late.address} lead to different clusters" in caplog.text
+    client.api.list_brokers()
+    assert (1, "shop/1") == (len(late.requests), node.requests[-1]["Kraft-Cluster"])
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_process_gets_past_the_frozen_server_too(stand):
+    with ask(Client, stand(is_frozen=True), stand()) as client:
+        child = multiprocessing.get_context("fork").Process(target=client.api.list_brokers)
+        child.start()
+        child.join(60)
+        child.kill()
+    assert 0 == child.exitcode
+
+
+def command_client(*stands):
+    return contextlib.closing(
+        HttpClient([Server("http", "127.0.0.1", one.server_port) for one in stands], timeout_s=LONG_S)
+    )
+
+
+def test_a_command_stays_with_the_server_that_has_responded(stand):
+    with command_client(stand(is_frozen=True), node := stand()) as client:
+        client.api.list_brokers()
+        assert node.server_port == client.server.port
+
+
+@pytest.mark.parametrize(
+    "call", [Call("POST", "/a", is_write=True), Call("GET", "/a", is_write=True), Call("GET", "/a", wait_s=1)]
+)
+def test_writes_and_long_polls_never_race(stand, call):
+    slow, other = stand(is_frozen=True), stand()
+    threading.Timer(5 * first_contact.HEAD_START_S, slow.may_respond.set).start()
+    with command_client(slow, other) as client:
+        client.request(call)
+    assert [] == other.requests
