@@ -234,3 +234,40 @@ async def test_the_overview_leaves_out_the_records_of_internal_topics(tab, node)
     await tab.route("**/brokers/-/rates*", lambda route: route.fulfill(json=rates))
     await tab.goto(address(node))
     await expect(figure(tab, "Records/s")).to_have_text("0")
+
+
+@pytest.mark.regression
+async def test_a_task_is_found_by_its_id_as_a_job_and_as_a_schedule(tab, node):
+    acknowledge(node, "find", accept=make_queue(node, "find", ["retried", "<b>1</b>", "<b>1</b>0"], acquired=2)[:1])
+    create(node, "find-mail", partitions=2)
+    write(node, "find-mail", {"value": text('{"task":"send_mail","id":"own-id"}')})
+    ask(
+        node,
+        "POST",
+        "/share-groups/find/records:acquire",
+        {"topics": ["find-mail"], "lock_ms": HOUR_MS, "timeout": 20_000},
+    )
+    create(node, "find-other")
+    later = {"id": "retried.eta-0123456789ab", "value": text('{"task":"<i>shop.charge</i>"}'), "delay_s": 3600}
+    for topic in ("find", "find-other"):
+        ask(node, "POST", f"/topics/{topic}/schedules", later)
+    await tab.goto(f"{address(node)}/queues?queue=find")
+    await expect(figure(tab, "Scheduled")).to_have_text("1")
+    await expect(tab.get_by_text("that a worker has prefetched")).to_be_visible()
+
+    found = tab.get_by_role("status", name="Found jobs")
+    for wanted, lines in {
+        "": ["Enter a task's id"],
+        "<b>1</b>": ["find-0 at 1 running"],
+        "a:b>c": ["No job has this id"],
+        " own-id ": [r"find-mail-\d at 0 running"],
+        "retried": ["find scheduled for ", "find-0 at 0 finished"],
+    }.items():
+        await tab.get_by_label("Task id or key").fill(wanted)
+        await button(tab, "Find job").click()
+        await expect(found.locator("> *")).to_have_text([*map(re.compile, lines)])
+    await found.get_by_role("link", name="find", exact=True).click()
+    await expect(tab.get_by_role("dialog")).to_contain_text("shop.charge")
+    await tab.goto(f"{address(node)}/queues?queue=find")
+    await figure(tab, "Scheduled").get_by_role("link").click()
+    await expect(row(tab, "Pending schedules", "retried")).to_contain_text("<i>shop.charge</i>")

@@ -53,5 +53,5 @@ async def test_schedules_are_found_cancelled_and_made(tab, tmp_path, monkeypatch
         assert ["from the console"] == await site.delivered("carts", left=1)
 
         await site.schedule("tick", "carts", id="hourly", every_s=HOUR_S, delay_s=0)
-        last_run = tab.get_by_role("row", name="hourly").locator("td").nth(2)
+        last_run = tab.get_by_role("row", name="hourly").locator("td").nth(3)
         await expect(last_run).to_have_text(re.compile("now|s ago"))

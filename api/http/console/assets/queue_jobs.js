@@ -1,10 +1,11 @@
 // The single jobs of a queue: those that it has reached, the state of any one record, and an operator's actions on them.
 
-import { recordAddress } from "./addresses.js";
+import { pageAddress, recordAddress } from "./addresses.js";
 import { decode } from "./decoders.js";
 import { confirmDeed, openForm } from "./dialog.js";
 import { badge, element, pane, select, show } from "./elements.js";
-import { count, counted, duration } from "./format.js";
+import { count, counted, duration, zonedTime } from "./format.js";
+import { searchJobs } from "./job_search.js";
 import { createLazyCells } from "./lazy_cells.js";
 import { announce, errorNotice, notice } from "./notices.js";
 import { hex } from "./octets.js";
@@ -34,7 +35,7 @@ export function contentText(part) {
 }
 
 /** The name of the task that a payload calls, or null. Of a long payload, the page has only the beginning. */
-function taskName(text) {
+export function taskName(text) {
   for (const json of [text, `${/^\{\s*"task"\s*:\s*"(?:[^"\\]|\\.)*"/.exec(text)}}`]) {
     try {
       const { task } = JSON.parse(json);
@@ -86,7 +87,7 @@ function createRecordCells() {
   return (job, name) => cell(JSON.stringify([job.topic_name, job.partition_id, job.offset]), draw(name));
 }
 
-/** Returns `{root, update(queue, signal)}`. `onChange` runs after the user has changed a job. */
+/** Returns `{root, update(queue, signal), end}`. `onChange` runs after the user has changed a job. */
 export function createJobs(group, onChange) {
   const remarks = element("div");
   const recordCell = createRecordCells();
@@ -131,7 +132,7 @@ export function createJobs(group, onChange) {
     }
   }
 
-  return { root, update };
+  return { root, update, end: finder.end };
 }
 
 /** Shows a job. An action names the delivery count that the dialog shows, so it leaves alone a job that has run since. */
@@ -188,23 +189,54 @@ async function runAllNow(group) {
 }
 
 function createFinder(group, open) {
-  const number = (label, required) => element("input", { type: "number", min: "0", placeholder: label, "aria-label": label, required, style: { width: "110px" } });
-  const [topic, partition, offset] = [select({ "aria-label": "Topic" }, []), number("Partition", false), number("Offset", true)];
-  const outcome = element("div");
+  const input = (label, width, more) => element("input", { placeholder: label, "aria-label": label, style: { width, maxWidth: "100%" }, ...more });
+  const number = (label) => input(label, "110px", { type: "number", min: "0", oninput: () => (key.value = "") });
+  const key = input("Task id or key", "330px", { type: "search", oninput: () => (partition.value = offset.value = "") });
+  const [topic, partition, offset] = [select({ "aria-label": "Topic" }, []), number("Partition"), number("Offset")];
+  const outcome = element("div", { class: "troubles", role: "status", "aria-label": "Found jobs" });
+  const stateAt = (position, signal) => call("listKraftShareGroupJobs", { group, ...position }, { signal });
+  const line = (...parts) => element("div", {}, parts);
+  let topics = [];
+  let search = new AbortController();
 
-  async function onsubmit(event) {
+  /** Lists what has this key. A task that was retried has several records, and perhaps a schedule. */
+  async function findKey(id, signal) {
+    show(outcome, element("small", {}, "Searching…"));
+    const onProgress = (name, done, total) => show(outcome, element("small", {}, `Searching ${name}: ${count(done)} of ${count(total)} records…`));
+    const { records, schedules, gaps } = await searchJobs(topic.value ? [topic.value] : topics, id, { signal, onProgress });
+    const states = await Promise.all(records.map((one) => stateAt({ topic: one.topic, partition: one.partition_id, offset: one.offset }, signal)));
+    const scheduleLink = (one) => element("a", { href: pageAddress("schedules", { topic: one.topic_name, id: one.id }) }, one.topic_name);
+    show(
+      outcome,
+      schedules.map((one) => line(scheduleLink(one), " ", badge("scheduled"), ` for ${zonedTime(Date.parse(one.due))}`)),
+      records.map((one, at) => line(jobLink(one.topic, one.partition_id, one.offset), " ", jobState(states[at]), " ", detailsColumn(open).cell(states[at].jobs[0]))),
+      gaps.map((text) => notice("warning", `The search is incomplete in ${text}`)),
+      records.length + schedules.length + gaps.length === 0 && notice("", "No job has this id or key. It was not sent here, or retention has deleted it."),
+    );
+  }
+
+  async function find(signal) {
+    if (key.value.trim()) return findKey(key.value.trim(), signal);
+    if (!offset.value) return show(outcome, notice("", "Enter a task's id, a key or an offset."));
+    open((await stateAt({ topic: topic.value || null, partition: partition.value || null, offset: offset.value }, signal)).jobs[0]);
+  }
+
+  function onsubmit(event) {
     event.preventDefault();
+    search.abort();
+    const { signal } = (search = new AbortController());
     show(outcome);
-    const wanted = { group, topic: topic.value || null, partition: partition.value || null, offset: offset.value };
-    await call("listKraftShareGroupJobs", wanted).then(({ jobs }) => open(jobs[0]), (error) => show(outcome, errorNotice(error)));
+    find(signal).catch((error) => signal.aborted || show(outcome, errorNotice(error)));
   }
 
   function setTopics(names) {
-    if (String(names) !== String([...topic.options].map((one) => one.value))) show(topic, names.map((value) => element("option", { value }, value)));
+    if (String(names) === String(topics)) return;
+    topics = names;
+    show(topic, names.length > 1 && element("option", { value: "" }, "All topics"), names.map((value) => element("option", { value }, value)));
   }
 
-  const form = element("form", { onsubmit }, element("div", { class: "toolbar" }, topic, partition, offset, element("button", {}, "Find job")));
-  return { root: [form, outcome], setTopics };
+  const form = element("form", { onsubmit }, element("div", { class: "toolbar" }, topic, key, element("small", {}, "or"), partition, offset, element("button", {}, "Find job")));
+  return { root: [form, outcome], setTopics, end: () => search.abort() };
 }
 
 /** The state and the details of the one job that `listKraftShareGroupJobs` returns for an offset. */

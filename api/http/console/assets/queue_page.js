@@ -18,6 +18,7 @@ const LOAD_MS = 3000;
 const HISTORY_MS = 30_000;
 const TOPICS_MAX = 200; // the most that the list of lags has
 const HOUR_MS = 3_600_000;
+const PREFETCHED = "“Running” includes the tasks that a worker has prefetched, or holds for a short countdown.";
 
 export function openQueue(root, route, group) {
   const problem = element("div");
@@ -71,6 +72,7 @@ function createJobsTab(group, onChange) {
   const history = createHistory(group);
   const jobs = createJobs(group, onChange);
   const letters = createDeadLetters(group, onChange);
+  const scheduled = createScheduled();
   const figures = element("div");
   const workers = element("div");
   const column = (title, field, more) => ({ title, cell: (one) => count(one[field]), isNumber: true, order: (one) => one[field], ...more });
@@ -92,7 +94,8 @@ function createJobsTab(group, onChange) {
 
   async function update(queue, signal) {
     history.add(queue);
-    show(figures, tiles(queueTiles(queue)));
+    scheduled.setTopics(queue.partitions.map((one) => one.topic_name));
+    show(figures, tiles(queueTiles(queue, scheduled.root)), queue.acquired_count > 0 && element("small", {}, PREFETCHED));
     partitions.setRows(queue.partitions);
     const members = queue.members_count > 0 ? (await call("listKafkaConsumers", { group }, { signal })).data : [];
     show(workers, workerPane(queue, members));
@@ -101,15 +104,42 @@ function createJobsTab(group, onChange) {
   }
 
   const failures = element("div", { class: "pane first-on-phones" }, jobs.root, letters.root);
-  return { root: element("div", { class: "pane" }, history.root, figures, failures, workers, pane("Partitions", partitions.root)), update, end: () => [history, letters].forEach((one) => one.end()) };
+  return { root: element("div", { class: "pane" }, history.root, figures, failures, workers, pane("Partitions", partitions.root)), update, end: () => [history, jobs, letters, scheduled].forEach((one) => one.end()) };
 }
 
-function queueTiles(queue) {
+/** The count of the topics' pending schedules. It loads by itself, because the page must work without their coordinators. */
+function createScheduled() {
+  const root = element("a", {}, "–");
+  let topics = [];
+  let counts = null;
+
+  function draw() {
+    if (counts === null) return;
+    const own = counts.filter((one) => topics.includes(one.topic_name));
+    root.href = pageAddress("schedules", { topic: own.length === 1 ? own[0].topic_name : null });
+    show(root, count(own.reduce((sum, one) => sum + one.pending_count, 0)));
+  }
+
+  async function load(signal) {
+    counts = (await call("countKraftSchedules", {}, { signal })).data;
+    draw();
+  }
+
+  function setTopics(names) {
+    topics = names;
+    draw();
+  }
+
+  return { root, setTopics, end: keepLoadedIfAllowed(root, load, LOAD_MS).end };
+}
+
+function queueTiles(queue, scheduled) {
   return [
     ["Waiting", count(queue.waiting_count), "Jobs that no worker has now, and that are not delayed"],
     queue.is_ordered && ["Blocked", count(queue.blocked_count), "The waiting jobs that wait for an earlier job with their key"],
     ["Running", count(queue.acquired_count), "Jobs that a worker has acquired"],
     ["Delayed", count(queue.delayed_count), "Jobs that were released, and wait for a retry"],
+    ["Scheduled", scheduled, "Records that become jobs at their time, such as tasks with a countdown"],
     ["Dead letters", count(queue.dead_count), "Jobs that failed for good, and wait to be retried or discarded"],
     ["Dropped", count(queue.dropped_count), "Jobs that failed for good without a dead letter"],
     ["Expired", (queue.expired_count_min < queue.expired_count ? "up to " : "") + count(queue.expired_count), "Jobs whose records were deleted before the jobs finished"],

@@ -5,7 +5,9 @@ import { confirmDeed, openForm } from "./dialog.js";
 import { badge, element, emptyState, field, pageHead, show, trail } from "./elements.js";
 import { keepLoaded, tiles } from "./figures.js";
 import { bytes, count, counted, duration, zonedTime } from "./format.js";
+import { createLazyCells } from "./lazy_cells.js";
 import { announce, notice } from "./notices.js";
+import { taskName, textCell } from "./queue_jobs.js";
 import { call } from "./request.js";
 import { createTable } from "./table.js";
 
@@ -14,6 +16,9 @@ export const title = "Schedules";
 const EVERY_MS = 3000;
 const LISTED_MAX = 200;
 const OBSTACLES_SHOWN = 3;
+const RECORDS_AT_ONCE = 4;
+const RECORD_FRESH_MS = 300_000;
+const RECORD_BYTES_MAX = 256 * 1024;
 
 const addressOf = (topic) => pageAddress("schedules", { topic });
 const withCode = (text) => element("span", {}, text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part)));
@@ -33,7 +38,7 @@ function repetition({ cron, timezone, every_s }) {
 
 export function open(root, route) {
   const topic = route.query.get("topic");
-  return topic ? openTopic(root, topic) : openAll(root, route);
+  return topic ? openTopic(root, topic, route.query.get("id")) : openAll(root, route);
 }
 
 function openAll(root, route) {
@@ -69,7 +74,26 @@ function openAll(root, route) {
   return keepLoaded(problem, load, EVERY_MS).end;
 }
 
-function openTopic(root, topic) {
+/** Returns `cell(row)`, which names a schedule's task. That takes its whole record, and the permission to read the topic. */
+function createTaskCells(topic) {
+  let isDenied = false; // a node logs each denial, so it is not asked again
+
+  async function read(id) {
+    if (isDenied) return "hidden";
+    try {
+      return taskName(contentOf((await call("getKraftSchedule", { topic, schedule_id: id })).value));
+    } catch (error) {
+      isDenied ||= error.status === 403;
+      return isDenied ? "hidden" : "not read";
+    }
+  }
+
+  const cell = createLazyCells({ read: (ids) => Promise.all(ids.map(read)), together: RECORDS_AT_ONCE, freshMs: RECORD_FRESH_MS });
+  return (row) => (row.size_bytes > RECORD_BYTES_MAX ? "not read" : cell(row.id, textCell));
+}
+
+/** `openedId` names a schedule to show at once, or is null. */
+function openTopic(root, topic, openedId) {
   let listed = [];
   const problem = element("div");
   const troubles = element("div", { class: "troubles" });
@@ -80,8 +104,9 @@ function openTopic(root, topic) {
     onOpen: (row) => openSchedule(topic, row, loading.now),
     columns: [
       { title: "Id", cell: (row) => row.id },
+      { title: "Task", cell: createTaskCells(topic) },
       { title: "Due", cell: (row) => (row.obstacle ? badge(distance(row.due), "bad") : distance(row.due)), width: "min(130px, 26vw)" },
-      { title: "Last run", cell: lastRun, width: "min(130px, 26vw)" },
+      { title: "Last run", cell: lastRun, isWide: true, width: "130px" },
       { title: "Time", cell: (row) => zonedTime(Date.parse(row.due)), isWide: true, width: "260px" },
       { title: "Repeats", cell: repetition, isWide: true },
       { title: "Size", cell: (row) => bytes(row.size_bytes), isNumber: true, isWide: true, width: "90px" },
@@ -98,7 +123,7 @@ function openTopic(root, topic) {
 
   // The list has only the next schedules, so the node looks the id up.
   async function find(event) {
-    event.preventDefault();
+    event?.preventDefault();
     try {
       const row = listed.find(({ id }) => id === wanted.value) ?? (await call("getKraftSchedule", { topic, schedule_id: wanted.value }));
       openSchedule(topic, row, loading.now);
@@ -107,11 +132,12 @@ function openTopic(root, topic) {
     }
   }
 
-  const wanted = element("input", { type: "search", placeholder: "Find by id", "aria-label": "Find by id", required: true });
+  const wanted = element("input", { type: "search", placeholder: "Find by id", "aria-label": "Find by id", value: openedId ?? "", required: true });
   const create = element("button", { class: "primary", onclick: () => openCreation(topic, loading.now) }, "Schedule a record…");
   const records = element("a", { class: "button", href: topicAddress(topic) }, "Topic");
   show(root, pageHead(trail(title, addressOf(null), topic), total, element("form", { onsubmit: find }, wanted), records, create), problem, troubles, table.root);
   const loading = keepLoaded(problem, load, EVERY_MS);
+  if (openedId) find();
   return loading.end;
 }
 
