@@ -317,6 +317,12 @@ class LogState:
         ends_soon = self.config.roll_bytes - segment.size_bytes < UNSYNCED_BYTES_MAX
         return self._unsynced_bytes(segment) >= (UNSYNCED_BYTES_BEFORE_ROLL if ends_soon else UNSYNCED_BYTES_MAX)
 
+    @property
+    def unsynced_bytes(self) -> int:
+        """The bytes of the active segment that no finished sync has covered."""
+        segment = self.segments.active
+        return 0 if segment is None else self._unsynced_bytes(segment)
+
     def _unsynced_bytes(self, segment: Segment) -> int:
         point = self.recovery_point
         return segment.size_bytes - (point.position if point.segment_base_offset == segment.base_offset else 0)

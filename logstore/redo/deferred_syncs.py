@@ -3,6 +3,9 @@
 A log *holds* the ring from its first entry that no sync of its segment has covered. The syncs are paced, because each
 costs a volume up to three operations, and the writes to the ring need the same volume. While the ring has space, a few
 syncs run at a time. When it is half full, many run at once, since a full ring would slow the writers more.
+
+The syncs are paced by bytes too, because the next frame waits behind all bytes that they have handed to the volume. So
+a busy log is synced *early*, long before its entries are due, and the running syncs have few bytes together.
 """
 
 from __future__ import annotations
@@ -21,6 +24,11 @@ SYNCS_PER_TICK_MAX: Final = 64
 """With more busy logs than five times this number, a segment waits longer, until the ring is half full."""
 PACED_AT_ONCE: Final = 2
 URGENT_AT_ONCE: Final = 32
+STEP_BYTES: Final = 2 << 20
+"""A log with so many unsynced bytes is synced early, and no due sync begins while the running ones have so many.
+
+Smaller steps cost more CPU time, and larger steps delay the frames for longer.
+"""
 
 
 class DeferredSyncs:
@@ -32,7 +40,12 @@ class DeferredSyncs:
         self._oldest = NO_FRAME
         """The least value in `holds`, or NO_FRAME if that must be computed again."""
         self._due: deque[Coverage] = deque()
-        self._running: set[Coverage] = set()
+        self._running: dict[Coverage, int] = {}
+        """The due logs that are being synced, each with its unsynced bytes when the sync was requested."""
+        self._early: Coverage | None = None
+        """The log whose early sync is running. It is not in `_running`, because it must not hold up `hurry`."""
+        self.is_ring_nearly_full = False
+        """Whether freeing the ring matters more than short waits, so that `STEP_BYTES` limits no due sync."""
         self._at_once = PACED_AT_ONCE
         self._sequences: deque[int] = deque(maxlen=DUE_AFTER_TICKS + 1)
         """The next frame's sequence number at each of the last ticks."""
@@ -56,9 +69,16 @@ class DeferredSyncs:
 
     def on_sync_ended(self, coverage: Coverage) -> None:
         """Request the next sync that is due. Call this when any sync of a log has ended, or when the log is closed."""
-        if coverage in self._running:
-            self._running.remove(coverage)
+        if coverage is self._early:
+            self._early = None
+        if self._running.pop(coverage, None) is not None:
             self._request_due()
+
+    def sync_early(self, large: list[Coverage]) -> None:
+        """Sync the log with the most unsynced bytes among these, unless an early or a due sync is running."""
+        if self._early is None and not self._running:
+            self._early = max(large, key=lambda coverage: coverage.log.unsynced_bytes)
+            self._early.log.sync_again()
 
     def tick(self, next_sequence: int) -> None:
         """Begin the paced syncs of the next second."""
@@ -89,7 +109,9 @@ class DeferredSyncs:
 
     def _request_due(self) -> None:
         while self._due and len(self._running) < self._at_once:
+            if not self.is_ring_nearly_full and sum(self._running.values()) >= STEP_BYTES:
+                return
             coverage = self._due.popleft()
             if coverage in self.holds:
-                self._running.add(coverage)
+                self._running[coverage] = coverage.log.unsynced_bytes
                 coverage.log.sync_again()

@@ -19,7 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from logstore.redo.coverage import NO_FRAME, Coverage
-from logstore.redo.deferred_syncs import DeferredSyncs
+from logstore.redo.deferred_syncs import STEP_BYTES, DeferredSyncs
 from logstore.redo.frame_write import FrameWrite, WriteQueue
 from logstore.redo.frames import (
     BLOCK_BYTES,
@@ -180,7 +180,8 @@ class RedoLog:
             return
         self._has_several, self._requests = self._requests > 1, 0
         parts: list[bytes] = []
-        points, others = self._make_entries(parts)
+        large: list[Coverage] = []
+        points, others = self._make_entries(parts, large)
         space = self.space
         if points or self._can_free_entries():
             write = self._make_write(b"".join(parts), points, has_void=False)
@@ -190,8 +191,12 @@ class RedoLog:
             self._submit(write)
         for coverage in others:
             self._sync_instead(coverage)
-        if 2 * space.used_bytes > space.capacity_bytes:
+        used_bytes = space.used_bytes
+        self._syncs.is_ring_nearly_full = 4 * used_bytes > 3 * space.capacity_bytes
+        if 2 * used_bytes > space.capacity_bytes:
             self._syncs.hurry((space.tail + space.next_sequence + 1) // 2)
+        if large:
+            self._syncs.sync_early(large)
 
     def _can_free_entries(self) -> bool:
         """Return whether an empty frame would move the tail, in a ring that still has entries for a replay."""
@@ -200,10 +205,13 @@ class RedoLog:
             return False
         return any(coverage.last_sequence >= tail for coverage in self._replayed.values())
 
-    def _make_entries(self, parts: list[bytes]) -> tuple[list[tuple[LogState, RecoveryPoint]], list[Coverage]]:
+    def _make_entries(
+        self, parts: list[bytes], large: list[Coverage]
+    ) -> tuple[list[tuple[LogState, RecoveryPoint]], list[Coverage]]:
         """Put the entries of the waiting logs into `parts`. Logs for which the frame is too small go on waiting.
 
         Return the point to which the frame brings each log, and the logs that must be synced instead or as well.
+        Add the logs that have enough bytes for an early sync to `large`.
         """
         points: list[tuple[LogState, RecoveryPoint]] = []
         others: list[Coverage] = []
@@ -230,8 +238,8 @@ class RedoLog:
                 free_bytes, size_bytes = left_bytes, size_bytes + entry_bytes
                 points.append((log, coverage.make_entry(sequence, parts)))
                 self._syncs.hold(coverage, sequence)
-                if log.has_many_unsynced_bytes() and not self._flusher.is_syncing(log):
-                    others.append(coverage)
+                if log.unsynced_bytes >= STEP_BYTES and not self._flusher.is_syncing(log):
+                    (others if log.has_many_unsynced_bytes() else large).append(coverage)
         return points, others
 
     def _make_write(self, body: bytes, points: list[tuple[LogState, RecoveryPoint]], *, has_void: bool) -> FrameWrite:

@@ -103,6 +103,35 @@ def test_the_segments_are_synced_at_a_pace_and_an_idle_ring_is_then_left_alone()
     assert [] == storage.calls
 
 
+def most_syncs_at_once(owner, logs, value, rounds_count):
+    """Write rounds, and return the most logs whose syncs were requested or running at one moment."""
+    most = 0
+    for _ in range(rounds_count):
+        for log in logs:
+            append(log, [value])
+        while owner.jobs or owner.posted:
+            owner.posted.popleft()() if owner.posted else owner.jobs.popleft().result()
+            most = max(most, len(owner.flusher._running) + len(owner.flusher._waiting))
+    return most
+
+
+def test_busy_logs_are_synced_early_and_one_at_a_time(monkeypatch):
+    monkeypatch.setattr("logstore.redo.redo_log.STEP_BYTES", 10_000)
+    storage, owner, logs = using_the_ring(size_bytes=MIB)
+    storage.calls.clear()
+    assert 1 == most_syncs_at_once(owner, logs, bytes(1000), 25)
+    assert 6 == syncs(storage, ".log")
+    assert all(log.unsynced_bytes < 10_000 for log in logs)
+
+
+@pytest.mark.parametrize(("step_bytes", "at_once"), [(20_000, 1), (MIB, 4)])
+def test_a_half_full_ring_hands_few_bytes_to_the_disk_at_once(monkeypatch, step_bytes, at_once):
+    monkeypatch.setattr(deferred_syncs, "STEP_BYTES", step_bytes)
+    _, owner, logs = using_the_ring(4, size_bytes=MIB)
+    assert at_once == most_syncs_at_once(owner, logs, bytes(8000), 20)
+    assert all(log.synced_end_offset > 10 for log in logs)
+
+
 def test_flush_messages_counts_from_what_the_ring_has():
     storage, owner, (log, *_) = using_the_ring()
     for _ in range(5):
@@ -364,6 +393,8 @@ def test_damage_to_the_last_frame_of_an_idle_ring_undoes_no_truncation():
 
 def test_little_is_left_to_sync_when_a_segment_rolls(monkeypatch):
     monkeypatch.setattr("logstore.log.log_state.UNSYNCED_BYTES_BEFORE_ROLL", 10_000)
+    monkeypatch.setattr("logstore.redo.redo_log.STEP_BYTES", 5000)
+    monkeypatch.setattr(deferred_syncs.DeferredSyncs, "sync_early", lambda *_: None)  # as while other logs are synced
     _, owner, (log, *_) = using_the_ring(size_bytes=MIB)
     log.config = replace(log.config, segment_bytes=MIB)
     for _ in range(30):
