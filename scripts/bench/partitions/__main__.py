@@ -26,9 +26,7 @@ else that runs meanwhile. `writes_per_s` are those of one volume, and `moved` co
 
 import argparse
 import os
-import signal
 import statistics
-import sys
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import cache
@@ -39,7 +37,7 @@ from scripts.bench.nodes import KRAFT
 from scripts.bench.partitions.rows import JAVA_ROWS, PYTHON_ROWS, ROWS, Bound, Figures, Row
 from scripts.bench.partitions.sides import Side, running_side
 from scripts.bench.partitions.volume_server import Limits
-from scripts.bench.partitions.volumes import missing_requirement
+from scripts.bench.partitions.volumes import end_at_signals, missing_requirement
 from scripts.bench.peers import kafka_servers
 from scripts.bench.peers.keyed_loads import JavaClient, java_client
 from scripts.bench.peers.processes import AbsentError
@@ -135,17 +133,9 @@ def parse() -> argparse.Namespace:
     return chosen
 
 
-def _on_signal(number: int, _: object) -> None:
-    """End the bench, and let no second signal interrupt the removal of its nodes and volumes."""
-    for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(ending, signal.SIG_IGN)
-    sys.exit(128 + number)
-
-
 def main() -> None:
     chosen = parse()
-    for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(ending, _on_signal)
+    end_at_signals()
     checkouts = [(KRAFT, chosen.set)]
     if chosen.against is not None:
         checkouts.append((str(chosen.against.resolve() / ".venv/bin/kraft"), []))

@@ -6,6 +6,7 @@ order. That includes the setting of the loop device, which the kernel would keep
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -38,6 +39,19 @@ def missing_requirement() -> str | None:
     lacking = [device for device in ("/dev/fuse", "/dev/loop-control") if not Path(device).exists()]
     lacking += [program for program in PROGRAMS if shutil.which(program) is None]
     return ", ".join(lacking) or None
+
+
+def end_at_signals() -> None:
+    """Let a signal end the bench, and no second signal interrupt the removal of its nodes and volumes."""
+    endings = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
+
+    def on_signal(number: int, _: object) -> None:
+        for ending in endings:
+            signal.signal(ending, signal.SIG_IGN)
+        sys.exit(128 + number)
+
+    for ending in endings:
+        signal.signal(ending, on_signal)
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-<!-- The jars of a Kafka server, for scripts.bench.peers. -->
+<!-- The jars of a Kafka server and its tools, for scripts.bench.peers and scripts.bench.steady. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>kraft.bench</groupId>
@@ -9,6 +9,11 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka_2.13</artifactId>
+      <version>4.3.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-tools</artifactId>
       <version>4.3.1</version>
     </dependency>
     <!-- Kafka's archive has these beside it; its package does not depend on them. -->

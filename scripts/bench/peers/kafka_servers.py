@@ -19,6 +19,9 @@ from scripts.bench.replication import kafka_port
 
 JARS: Final = CACHE / "kafka"
 POM: Final = Path(__file__).with_name("kafka.pom.xml")
+FETCH_ADVICE: Final = (
+    f"with Java 17 and Maven: mvn -f {POM} dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory={JARS}"
+)
 JVM_OPTIONS: Final = (
     *("-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20"),
     *("-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"),
@@ -177,7 +180,4 @@ def version() -> str:
     """Return the version of Kafka's jars; raises AbsentError."""
     for jar in JARS.glob("kafka_2.13-*.jar"):
         return jar.stem.removeprefix("kafka_2.13-")
-    raise AbsentError(
-        f"with Java 17 and Maven: mvn -f {POM} dependency:copy-dependencies -DincludeScope=runtime "
-        f"-DoutputDirectory={JARS}"
-    )
+    raise AbsentError(FETCH_ADVICE)
