@@ -1,6 +1,6 @@
 """Deletes a partition's oldest records on request (DeleteRecords, KIP-107).
 
-The leader moves its log start offset and checkpoints it, and the followers adopt it with their next fetch. The deletion
+The leader stores its new log start offset and then moves it, and the followers do so after a fetch. The deletion
 is complete when every replica in service has done so. A request is refused, with Kafka's error codes, for offsets that
 are not committed, for internal topics, and for topics that are only compacted.
 
@@ -28,6 +28,8 @@ POLL_S: Final = 0.02
 
 Followers report it within `replica.fetch.wait.max.ms`. Deletions are rare, so polling is enough.
 """
+STORING_S_MIN: Final = 5.0
+"""How long a deletion waits for the leader's own disk even if its timeout, which is meant for followers, is shorter."""
 
 
 async def delete_records(
@@ -56,28 +58,47 @@ async def _delete_records(
     start_offset = _start_offset(replica, before_offset)
     if log.config.is_tiered:
         return await _trim_uploaded(replica, start_offset, timeout_s=deadline_s - asyncio.get_running_loop().time())
-    try:
-        log.delete_records_before(start_offset)
-    except OSError as error:
-        raise OutcomeUnknownError(
-            ErrorCode.KAFKA_STORAGE_ERROR,
-            f"{log.name}: the disk failed while deleting ({error}); check it",
-        ) from error
-    replica.announce_start()
     leader_epoch = replica.leader_epoch
-    while (reached := low_watermark(replica, image())) < start_offset:
-        if replica.leader_epoch != leader_epoch:
+    await _trim_own_log(replica, start_offset, deadline_s=deadline_s)
+    while True:
+        if replica.leader_epoch != leader_epoch or not replica.is_leader:
             raise OutcomeUnknownError(
                 ErrorCode.NOT_LEADER_OR_FOLLOWER,
                 f"{log.name} has a new leader, which may have the records: try again",
             )
+        if (reached := low_watermark(replica, image())) >= start_offset:
+            return reached
         if asyncio.get_running_loop().time() > deadline_s:
             raise OutcomeUnknownError(
                 ErrorCode.REQUEST_TIMED_OUT,
                 f"{log.name} begins at {log.log_start_offset} now, but not yet on all replicas: try again",
             )
         await asyncio.sleep(POLL_S)
-    return reached
+
+
+async def _trim_own_log(replica: Replica, start_offset: int, *, deadline_s: float) -> None:
+    """Return when the leader's new start is stored and has moved. The trim continues if the request ends before."""
+    loop, log = asyncio.get_running_loop(), replica.log
+    ended: asyncio.Future[RefusedError | OSError | None] = loop.create_future()
+
+    def on_ended(error: RefusedError | OSError | None) -> None:
+        replica.announce_start()
+        ended.set_result(error)
+
+    try:
+        log.begin_trim(start_offset, on_ended)
+        await asyncio.wait([ended], timeout=max(deadline_s - loop.time(), STORING_S_MIN))
+        if not ended.done():
+            raise OutcomeUnknownError(
+                ErrorCode.REQUEST_TIMED_OUT, f"the disk has not stored the new start of {log.name} yet: try again"
+            )
+        if (failure := ended.result()) is not None:
+            raise failure
+    except OSError as error:
+        raise OutcomeUnknownError(
+            ErrorCode.KAFKA_STORAGE_ERROR,
+            f"{log.name}: the disk failed while deleting ({error}); check it",
+        ) from error
 
 
 async def _trim_uploaded(replica: Replica, start_offset: int, *, timeout_s: float) -> int:

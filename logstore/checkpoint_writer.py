@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from logstore.producers.producer_state import ProducerSnapshot
     from logstore.storage import Bytes, Storage
 
+    CheckpointWaiter = Callable[[OSError | None], None]
+
 FILES = (RECOVERY_POINT_FILE, LOG_START_FILE, HIGH_WATERMARK_FILE, CLEANER_FILE)
 """The checkpoint files, in the order in which they are written.
 
@@ -53,10 +55,12 @@ class _Checkpoint:
         "producer_logs",
         "snapshots",
         "storage",
+        "waiters",
     )
 
-    def __init__(self, storage: Storage, keys: Iterable[PartitionKey]) -> None:
+    def __init__(self, storage: Storage, keys: Iterable[PartitionKey], waiters: list[CheckpointWaiter]) -> None:
         self.storage = storage
+        self.waiters = waiters
         self.keys = frozenset(keys)
         self.files: dict[str, bytes] = {}
         self.epoch_logs: list[PartitionLog] = []
@@ -67,6 +71,8 @@ class _Checkpoint:
         self.error: OSError | None = None
 
     def write(self) -> None:
+        if self.error is not None:
+            return  # it was not captured whole
         try:
             for path, snapshot in self.snapshots.items():
                 self._replace(path, snapshot.render())
@@ -113,6 +119,8 @@ class CheckpointWriter:
         self._written: dict[str, bytes] = {}
         self._running: _Checkpoint | None = None
         self._is_due = False
+        self._waiters: list[CheckpointWaiter] = []
+        """The callbacks that wait for a checkpoint which is not captured yet."""
 
     def finish(self) -> None:
         """Wait for the checkpoint that is being written in the background, if there is one, and apply its result."""
@@ -135,14 +143,37 @@ class CheckpointWriter:
         if self._running is not None:
             self._is_due = True
             return
-        try:
-            checkpoint = self._capture()
-        except OSError as error:
-            self._disk.fail(error)
+        # These snapshots only shorten a recovery, and cost two fsyncs each. So no other checkpoint takes them.
+        for log in self._logs.values():
+            log.producers.take_snapshot_if_new(log.segments, log.log_end_offset)
+        self._start()
+
+    def request(self, waiter: CheckpointWaiter) -> None:
+        """Have a checkpoint captured soon and written in another thread, and then call `waiter` with its error or None.
+
+        Requests that wait together share one checkpoint, which has a line for every log. `write_now` and `finish` may
+        call `waiter` too, so it must not reach beyond its own log.
+        """
+        self._waiters.append(waiter)
+        if len(self._waiters) == 1:
+            self._post(self._start_requested)
+
+    def _start_requested(self) -> None:
+        if self._waiters and self._running is None:
+            self._start()
+
+    def _start(self) -> None:
+        if self._disk.failure is not None:
+            waiters, self._waiters = self._waiters, []
+            for waiter in waiters:
+                waiter(self._disk.failure)
             return
+        checkpoint = self._capture()
         if checkpoint.files or checkpoint.snapshots:
             self._running = checkpoint
             checkpoint.job = self._submit(partial(self._run, checkpoint))
+        else:
+            self._finish(checkpoint)
 
     def prepare(self, keys: Iterable[PartitionKey]) -> None:
         """Flush the indexes of these logs in advance, which is the costly part of capturing the next checkpoint.
@@ -166,6 +197,7 @@ class CheckpointWriter:
             if self._is_due:
                 self._is_due = False
                 self.write_in_background()
+        self._start_requested()
 
     def _finish(self, checkpoint: _Checkpoint) -> None:
         """Apply the result of a checkpoint that was written in the background.
@@ -181,6 +213,8 @@ class CheckpointWriter:
 
     def _apply_result(self, checkpoint: _Checkpoint) -> bool:
         """Update the logs after a checkpoint, and return whether it was written. After an error, all is due again."""
+        for waiter in checkpoint.waiters:  # first, because the new starts decide which snapshots are kept
+            waiter(checkpoint.error)
         if checkpoint.error is None:
             self.keys = checkpoint.keys
             self._written.update({path: data for path, data in checkpoint.files.items() if path in self._paths()})
@@ -201,7 +235,6 @@ class CheckpointWriter:
         return False
 
     def _capture_snapshots(self, checkpoint: _Checkpoint, log: PartitionLog) -> None:
-        log.producers.take_snapshot_if_new(log.segments, log.log_end_offset)
         snapshots = log.producers.begin_save()
         if snapshots:
             checkpoint.snapshots.update(snapshots)
@@ -211,9 +244,18 @@ class CheckpointWriter:
         return [f"{self._disk.path}/{name}" for name in FILES]
 
     def _capture(self) -> _Checkpoint:
-        """Collect the files that differ from those on disk, in the order of writing."""
-        checkpoint = _Checkpoint(self._disk.storage, self._logs)
+        """Return the next checkpoint, which takes all waiters along. An OSError is stored in it, and not raised."""
+        checkpoint = _Checkpoint(self._disk.storage, self._logs, self._waiters)
+        self._waiters = []
         self.keys |= checkpoint.keys
+        try:
+            self._collect_files(checkpoint)
+        except OSError as error:
+            checkpoint.error = error
+        return checkpoint
+
+    def _collect_files(self, checkpoint: _Checkpoint) -> None:
+        """Collect the files that differ from those on disk, in the order of writing."""
         files = checkpoint.files
         lines: list[tuple[str, str, str, str]] = []
         for log in self._logs.values():
@@ -231,4 +273,3 @@ class CheckpointWriter:
             data = render_checkpoint(line[index] for line in lines if line[index])
             if data != self._written.get(path):
                 files[path] = data
-        return checkpoint

@@ -115,6 +115,7 @@ class LogDirectory:
             submit=flusher.submit,
             post=flusher.post,
             checkpoint=self._write_checkpoints,
+            request_checkpoint=self._request_checkpoint,
             finish_checkpoint=self._finish_checkpoint,
             on_failure=flusher.fail,
             unlink=self._unlink,
@@ -609,17 +610,17 @@ class LogDirectory:
                 yield
             yield from prepare_expiry(log, now_ms)
 
-    def run_retention(self, now_ms: int) -> int:
-        """Apply retention to every log, and return the bytes freed. Also delete expired folders in `cut-tails/`.
+    def run_retention(self, now_ms: int, on_moved: Callable[[], object] = bool) -> int:
+        """Begin retention in all logs, and return the bytes that it frees. Also delete expired folders in `cut-tails/`.
 
         Call this every few minutes, with the wall clock. It does not raise OSError: a disk error in a log takes the
-        directory offline instead.
+        directory offline instead. The starts move when a thread has stored them, and then `on_moved` is called.
         """
         if not self.is_offline:
             with contextlib.suppress(OSError):  # the next call tries again
                 for folder in expired_tails(self.storage, self.path, now_ms):
                     self.remove_tail(folder)
-        return expire_segments(self.logs.values(), now_ms) if not self.is_offline else 0
+        return expire_segments(self.logs.values(), now_ms, on_moved) if not self.is_offline else 0
 
     def remove_tail(self, folder: str) -> None:
         """Delete a partition folder under `cut-tails/` in the background, without waiting until it expires."""
@@ -650,6 +651,9 @@ class LogDirectory:
 
     def _write_checkpoints(self) -> None:
         self._checkpoints.write_now()
+
+    def _request_checkpoint(self, waiter: Callable[[OSError | None], None]) -> None:
+        self._checkpoints.request(waiter)
 
     def _finish_checkpoint(self) -> None:
         self._checkpoints.finish()

@@ -18,7 +18,7 @@ from logstore.log.damage import known_producers, known_transactions, mark_damage
 from logstore.log.log_reader import ReadRequest, find_timestamp, load_next_timestamp, newest_timestamp, read_slice
 from logstore.log.log_state import LogState
 from logstore.log.replicated_append import check_replicated, start_of_whole_batch
-from logstore.log.retention import delete_records_before, delete_records_together
+from logstore.log.retention import begin_trim, delete_records_before
 from logstore.log.rolling import must_roll, roll
 from logstore.log.truncation import truncate_fully_and_start_at, truncate_to
 from logstore.log_answers import ALL_OFFSETS, ANY_SIZE, AppendResult, LogSlice, OpenTransaction, TimestampOffset
@@ -29,6 +29,8 @@ from wire.markers import NO_COORDINATOR_EPOCH, Marker, build_marker
 from wire.record_batch import RecordBatch, stamp, stamp_log_append_time
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from logstore.log.leader_epochs import LeaderEpochs
     from logstore.producers.producer_state import ProducerState
 
@@ -408,13 +410,16 @@ class PartitionLog(LogState):
         return truncate_fully_and_start_at(self, offset, destination)
 
     def delete_records_before(self, offset: int) -> None:
-        """Move the log start up to `offset`, durably; raises OFFSET_OUT_OF_RANGE above the high watermark."""
+        """Move the log start up to `offset`, and block until it is stored. Raises the errors of `begin_trim`."""
         delete_records_before(self, offset)
 
-    @staticmethod
-    def delete_records_together(offsets: dict[LogState, int]) -> dict[LogState, RefusedError | OSError]:
-        """Do `delete_records_before` for several logs with few checkpoints, and return the errors by log."""
-        return delete_records_together(offsets)
+    def begin_trim(self, offset: int, on_ended: Callable[[RefusedError | OSError | None], object]) -> None:
+        """Have a thread store `offset` as the log's start, and then move the start and delete the segments below it.
+
+        `on_ended` is called in a later loop iteration, with None, KAFKA_STORAGE_ERROR or the disk's OSError. It is not
+        called if this raises: OFFSET_OUT_OF_RANGE above the high watermark, KAFKA_STORAGE_ERROR or OSError.
+        """
+        begin_trim(self, offset, on_ended)
 
 
 def _any_idempotent(batches: list[RecordBatch]) -> bool:

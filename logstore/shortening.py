@@ -303,6 +303,8 @@ class Shortening:
     def replace(self) -> bool:
         """Put the copy in the segment's place. Return False if the log has changed or is damaged (S18)."""
         log, point = self._log, self._point
+        if self.is_current:
+            log.finish_trims()
         if self._broken is not None and self.is_current:
             note_damage(log, point.segment, self._broken)
         if not self._is_copied or not self.is_current:

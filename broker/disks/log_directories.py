@@ -393,11 +393,11 @@ class LogDirectories:
         self.run_retention()
 
     def run_retention(self) -> None:
-        """Delete old segments now: by size, and by time if the clock is right (S20)."""
+        """Begin to delete old segments: by size, and by time if the clock is right (S20)."""
         now_ms = self._deletion_ms()
         self._waits_for_clock = now_ms == NOTHING_IS_OLD_MS
         for directory in self._directories:
-            freed_bytes = directory.run_retention(now_ms)
+            freed_bytes = directory.run_retention(now_ms, self.on_retention)
             if freed_bytes:
                 self._log.info("old segments deleted", path=directory.path, freed_bytes=freed_bytes)
         self.on_retention()

@@ -67,7 +67,6 @@ def follow_image(led: LedPartition, *, freeable_offset: int = 0) -> None:
     log, freed_offset = led.log, min(deletable_offset(led, may_free=True), freeable_offset)
     offset = max(deletable_offset(led, may_free=False), freed_offset)
     if offset > log.log_start_offset:
-        size_bytes = log.size_bytes
-        log.delete_records_before(offset)
+        log.begin_trim(offset, lambda _: None)  # the start moves at once, and the disk reports its own failures
         led.replica.announce_change()
-        logger().debug("old segments deleted", log=log.name, offset=offset, freed_bytes=size_bytes - log.size_bytes)
+        logger().debug("old segments deleted", log=log.name, offset=offset)

@@ -46,7 +46,6 @@ from broker.replication.replica import Replica
 from broker.replication.replica_role import ReplicaRole
 from broker.replication.round_size import GATHER_MS, RoundSize
 from broker.steps import STEP_BYTES
-from logstore.partition_log import PartitionLog
 from metadata.image import Endpoint
 from runtime.background.backoff import pause_after_s
 from runtime.background.timer import Timer
@@ -66,8 +65,6 @@ from wire.messages.fetch import (
 FETCH_VERSION: Final = 17
 HIGH_WATERMARK_VERSION: Final = 18
 """The version that carries a follower's high watermark. The oldest nodes lack it, so only follower reads turn it on."""
-STARTS_AT_ONCE: Final = 16
-"""How many new log starts share a checkpoint and a loop iteration. Each may need a file of its own to be fsynced."""
 SLICE_S: Final = 0.005
 """How long the fetcher works on an answer before it lets the other tasks of the loop run, also below `STEP_BYTES`."""
 RECONNECT_S_MAX: Final = 1.0
@@ -102,6 +99,8 @@ class FollowedPartition:
     is_in_sync: bool = False
     takes_records: bool = True
     """False if the partition's disk was full at the last fetch. The next request then asks for 0 bytes (S19)."""
+    storing_start_offset: int = 0
+    """The leader's log start that is being stored, or 0. Each response repeats it until the log has adopted it."""
     asked: FetchPosition | None = field(default=None, repr=False)
     """The position of the latest fetch, or None if no position could be fetched."""
 
@@ -122,6 +121,8 @@ class LeaderFetcher:
         self._session = FetchSession()
         self._round_size = RoundSize()
         self._partitions = DuePartitions()
+        self._refused_starts: list[tuple[FollowedPartition, Exception]] = []
+        """The trims that have failed. They wait for the end of the round, because a retry changes the fetch session."""
         self._loop = asyncio.get_running_loop()
         self._all_synced: asyncio.Future[None] | None = None
         self._answered_s = 0.0
@@ -244,6 +245,8 @@ class LeaderFetcher:
             while self._followed and endpoint == self._endpoint:
                 while self._partitions.left_out and (synced := self._take_back_synced()):
                     await self._commit_all(synced)
+                while self._refused_starts:
+                    self._retry_start(*self._refused_starts.pop())
                 self._request_due()
                 if not self._session.wanted:
                     await self._wake(self._partitions.next_pause_end_s())
@@ -343,21 +346,38 @@ class LeaderFetcher:
         self._partitions.due[followed.key] = None
 
     async def _adopt_starts(self, trimmed: list[tuple[FollowedPartition, Append]]) -> None:
-        """Adopt the leader's log start offsets. Its retention moves those of many partitions at the same moment."""
-        for at in range(0, len(trimmed), STARTS_AT_ONCE):
-            if at:
+        """Begin to adopt the leader's log start offsets. No round waits until they are stored.
+
+        The leader's retention moves the starts of many partitions at the same moment, and each may close a segment.
+        """
+        until_s = self._loop.time() + SLICE_S
+        for followed, step in trimmed:
+            if self._loop.time() > until_s:
                 await asyncio.sleep(0)
-            some = [
-                (one, step) for one, step in trimmed[at : at + STARTS_AT_ONCE] if self._followed.get(one.key) is one
-            ]
-            errors = PartitionLog.delete_records_together(
-                {one.replica.log: one.core.log_start_offset(step, one.replica.log) for one, step in some}
-            )
-            for followed, _ in some:
-                if (error := errors.get(followed.replica.log)) is not None:
-                    self._retry_start(followed, error)
+                until_s = self._loop.time() + SLICE_S
+            log = followed.replica.log
+            offset = followed.core.log_start_offset(step, log)
+            is_new = offset > max(log.log_start_offset, followed.storing_start_offset)
+            if is_new and self._followed.get(followed.key) is followed:
+                followed.storing_start_offset = offset
+                try:
+                    log.begin_trim(offset, partial(self._on_trim_ended, followed, offset))
+                except (RefusedError, OSError) as error:
+                    self._on_trim_ended(followed, offset, error)
+
+    def _on_trim_ended(self, followed: FollowedPartition, offset: int, error: Exception | None) -> None:
+        if followed.storing_start_offset == offset:
+            followed.storing_start_offset = 0
+        if followed.replica.is_leader:
+            followed.replica.announce_start()
+        elif followed.key in self._followed:
+            if error is not None:
+                self._refused_starts.append((followed, error))
+            self.fetch_soon(followed.key)  # a request for the trim waits until the leader knows the new start
 
     def _retry_start(self, followed: FollowedPartition, error: Exception) -> None:
+        if self._followed.get(followed.key) is not followed:
+            return
         self._log.warning("log start offset not advanced", log=followed.replica.log.name, reason=str(error))
         # The leader sends each log start offset only once in a session. A new session makes it send the offset again,
         # so that the deletion is tried again.

@@ -114,7 +114,7 @@ class ReplicaContext:
     counts: BrokerCounts = field(default_factory=BrokerCounts)
     unserved: UnservedClients = field(default_factory=UnservedClients)
     trim_iteration: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Gives each trim a loop iteration of its own, because a trim writes the checkpoint of its whole directory."""
+    """Gives each trim a loop iteration of its own, because a trim of all records fsyncs the segment that it closes."""
 
     def as_client_error(self, refused: RefusedError, name: str) -> RefusedError:
         """Return the error that the client gets for `refused`, which is usually `refused` itself.

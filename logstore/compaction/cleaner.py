@@ -212,6 +212,8 @@ def replace_segments(log: PartitionLog, plan: CleaningPlan, cleaned: CleanedSegm
     Raise KAFKA_STORAGE_ERROR, with the log unchanged, if space or descriptors are lacking. An OSError takes the
     directory offline, and is raised.
     """
+    if is_current(log, plan):
+        log.finish_trims()
     if not is_current(log, plan) or not log.segments.holds(cleaned.replaced):
         return False
     # The cleaned segment gets the name of an old one, so no entry of the redo log may be left for that name (S27).

@@ -96,6 +96,7 @@ class Disk:
         submit: Callable[[Callable[[], None]], object],
         post: Callable[[Callable[[], None]], object],
         checkpoint: Callable[[], None],
+        request_checkpoint: Callable[[Callable[[OSError | None], None]], None],
         finish_checkpoint: Callable[[], None],
         on_failure: Callable[[OSError], None],
         unlink: Callable[[str], None],
@@ -105,7 +106,7 @@ class Disk:
 
         `checkpoint` writes the checkpoint files of all logs at once. `finish_checkpoint` waits for a checkpoint that
         another thread is writing. `submit` runs a callable in another thread, and `post` on the node's loop.
-        `unlink` deletes the files of old segments.
+        `unlink` deletes the files of old segments. `request_checkpoint` is `CheckpointWriter.request`.
         """
         self.path = path
         self.storage = storage
@@ -130,7 +131,9 @@ class Disk:
         self.producer_bytes_left = 0
         """The memory that young producers may still take. `ProducerExpiry` sets it, and appends lower it (S13)."""
         self.checkpoint = checkpoint
+        self.request_checkpoint = request_checkpoint
         self.finish_checkpoint = finish_checkpoint
+        self.post = post
         self._submit = submit
         self._on_failure = on_failure
         self._budget_bytes = -1

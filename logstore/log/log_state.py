@@ -91,6 +91,7 @@ class LogState:
         "segments",
         "topic_id",
         "topic_name",
+        "waiting_starts",
     )
 
     def __init__(
@@ -121,6 +122,8 @@ class LogState:
         self.disk = disk
         self.segments = segments
         self.log_start_offset = log_start_offset
+        self.waiting_starts: tuple[int, ...] = ()
+        """The starts that retention and trims have asked for and that wait for a checkpoint, oldest first (S28)."""
         self.log_end_offset = log_end_offset
         counts_unsynced = damaged_from is not None or not config.syncs_every_append
         synced_end_offset = max(min(recovery_point.offset, log_end_offset), log_start_offset)
@@ -492,8 +495,19 @@ class LogState:
         """Whether the folder still has files of segments that retention or a trim has taken out of the log."""
         return self.disk.deletions.is_running(self.folder)
 
+    @property
+    def next_start_offset(self) -> int:
+        """The start that a checkpoint stores, which is the log's start once `waiting_starts` are applied."""
+        return max(self.log_start_offset, *self.waiting_starts) if self.waiting_starts else self.log_start_offset
+
+    def finish_trims(self) -> None:
+        """Block until `waiting_starts` are applied or refused. Call it before segments change (S28). Raises OSError."""
+        if self.waiting_starts:
+            self.disk.write_checkpoints(must_succeed=False)
+
     def finish_deletion(self) -> None:
         """Remove the files that retention or a trim has left for later steps, now (S28). Raises OSError."""
+        self.finish_trims()
         self.disk.attempt(partial(self.disk.deletions.finish, self.folder))
 
     def begin_generation(self, removed: list[Segment]) -> None:
@@ -526,7 +540,7 @@ class LogState:
         producers = f"{self.producers.end_offset}{' 1' if self.producers.has_transactions else ''}"
         return (
             f"{name} {point.offset} {point.segment_base_offset} {point.position} {producers}",
-            f"{name} {self.log_start_offset}",
+            f"{name} {self.next_start_offset}",
             f"{name} {self.high_watermark}",
             f"{name} {self.compaction.clean_end_offset}" if self.has_cleaner_line else "",
         )

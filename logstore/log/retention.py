@@ -1,33 +1,38 @@
 """Delete the oldest records of a log: by age, by size, or on request (DeleteRecords).
 
-The log start moves in memory first and then in the checkpoint. After that the files are deleted in steps, oldest first
-(`files/deletion.py`). Only committed records, which are below the high watermark, are deleted. Retention deletes whole
-segments, and it rolls the log before it deletes the active segment. After a trim and on a full disk,
-`logstore/shortening.py` also frees a part of a segment.
+Another thread stores the new start in a checkpoint first, while the log still serves the old records. Then the start
+moves in memory, and the files are deleted in steps, oldest first (`files/deletion.py`). Whatever changes a log's
+segments in another way than by an append calls `finish_trims` before, so it never meets a start that is half moved.
+
+Only committed records, which are below the high watermark, are deleted. Retention deletes whole segments, and it rolls
+the log before it deletes the active segment. After a trim and on a full disk, `logstore/shortening.py` also frees a
+part of a segment.
 
 Sources: Kafka's `UnifiedLog.deleteOldSegments`, KIP-107.
 """
 
 from __future__ import annotations
 
-import contextlib
+from functools import partial
 from typing import TYPE_CHECKING
 
+from logstore.files.disk import storage_refusal
 from logstore.log.damage import forget_gaps, keep_producer_snapshot
 from logstore.log.record_age import first_record_ms, newest_record_ms
 from logstore.log.rolling import roll
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.segments.segments import close_segments
-from logstore.storage import OUT_OF_DESCRIPTORS
+from logstore.storage import OUT_OF_DESCRIPTORS, TRANSIENT_ERRORS
 from wire.errors import RefusedError
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Generator, Iterable, Iterator
 
-    from logstore.files.disk import Disk
     from logstore.log.log_state import LogState
     from logstore.log_config import Retention
     from logstore.segments.segment import Segment
+
+    OnTrimEnded = Callable[[RefusedError | OSError | None], object]
 
 
 def expired_segments(log: LogState, now_ms: int) -> int:
@@ -102,28 +107,23 @@ def roll_if_old(log: LogState, now_ms: int) -> bool:
     return True
 
 
-def expire_segments(logs: Iterable[LogState], now_ms: int) -> int:
-    """Apply retention to logs of one directory, with a single checkpoint for all of them. Return the bytes freed.
+def expire_segments(logs: Iterable[LogState], now_ms: int, on_moved: Callable[[], object] = bool) -> int:
+    """Begin retention in logs of one directory, with one checkpoint for all of them. Return the bytes that it frees.
 
-    The files go in later steps. This does not raise OSError. If descriptors or space are lacking, the next run
-    continues the work. Any other error takes the directory offline (S19) and ends the run.
+    If there are any, `on_moved` is called after that checkpoint. This does not raise OSError. If descriptors or space
+    are lacking, the next run continues the work. Any other error takes the directory offline (S19) and ends the run.
     """
-    removed: list[tuple[LogState, list[Segment]]] = []
+    freed_bytes, last = 0, None
     for log in logs:
         log.disk.note_clock(now_ms)
         count = _deletable_segments(log, now_ms)
         if log.disk.failure is not None:
             return 0
-        if count:
-            removed.append((log, _advance_log_start(log, log.segments[count].base_offset)))
-    if not removed:
-        return 0
-    freed_bytes = 0
-    with contextlib.suppress(OSError):  # the directory is offline
-        removed[0][0].disk.write_checkpoints(must_succeed=False)
-        for log, segments in removed:
-            _delete_segments(log, segments)
-            freed_bytes += sum(segment.size_bytes for segment in segments)
+        if count and (offset := log.segments[count].base_offset) > max(log.waiting_starts, default=0):
+            freed_bytes += sum(log.segments[index].size_bytes for index in range(count))
+            last = _Trim(log, offset, needs_checkpoint=False)
+    if last is not None:
+        last.on_ended = lambda _: on_moved()
     return freed_bytes
 
 
@@ -161,17 +161,9 @@ def _try_roll(log: LogState) -> bool:
     return True
 
 
-def _advance_log_start(log: LogState, start_offset: int) -> list[Segment]:
-    """Move the log start up to `start_offset` in memory, and remove the segments below it from the log.
-
-    Return the removed segments, whose files still exist. The last segment always stays.
-    """
+def _advance_log_start(log: LogState, start_offset: int) -> None:
     log.log_start_offset = max(log.log_start_offset, start_offset)
     log.leader_epochs.truncate_from_start(log.log_start_offset)
-    count = 0
-    while count < len(log.segments) - 1 and log.segments[count + 1].base_offset <= log.log_start_offset:
-        count += 1
-    return log.segments.remove_first(count)
 
 
 def _delete_segments(log: LogState, segments: list[Segment]) -> None:
@@ -183,35 +175,25 @@ def _delete_segments(log: LogState, segments: list[Segment]) -> None:
         forget_gaps(log)
 
 
+def begin_trim(log: LogState, offset: int, on_ended: OnTrimEnded) -> None:
+    """Do `PartitionLog.begin_trim`. A repeat of a trim that is not stored yet waits for a checkpoint too.
+
+    The quorum's metadata already has the start of a tiered log. So that start moves at once, which keeps uploads from
+    counting on the records (R1), and the log is freed even if the disk has no space for the checkpoint (S19).
+    """
+    if not _prepare_trim(log, offset):
+        log.disk.post(partial(on_ended, None))
+        return
+    _Trim(log, offset, needs_checkpoint=not log.config.is_tiered, on_ended=on_ended)
+    if log.config.is_tiered:
+        _advance_log_start(log, offset)
+
+
 def delete_records_before(log: LogState, offset: int) -> None:
-    """Move the log start up to `offset` durably, and begin to delete the segments below it.
-
-    Raise OFFSET_OUT_OF_RANGE if `offset` is above the high watermark. A tiered log is freed even if the disk has no
-    space for the checkpoint, because the quorum's metadata also has the start of such a log.
-    """
+    """Trim the log, and write the checkpoint in this thread. It is for a swap, which must not be interrupted."""
     if _prepare_trim(log, offset):
-        _trim(log.disk, {log: offset}, needs_checkpoint=not log.config.is_tiered)
-
-
-def delete_records_together(offsets: Mapping[LogState, int]) -> dict[LogState, RefusedError | OSError]:
-    """Do `delete_records_before` for each log, but let logs of a directory share a checkpoint. Return the errors.
-
-    A checkpoint has a line for every log of its directory, so one for each log would take quadratic time.
-    """
-    errors: dict[LogState, RefusedError | OSError] = {}
-    alike: dict[tuple[Disk, bool], dict[LogState, int]] = {}
-    for log, offset in offsets.items():
-        try:
-            if _prepare_trim(log, offset):
-                alike.setdefault((log.disk, log.config.is_tiered), {})[log] = offset
-        except (RefusedError, OSError) as error:
-            errors[log] = error
-    for (disk, is_tiered), prepared in alike.items():
-        try:
-            _trim(disk, prepared, needs_checkpoint=not is_tiered)
-        except (RefusedError, OSError) as error:
-            errors |= dict.fromkeys(prepared, error)
-    return errors
+        _Trim(log, offset, needs_checkpoint=not log.config.is_tiered)
+        log.disk.write_checkpoints(must_succeed=not log.config.is_tiered)
 
 
 def _prepare_trim(log: LogState, offset: int) -> bool:
@@ -224,22 +206,54 @@ def _prepare_trim(log: LogState, offset: int) -> bool:
     if active is not None and active.size_bytes and offset == log.log_end_offset:
         # All records go. With a new active segment, the file of the present one can be deleted too.
         _try_roll(log)
-    kept = next(log.segments.from_offset(offset), None)
-    if kept is not None:
-        keep_producer_snapshot(log, kept.base_offset)
+    _ = log.leader_epochs  # loading them may fail, so load them before anything changes
+    if len(log.segments):
+        keep_producer_snapshot(log, _first_kept_offset(log, offset))
     return True
 
 
-def _trim(disk: Disk, offsets: Mapping[LogState, int], *, needs_checkpoint: bool) -> None:
-    """Store the new starts of these logs of `disk`, and begin to delete. If storing raises, no start moves."""
-    old_offsets = {log: log.log_start_offset for log in offsets}
-    for log, offset in offsets.items():
-        log.log_start_offset = offset
-    try:
-        disk.write_checkpoints(must_succeed=needs_checkpoint)
-    except (RefusedError, OSError):
-        for log, offset in old_offsets.items():
-            log.log_start_offset = offset
-        raise
-    for log, offset in offsets.items():
-        _delete_segments(log, _advance_log_start(log, offset))
+def _first_kept_offset(log: LogState, start_offset: int) -> int:
+    """Return the base offset of the first segment that a log with this start needs, or 0 if it has no segment."""
+    kept = next(log.segments.from_offset(start_offset), None)
+    return 0 if kept is None else kept.base_offset
+
+
+class _Trim:
+    """A new start of a log, which waits for the next checkpoint from its creation on."""
+
+    def __init__(
+        self, log: LogState, offset: int, *, needs_checkpoint: bool, on_ended: OnTrimEnded | None = None
+    ) -> None:
+        """Without `needs_checkpoint`, the start also moves if the checkpoint lacks space or descriptors (S19)."""
+        self.on_ended = on_ended
+        self._log = log
+        self._offset = offset
+        self._needs_checkpoint = needs_checkpoint
+        self._generation = log.generation
+        self._kept_offset = _first_kept_offset(log, offset)
+        """The offset up to which the checkpoint has the producers. A segment that is closed later must stay (S13)."""
+        log.waiting_starts += (offset,)
+        log.disk.request_checkpoint(self._on_checkpoint)
+
+    def _on_checkpoint(self, error: OSError | None) -> None:
+        log = self._log
+        log.waiting_starts = log.waiting_starts[1:]
+        outcome: RefusedError | OSError | None = None
+        try:
+            self._apply(error)
+        except (RefusedError, OSError) as raised:
+            outcome = raised
+        if self.on_ended is not None:
+            log.disk.post(partial(self.on_ended, outcome))
+
+    def _apply(self, error: OSError | None) -> None:
+        log = self._log
+        if error is not None and (self._needs_checkpoint or error.errno not in TRANSIENT_ERRORS):
+            log.disk.refuse_or_fail(error, f"no space to write the checkpoints of {log.disk.path}")
+        if log.is_closed or log.generation != self._generation:
+            raise storage_refusal(f"the log of {log.name} was closed or truncated during the trim: try again")
+        _advance_log_start(log, self._offset)
+        count = 0
+        while count < len(log.segments) - 1 and log.segments[count + 1].base_offset <= self._kept_offset:
+            count += 1
+        _delete_segments(log, log.segments.remove_first(count))

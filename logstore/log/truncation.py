@@ -37,6 +37,7 @@ def truncate_to(log: LogState, offset: int, destination: str | None) -> None:
     """
     if offset >= log.log_end_offset:
         return
+    log.finish_trims()
     if offset <= log.log_start_offset:
         truncate_fully_and_start_at(log, offset, destination)
         return

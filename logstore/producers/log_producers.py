@@ -353,7 +353,7 @@ class LogProducers:
         next checkpoint writes it. Raise KAFKA_STORAGE_ERROR if the disk can't read the batches.
         """
         snapshots = [offset for offset in self._snapshots if offset <= base_offset]
-        newest = max([0, *snapshots, *(offset for offset in self._due if offset <= base_offset)])
+        newest = max([0, *snapshots, *(offset for offset in (*self._saving, *self._due) if offset <= base_offset)])
         # The snapshot is needed even if no producer has written since `newest`. Once the segments are gone, nothing
         # else would prove that, and the log would have to accept any sequence from unknown producers.
         if newest < base_offset and not self.is_unused:

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from uuid import UUID
 
 from logstore.flusher import Flusher, SyncQueue
+from logstore.log.retention import expire_segments
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
@@ -76,6 +77,17 @@ class Owner:
             self.directory.logs[key].truncate_to(offset)
             self.directory.logs[key].sync_again()
 
+    def expire(self, now_ms: int) -> int:
+        """Run retention until the starts have moved, and return the bytes freed."""
+        freed_bytes = self.directory.run_retention(now_ms)
+        self.store_starts()
+        return freed_bytes
+
+    def store_starts(self) -> None:
+        """Run the loop and the threads only until no log's start waits for a checkpoint."""
+        while any(log.waiting_starts for log in self.directory.logs.values()):
+            self.posted.popleft()() if self.posted else self.jobs.popleft().result()
+
     def close(self) -> None:
         self.directory.close()
         self.settle()
@@ -91,6 +103,13 @@ def batch(values: list[bytes], *, timestamp_ms: int = 1000, step_ms: int = 1) ->
 def append(log: PartitionLog, values: list[bytes], *, timestamp_ms: int = 1000, epoch: int = 1, now_ms: int = 0):
     buffer = batch(values, timestamp_ms=timestamp_ms)
     return log.append(buffer, check_batches(buffer, max_batch_bytes=1 << 20), leader_epoch=epoch, now_ms=now_ms)
+
+
+def expire(log: PartitionLog, now_ms: int) -> int:
+    """Apply retention to the log, wait until its start has moved, and return the bytes freed."""
+    freed_bytes = expire_segments([log], now_ms)
+    log.finish_trims()
+    return freed_bytes
 
 
 def copied(numbers: range, *, epoch: int = 1) -> bytearray:

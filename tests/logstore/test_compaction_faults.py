@@ -171,7 +171,7 @@ def test_compact_and_delete_does_both():
     log = filled(owner, config=config)
     clean(log)
     assert len(read_keyed(log)) < 10
-    assert owner.directory.run_retention(5500) > 0
+    assert owner.expire(5500) > 0
     assert [(24, b"active", b"1")] == read_keyed(log)
     assert 24 == log.log_start_offset
 

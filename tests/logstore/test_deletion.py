@@ -10,21 +10,22 @@ import pytest
 from logstore import tiered_log
 from logstore.compaction.cleaner import find_cleanable
 from logstore.files import deletion
-from logstore.log.retention import delete_records_together
 from logstore.log_config import LogConfig, Retention
 from logstore.shortening import find_shortening_point
 from tests.logstore.cleaning_harness import commit
 from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
 from tests.logstore.owner import TOPIC_ID, Owner, append, read_all
 from tests.logstore.transaction_harness import end, read_committed, send
+from wire.errors import ErrorCode
 
 CONFIG = LogConfig(retention_ms=1000)
 SEGMENTS, START = 10, 8
 NOW_MS = 1000 * START + 1000
 """The time at which the segments below `START` have expired."""
 DELETE = {
-    "trim": lambda _, log: log.delete_records_before(START),
-    "retention": lambda owner, _: owner.directory.run_retention(NOW_MS),
+    "swap": lambda _, log: log.delete_records_before(START),
+    "trim": lambda owner, log: (log.begin_trim(START, bool), owner.store_starts()),
+    "retention": lambda owner, _: owner.expire(NOW_MS),
 }
 
 
@@ -57,7 +58,7 @@ def offsets(log):
 
 
 @pytest.mark.parametrize("how", DELETE)
-def test_the_start_moves_at_once_and_the_files_go_in_steps_oldest_first(how):
+def test_the_start_moves_first_and_the_files_go_in_steps_oldest_first(how):
     storage, owner, log = history()
     DELETE[how](owner, log)
     assert [8, 9] == offsets(log)
@@ -65,13 +66,14 @@ def test_the_start_moves_at_once_and_the_files_go_in_steps_oldest_first(how):
         assert list(range(first, SEGMENTS)) == bases(storage)
         assert 1 == len(owner.jobs), "the other threads stay free for syncs"
         owner.jobs.popleft().result()
-        owner.posted.popleft()()
+        while owner.posted:
+            owner.posted.popleft()()
     assert ([], False) == (storage.paths(".deleted"), log.is_deleting)
 
 
 def test_all_logs_of_a_directory_share_the_steps():
     storage, owner, _ = history(partitions=5)
-    owner.directory.run_retention(1001)
+    owner.expire(1001)
     assert 4 == bases(storage).count(0)
     owner.settle()
     assert 0 == bases(storage).count(0)
@@ -80,16 +82,118 @@ def test_all_logs_of_a_directory_share_the_steps():
 def test_s28_logs_that_are_trimmed_together_share_a_checkpoint_and_its_failure():
     storage, owner, _ = history(partitions=3)
     logs = [owner.log(partition, CONFIG) for partition in range(3)]
-    wanted = dict(zip(logs, [START, SEGMENTS + 1, 3], strict=True))
+
+    def trim_all():
+        ended = []
+        for log, offset in zip(logs, [START, 1, 3], strict=True):
+            log.begin_trim(offset, ended.append)
+        owner.settle()
+        return [error and error.code for error in ended]
+
     storage.fail("pwrite", errno.ENOSPC, path="log-start")
-    assert set(logs) == delete_records_together(wanted).keys()
-    assert ([0, 0, 0], 3) == ([log.log_start_offset for log in logs], bases(storage).count(0))
+    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 3 == trim_all()
+    assert ([0, 0, 0], 3) == ([log.next_start_offset for log in logs], bases(storage).count(0))
     storage.calls.clear()
-    assert [logs[1]] == list(delete_records_together(wanted)), "beyond its high watermark"
+    assert [None] * 3 == trim_all()
     assert 1 == sum(name == "pwrite" and "log-start" in path for name, path in storage.calls)
     storage.crash(Random(1))
     owner = Owner(storage).open(CONFIG)
-    assert [START, 0, 3] == [offsets(owner.log(partition, CONFIG))[0] for partition in range(3)]
+    assert [START, 1, 3] == [offsets(owner.log(partition, CONFIG))[0] for partition in range(3)]
+
+
+def run_loop(owner):
+    """Run what waits for the loop, while the threads hang."""
+    while owner.posted:
+        owner.posted.popleft()()
+
+
+@pytest.mark.parametrize("how", ["trim", "retention"])
+@pytest.mark.parametrize("is_checkpointing", [False, True])
+def test_s28_a_start_moves_only_once_a_thread_has_stored_it(how, is_checkpointing):
+    storage, owner, log = history()
+    if is_checkpointing:
+        owner.directory.checkpoint()
+    seen = []
+    storage.calls.clear()
+    if how == "trim":
+        log.begin_trim(START, lambda _: seen.append(log.log_start_offset))
+    else:
+        owner.directory.run_retention(NOW_MS, lambda: seen.append(log.log_start_offset))
+    for _ in range(1 + is_checkpointing):
+        run_loop(owner)
+        assert [] == [call for call in storage.calls if "sync" in call[0]]
+        assert ([], list(range(SEGMENTS)), 1) == (seen, offsets(log), len(owner.jobs))
+        owner.jobs.popleft().result()
+        storage.calls.clear()
+    run_loop(owner)
+    assert ([START], []) == (seen, [call for call in storage.calls if "sync" in call[0]])
+
+
+def test_s28_a_repeated_trim_waits_and_stores_the_start_that_the_first_one_could_not():
+    storage, owner, log = history()
+    ended = []
+    for _ in range(2):
+        log.begin_trim(START, ended.append)
+        run_loop(owner)
+    assert [] == ended
+    storage.fail("pwrite", errno.ENOSPC, path="log-start")
+    owner.store_starts()
+    run_loop(owner)
+    assert [ErrorCode.KAFKA_STORAGE_ERROR, None] == [error and error.code for error in ended]
+    storage.crash(Random(1))
+    assert [8, 9] == offsets(Owner(storage).open(CONFIG).log(0, CONFIG))
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+@pytest.mark.parametrize("change", ["truncate_to", "truncate_fully_and_start_at"])
+def test_s28_a_waiting_start_deletes_no_record_that_is_written_after_a_truncation(change, is_running):
+    storage, owner, log = history()
+    log.begin_trim(START, bool)
+    if is_running:
+        run_loop(owner)
+    getattr(log, change)(5)
+    append(log, [b"new"])
+    owner.settle()
+    storage.crash(Random(1))
+    assert [(5, b"new")] == read_all(Owner(storage).open(CONFIG).log(0, CONFIG))
+
+
+@pytest.mark.parametrize("event", ["deleted", "offline", "failed write"])
+def test_a_waiting_trim_ends_with_an_error_if_its_log_or_disk_is_gone(event):
+    storage, owner, log = history()
+    ended = []
+    log.begin_trim(START, ended.append)
+    if event == "deleted":
+        owner.directory.delete_log(*log.key)
+    elif event == "offline":
+        log.disk.fail(OSError(errno.EIO, "broken"))
+    else:
+        storage.fail("pwrite", errno.EIO, path="log-start")
+    owner.settle()
+    assert ([True], 0) == ([error is not None for error in ended], log.log_start_offset)
+    assert (event != "deleted") == owner.directory.is_offline
+
+
+def test_s19_a_tiered_log_is_freed_without_space_for_its_checkpoint():
+    storage, owner, log = history(config=replace(CONFIG, remote_storage_enable=True))
+    storage.fail("pwrite", errno.ENOSPC, path="log-start")
+    log.begin_trim(START, bool)
+    assert ([8, 9], SEGMENTS) == (offsets(log), len(bases(storage)))
+    owner.settle()
+    assert [8, 9] == bases(storage)
+
+
+def test_a_trim_writes_no_snapshot_of_another_busy_log():
+    storage, owner, log = history(partitions=2)
+    busy = owner.log(1, CONFIG)
+    send(busy, 1, b"one of many")
+    busy.producers._unsaved_batches = 10**6
+    log.begin_trim(START, bool)
+    owner.settle()
+    assert [] == storage.paths(".snapshot")
+    owner.directory.checkpoint()
+    owner.settle()
+    assert 1 == len(storage.paths(".snapshot"))
 
 
 @pytest.mark.parametrize("how", DELETE)
@@ -115,7 +219,7 @@ def test_retention_reads_one_segment_in_a_step_and_none_at_its_end():
         assert len({path.rpartition(".")[0] for name, path in storage.calls if name == "pread"}) <= 1
         storage.calls.clear()
     assert (0, SEGMENTS + 1) == (log.log_start_offset, len(log.segments))
-    owner.directory.run_retention(10**6)
+    owner.expire(10**6)
     assert SEGMENTS == log.log_start_offset
     assert [] == [path for name, path in storage.calls if name == "pread"]
 
@@ -197,7 +301,7 @@ def test_s28_a_crash_at_any_step_brings_no_aborted_record_back():
 def test_a_crash_leaves_no_gap_if_a_full_disk_has_refused_the_new_start():
     def expire(owner, _):
         owner.directory.storage.fail("pwrite", errno.ENOSPC, path="log-start")
-        owner.directory.run_retention(NOW_MS)
+        owner.expire(NOW_MS)
 
     starts = set()
     for _, log, _ in crashes(history, expire):

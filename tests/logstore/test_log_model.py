@@ -131,7 +131,7 @@ class LogAgainstList(RuleBasedStateMachine):
     @rule(later_ms=st.integers(0, 6000))
     def retain(self, later_ms):
         before = self.log.log_start_offset
-        self.owner.directory.run_retention(self.clock_ms + later_ms)
+        self.owner.expire(self.clock_ms + later_ms)
         assert before <= self.log.log_start_offset <= self.log.high_watermark or before == self.log.log_start_offset
         newest = [stored for stored in self.batches if stored.next_offset > self.log.log_start_offset]
         gone = [stored for stored in self.batches if stored.next_offset <= self.log.log_start_offset]

@@ -5,11 +5,10 @@ from dataclasses import replace
 import pytest
 from msgspec.structs import astuple
 
-from logstore.log.retention import expire_segments
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.log_config import LogConfig, TimestampType
 from logstore.storage import PosixStorage
-from tests.logstore.owner import Owner, append, batch, read_all
+from tests.logstore.owner import Owner, append, batch, expire, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import Compression, build_batch, check_batches, iterate_batches, stamp
@@ -221,7 +220,7 @@ def filled(owner, **settings):
 
 def test_old_segments_go_and_the_start_moves_with_them(owner):
     log = filled(owner, retention_ms=2500)
-    freed = expire_segments([log], 5000)
+    freed = expire(log, 5000)
     assert [3, 4, 5] == bases(log)
     assert 3 == log.log_start_offset
     assert freed > 0
@@ -234,18 +233,18 @@ def test_old_segments_go_and_the_start_moves_with_them(owner):
 def test_retention_by_size_keeps_at_least_so_much(owner):
     one = len(batch([bytes(100)]))
     log = filled(owner, retention_bytes=2 * one + 1)
-    expire_segments([log], 0)
+    expire(log, 0)
     assert [3, 4, 5] == bases(log)
 
 
 def test_retention_for_ever_deletes_nothing(owner):
     log = filled(owner, retention_ms=-1)
-    assert 0 == expire_segments([log], 10**15)
+    assert 0 == expire(log, 10**15)
 
 
 def test_the_active_segment_goes_only_after_a_roll_and_offsets_go_on(owner):
     log = filled(owner, retention_ms=1)
-    expire_segments([log], 10**9)
+    expire(log, 10**9)
     assert [6] == bases(log)
     assert (6, 6) == (log.log_start_offset, log.log_end_offset)
     assert 6 == append(log, [b"x"]).base_offset
@@ -257,7 +256,7 @@ def test_retention_deletes_nothing_above_the_high_watermark(owner):
         append(log, [bytes(100)], timestamp_ms=index)
     owner.settle()
     log.advance_high_watermark(2)
-    expire_segments([log], 10**9)
+    expire(log, 10**9)
     assert [2, 3] == bases(log)
 
 
@@ -268,8 +267,8 @@ def test_records_without_timestamps_age_by_their_file(owner):
         append(log, [bytes(100)], timestamp_ms=-1)
     owner.settle()
     log.advance_high_watermark(3)
-    assert 0 == expire_segments([log], 6000)
-    assert 0 < expire_segments([log], 6001)
+    assert 0 == expire(log, 6000)
+    assert 0 < expire(log, 6001)
 
 
 def test_deleting_records_above_the_high_watermark_is_refused(owner):
@@ -282,7 +281,7 @@ def test_deleting_records_above_the_high_watermark_is_refused(owner):
 def test_a_reader_of_a_deleted_segment_gets_the_new_bounds(owner):
     log = filled(owner, retention_ms=2500)
     offset = log.read(0, max_bytes=1, upper_offset=6).next_offset
-    expire_segments([log], 5000)
+    expire(log, 5000)
     with pytest.raises(OffsetOutOfRangeError) as refused:
         log.read(offset, max_bytes=1, upper_offset=6)
     assert 3 == refused.value.earliest

@@ -374,7 +374,7 @@ def test_retention_forgets_no_producer(storage):
         send(log, idempotent(sequence))
     owner.settle()
     log.advance_high_watermark(9)
-    owner.directory.run_retention(0)
+    owner.expire(0)
     owner.settle()
     assert 9 == log.log_start_offset == log.log_end_offset
     _, log = reopened(storage, config)

@@ -6,10 +6,9 @@ import pytest
 
 from logstore.append_rules import check_append
 from logstore.compaction.cleaner import find_cleanable
-from logstore.log.retention import expire_segments
 from logstore.log_config import FOREVER_MS, LogConfig, TimestampType
 from tests.logstore.cleaning_harness import clean, commit
-from tests.logstore.owner import Owner, append
+from tests.logstore.owner import Owner, append, expire
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import ErrorCode, InvalidRecordsError, RefusedError
 from wire.record_batch import Compression, build_batch
@@ -119,7 +118,7 @@ def test_a_cleaned_segment_is_as_old_as_the_segments_it_replaces(owner, storage)
     storage.now_ms = NOW_MS + DAY_MS
     assert 2 == clean(log).totals.removed_records
     log.config = config
-    expire_segments([log], NOW_MS + DAY_MS + 3)
+    expire(log, NOW_MS + DAY_MS + 3)
     assert 3 == log.log_start_offset
 
 
@@ -147,17 +146,17 @@ def with_one_from_the_future(owner, timestamp_ms=MICROSECONDS, **settings):
 
 def test_one_record_from_the_future_does_not_stop_retention(owner):
     log = with_one_from_the_future(owner)
-    expire_segments([log], NOW_MS + DAY_MS)
+    expire(log, NOW_MS + DAY_MS)
     assert 0 == log.log_start_offset
-    expire_segments([log], NOW_MS + DAY_MS + 3)
+    expire(log, NOW_MS + DAY_MS + 3)
     assert 3 == log.log_start_offset
 
 
 def test_a_topic_that_allows_the_future_keeps_it_until_then(owner):
     log = with_one_from_the_future(owner, NOW_MS + 10 * DAY_MS, **TAKES_ALL)
-    expire_segments([log], NOW_MS + 11 * DAY_MS)
+    expire(log, NOW_MS + 11 * DAY_MS)
     assert 0 == log.log_start_offset
-    expire_segments([log], NOW_MS + 11 * DAY_MS + 1)
+    expire(log, NOW_MS + 11 * DAY_MS + 1)
     assert log.log_end_offset == log.log_start_offset
 
 
@@ -175,9 +174,9 @@ def copied_while_the_clock_was_behind(owner):
 
 def test_a_clock_that_jumps_back_makes_no_copied_replica_old(owner, storage):
     log = copied_while_the_clock_was_behind(owner)
-    expire_segments([log], NOW_MS)
+    expire(log, NOW_MS)
     for back_ms in (2 * HOUR_MS, 2 * DAY_MS):
-        expire_segments([log], NOW_MS - back_ms)
+        expire(log, NOW_MS - back_ms)
         assert 0 == log.log_start_offset
 
 
@@ -187,7 +186,7 @@ def test_clock_set_back_during_downtime_expires_no_records(owner, storage):
     owner.close()
     log = Owner(storage).open().log(config=LogConfig(segment_bytes=200, retention_ms=DAY_MS))
     log.advance_high_watermark(3)
-    expire_segments([log], NOW_MS - 2 * HOUR_MS)
+    expire(log, NOW_MS - 2 * HOUR_MS)
     assert 0 == log.log_start_offset
 
 
@@ -211,7 +210,7 @@ def test_ages_survive_a_restart_with_damaged_indexes(owner, storage):
         storage.file(path).sync()
     log = Owner(storage).open().log(config=LogConfig(segment_bytes=200, retention_ms=DAY_MS))
     log.advance_high_watermark(4)
-    expire_segments([log], NOW_MS + DAY_MS + 3)
+    expire(log, NOW_MS + DAY_MS + 3)
     assert 3 == log.log_start_offset
 
 

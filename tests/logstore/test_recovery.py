@@ -4,11 +4,10 @@ from random import Random
 
 import pytest
 
-from logstore.log.retention import expire_segments
 from logstore.log_answers import DamagedRangeError
 from logstore.log_config import LogConfig
 from tests.logstore.damaged_logs import BATCH_BYTES, CONFIG, a_log, flip, records_around_damage, reopen, truncate_file
-from tests.logstore.owner import TOPIC_ID, Owner, append, batch, read_all
+from tests.logstore.owner import TOPIC_ID, Owner, append, batch, expire, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import ErrorCode, RefusedError
 
@@ -270,7 +269,7 @@ def test_damage_that_retention_deletes_is_forgotten():
     owner, log = reopen(storage, config)
     assert [0, 1, 3, 4, 5, 6, 7] == records_around_damage(log)
     log.advance_high_watermark(8)
-    expire_segments([log], 10**9)
+    expire(log, 10**9)
     assert log.damaged_from is None
     assert 8 == append(log, [b"next"], epoch=9).base_offset
     owner.settle()

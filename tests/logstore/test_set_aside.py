@@ -92,7 +92,7 @@ def test_s21_retention_deletes_old_tails_and_nothing_that_is_set_aside():
     log.truncate_to(6, destination=tail_folder(NOW_MS))
     owner.directory.set_log_aside(TOPIC_ID, 0, permanent_folder("unknown", NOW_MS))
     for later_ms, left in ((TAILS_KEPT_MS, RECORDS), (TAILS_KEPT_MS + 60_000, RECORDS[:6])):
-        owner.directory.run_retention(NOW_MS + later_ms)
+        owner.expire(NOW_MS + later_ms)
         owner.settle()
         assert left == sorted(kept(storage))
     assert [True] == [path.startswith("data/set-aside/") for path in list_destinations(storage, "data")]

@@ -7,12 +7,11 @@ from random import Random
 import pytest
 
 from logstore.inspection import Severity
-from logstore.log.retention import expire_segments
 from logstore.log_config import LogConfig
 from logstore.shortening import Shortening, find_shortening_point
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
 from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
-from tests.logstore.owner import Owner, append, read_all
+from tests.logstore.owner import Owner, append, expire, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import end, read_committed, send
 from tests.logstore.verification import verify_directory
@@ -70,7 +69,7 @@ def stored_bytes(owner, storage):
 def test_retention_by_size_keeps_the_newest_batches_that_have_that_size(segment_bytes, retention_bytes, first):
     storage = SimulatedStorage()
     owner, log = forty_records(replace(KEEPS, segment_bytes=segment_bytes, retention_bytes=retention_bytes), storage)
-    assert 0 == expire_segments([log], 0)
+    assert 0 == expire(log, 0)
     assert shorten(log)
     assert records(range(first, 40)) == read_all(log)
     assert (40 - first) * BATCH_BYTES == stored_bytes(owner, storage)

@@ -84,7 +84,7 @@ def test_retention_frees_a_full_disk_although_no_checkpoint_can_be_written():
     owner.settle()
     log.advance_high_watermark(10)
     storage.capacity_bytes = storage.capacity_bytes - storage.free_bytes("")
-    assert owner.directory.run_retention(0) > 0
+    assert owner.expire(0) > 0
     owner.settle()
     assert storage.free_bytes("") > 0
     append(log, [b"fits again"], now_ms=5000)
@@ -346,11 +346,11 @@ def test_retention_that_meets_a_broken_disk_takes_the_directory_offline_and_rais
     log.advance_high_watermark(10)
     log.config = LogConfig(segment_bytes=200, retention_ms=1)
     storage.fail(operation, errno.EIO, path=path, times=20)
-    owner.directory.run_retention(10_000_000)
+    owner.expire(10_000_000)
     owner.settle()
     assert owner.directory.is_offline
     assert 1 == len(owner.failures)
-    assert 0 == owner.directory.run_retention(10_000_000)
+    assert 0 == owner.expire(10_000_000)
 
 
 def test_retention_without_descriptors_does_it_the_next_time():
@@ -361,8 +361,8 @@ def test_retention_without_descriptors_does_it_the_next_time():
     owner = Owner(storage).open(log.config)
     log = owner.directory.logs[TOPIC_ID, 0]
     storage.fail("open", errno.EMFILE)
-    assert 0 == owner.directory.run_retention(10_000_000)
-    assert owner.directory.run_retention(10_000_000) > 0
+    assert 0 == owner.expire(10_000_000)
+    assert owner.expire(10_000_000) > 0
     assert not owner.directory.is_offline
 
 
@@ -389,7 +389,7 @@ def test_s1_the_name_of_a_new_segment_is_synced_by_the_next_process_if_not_by_it
     owner.directory.checkpoint()
     owner.settle()
     if how == "retention":
-        owner.directory.run_retention(10**9)
+        owner.expire(10**9)
     else:
         log.delete_records_before(5)
     while owner.jobs:

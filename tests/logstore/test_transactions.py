@@ -8,14 +8,13 @@ from random import Random
 import pytest
 
 from logstore.compaction.cleaner import find_cleanable
-from logstore.log.retention import expire_segments
 from logstore.log_answers import OpenTransaction
 from logstore.log_config import LogConfig
 from logstore.producers import producer_table
 from logstore.producers.producer_state import ProducerState
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_batches, read_keyed
 from tests.logstore.damaged_logs import flip, truncate_file
-from tests.logstore.owner import Owner
+from tests.logstore.owner import Owner, expire
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import committed_values, copy, end, send
 from tests.logstore.verification import verify_directory
@@ -169,7 +168,7 @@ def test_t3_neither_a_setting_nor_the_reserve_refuses_a_marker_and_retention_goe
     leader.commit()
     copy(leader.log, follower.log)
     assert [b"a"] == committed_values(follower.log)
-    assert 0 < expire_segments([leader.log], 0)
+    assert 0 < expire(leader.log, 0)
     assert (3, True) == (leader.restart().last_stable_offset, leader.log.has_open_transaction(2, 0))
 
 

@@ -14,12 +14,11 @@ from logstore.compaction import cleaner
 from logstore.compaction.cleaned_file import CleanedSegment
 from logstore.compaction.cleaning import TransactionData, TransactionWalk
 from logstore.log import aborts
-from logstore.log.retention import expire_segments
 from logstore.producers.producer_table import ProducerTable
 from logstore.producers.transactions import Transactions
 from tests.logstore.cleaning_harness import COMPACT, append_keyed, as_map, begin
 from tests.logstore.damaged_logs import flip, truncate_file
-from tests.logstore.owner import Owner
+from tests.logstore.owner import Owner, expire
 from tests.logstore.redo.rings import give_rings
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import copy, end, read_committed, send
@@ -189,7 +188,7 @@ class LogAgainstList:
         if self.config.deletes_old_segments and self.random.random() < 0.5:
             self.log.delete_records_before(self.random.randint(0, self.log.high_watermark))
         else:
-            expire_segments([self.log], 1000)
+            expire(self.log, 1000)
 
     def forget_producers(self):
         """Not with compaction, where a restart finds older sequences of a forgotten producer, but not its last."""

@@ -491,7 +491,7 @@ class Nemesis:
         offset = self.rng.randint(log.log_start_offset, log.high_watermark)
         checkers = self.cluster.watch.of(log.key)
         checkers.deleted_to = max(checkers.deleted_to, offset)
-        self.cluster.act_as(node_id, lambda: log.delete_records_before(offset))
+        self.cluster.act_as(node_id, lambda: log.begin_trim(offset, lambda _: None))
         return f"{replica.name} before {offset}"
 
     def _move(self, name: str = TOPIC) -> str | None:

@@ -305,14 +305,14 @@ class Watch:
     def _run_retention(self, real: Any) -> Any:
         """S20: retention deletes nothing while the clock shows an earlier time than before, or not the majority's."""
 
-        def run_retention(directory: LogDirectory, now_ms: int) -> int:
-            starts = {key: log.log_start_offset for key, log in directory.logs.items()}
-            freed_bytes: int = real(directory, now_ms)
+        def run_retention(directory: LogDirectory, now_ms: int, on_moved: Any) -> int:
+            starts = {key: log.next_start_offset for key, log in directory.logs.items()}
+            freed_bytes: int = real(directory, now_ms, on_moved)
             for key, log in directory.logs.items():
-                if log.log_start_offset > starts[key]:
+                if log.next_start_offset > starts[key]:
                     self.check(self._may_be_old, log, now_ms)
                     checkers = self.of(key)
-                    checkers.deleted_to = max(checkers.deleted_to, log.log_start_offset)
+                    checkers.deleted_to = max(checkers.deleted_to, log.next_start_offset)
             return freed_bytes
 
         return run_retention

@@ -408,14 +408,14 @@ async def test_each_partition_of_a_deletion_gets_an_iteration_of_the_loop(cluste
             .node.replica(topic.topic_id, partition)
             .append(build_batch([(None, b"x", (), 1)]), acks=-1, timeout_ms=20_000)
         )
-    events, trim = [], PartitionLog.delete_records_before
+    events, trim = [], PartitionLog.begin_trim
 
-    def note_trim(log, offset):
+    def note_trim(log, offset, on_ended):
         events.append("trim")
         asyncio.get_running_loop().call_soon(events.append, "next iteration")
-        trim(log, offset)
+        trim(log, offset, on_ended)
 
-    monkeypatch.setattr(PartitionLog, "delete_records_before", note_trim)
+    monkeypatch.setattr(PartitionLog, "begin_trim", note_trim)
     asked = DeleteRecordsTopic("t", [DeleteRecordsPartition(partition, -1) for partition in range(4)])
     answer = await client.ask(ApiKey.DELETE_RECORDS, DeleteRecordsRequest([asked], 30_000))
     assert [1] * 4 == [one.low_watermark for one in answer.topics[0].partitions]

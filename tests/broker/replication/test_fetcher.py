@@ -229,8 +229,7 @@ async def test_a_wiped_follower_starts_at_the_leaders_log_start(tmp_path: Path) 
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_a_follower_adopts_many_starts_in_steps_and_with_few_checkpoints(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("broker.replication.fetcher.STARTS_AT_ONCE", 4)
+async def test_a_follower_copies_records_while_its_new_starts_are_stored(tmp_path: Path, monkeypatch) -> None:
     async with brokers(tmp_path, 2, max_wait_ms=20) as (one, two):
         state = state_of((1, 2))
         leaders = [one.lead(state, partition) for partition in range(12)]
@@ -238,20 +237,19 @@ async def test_a_follower_adopts_many_starts_in_steps_and_with_few_checkpoints(t
         for each in leaders:  # one by one, so that the partitions return to the fetch session in this order
             await each.append(batch(b"a", b"b"), acks=ACKS_ALL, timeout_ms=20_000)
         await until(lambda: all(log.high_watermark == 2 for log in logs))
-        moved_counts, checkpoint = [], logs[0].disk.checkpoint
-
-        def count_moved_starts() -> None:
-            moved_counts.append(sum(log.log_start_offset for log in logs))
-            if len(moved_counts) == 1:  # the last partition is given up in the first pause
-                asyncio.get_running_loop().call_soon(two.lead, state_of((2, 1), leader_epoch=5), 11)
-            checkpoint()
-
-        logs[0].disk.checkpoint = count_moved_starts
+        held, request = [], logs[0].disk.request_checkpoint
+        monkeypatch.setattr(logs[0].disk, "request_checkpoint", held.append)
         for leader in leaders:
             leader.log.delete_records_before(1)
             leader.announce_start()
-        await until(lambda: logs[10].log_start_offset == 1)
-        assert [4, 8, 11] == moved_counts
+        for leader in leaders * 2:
+            await leader.append(batch(b"c"), acks=ACKS_ALL, timeout_ms=20_000)
+        assert (12, {0}) == (len(held), {log.log_start_offset for log in logs})
+        monkeypatch.undo()
+        held.pop()(OSError(errno.ENOSPC, "this start must be tried again"))
+        for waiter in held:
+            request(waiter)
+        await until(lambda: all(log.log_start_offset == 1 for log in logs))
 
 
 @pytest.mark.parametrize("poll_age_s", [0, 2 * STALE_POLL_S], ids=["sent just now", "long under way"])

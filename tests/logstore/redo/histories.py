@@ -124,6 +124,8 @@ class History:
         }  # fmt: skip
 
     @patch("logstore.redo.coverage.REDO_BYTES_MAX", 8000)  # so that the largest appends of a history are too large
+    @patch("logstore.redo.redo_log.STEP_BYTES", 12_000)
+    @patch("logstore.redo.deferred_syncs.STEP_BYTES", 12_000)
     def run(self):
         steps = self._steps()
         for _ in range(STEPS):
@@ -229,8 +231,13 @@ class History:
         self._commit(log, expected)
         offset = log.high_watermark - self._count % 2  # a deletion of all records would sync the log
         expected.start = max(expected.start, offset)
-        log.delete_records_before(offset)
-        expected.deleted_to = log.log_start_offset
+        generation = log.generation
+
+        def on_ended(error):
+            if error is None and log.generation == generation and not log.is_closed:
+                expected.deleted_to = max(expected.deleted_to, offset)
+
+        log.begin_trim(offset, on_ended)
 
     def _delete(self):
         """Delete a log, whose records may come back until a new log of the partition is created."""
