@@ -19,7 +19,6 @@ from kraft_log._clock import monotonic
 from kraft_log.core.access.addresses import PUBLIC_PORT
 from kraft_log.core.calls import JSON
 from kraft_log.core.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, QuestionThrottledError, is_misdirected
-from kraft_log.core.first_contact import Race, may_race
 from kraft_log.core.foreign_answers import (
     is_own_answer,
     is_proxy_failure,
@@ -28,6 +27,7 @@ from kraft_log.core.foreign_answers import (
     node_error,
     summary,
 )
+from kraft_log.core.links.first_contact import Race, may_race
 from kraft_log.core.links.sizes import FAR_S
 from kraft_log.core.retries import (
     ABOVE_QUOTA,

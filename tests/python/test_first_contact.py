@@ -12,8 +12,9 @@ import pytest
 from cli.client.bootstrap import Server
 from cli.client.http_client import HttpClient
 from kraft_log import Client
-from kraft_log.core import first_contact, retries, session
+from kraft_log.core import retries, session
 from kraft_log.core.calls import Call
+from kraft_log.core.links import first_contact
 from tests.waiting import wait_until
 
 LONG_S = 600
