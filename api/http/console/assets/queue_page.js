@@ -95,7 +95,7 @@ function createJobsTab(group, onChange) {
   async function update(queue, signal) {
     history.add(queue);
     scheduled.setTopics(queue.partitions.map((one) => one.topic_name));
-    show(figures, tiles(queueTiles(queue, scheduled.root)), queue.acquired_count > 0 && element("small", {}, PREFETCHED));
+    show(figures, tiles(queueTiles(queue, scheduled.root)), element("small", {}, PREFETCHED));
     partitions.setRows(queue.partitions);
     const members = queue.members_count > 0 ? (await call("listKafkaConsumers", { group }, { signal })).data : [];
     show(workers, workerPane(queue, members));
@@ -109,7 +109,7 @@ function createJobsTab(group, onChange) {
 
 /** The count of the topics' pending schedules. It loads by itself, because the page must work without their coordinators. */
 function createScheduled() {
-  const root = element("a", {}, "–");
+  const root = element("a", { style: { textDecoration: "underline" } }, "–");
   let topics = [];
   let counts = null;
 
