@@ -42,6 +42,7 @@ from api.http.protocol.kept_reply import KEPT
 from api.http.protocol.media import EVENT_STREAM, label_v2
 from api.http.protocol.replies import GZIP_BYTES_MIN, NO_STORE, compress, error_reply
 from api.http.protocol.sending import LARGE_BYTES, send
+from api.http.reads.tails import TAILS, Tails
 from api.http.routes import STAGES
 from api.http.routing.admission import admit
 from api.http.routing.context import CONTEXT, Context, context_of
@@ -54,7 +55,6 @@ from api.http.routing.without_metadata import doubt_absence, doubt_login
 from api.http.schemas.foreign_registry import RegistryOverHttp
 from api.http.streams.events import HEADERS, last_event_id, try_again_event
 from api.http.streams.search import SEARCHES, Searches
-from api.http.streams.tails import TAILS, Tails
 from api.http.writes.joined_writes import JOINED_WRITES, JoinedWrites
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger

@@ -7,7 +7,8 @@ a read waits for its turn only if it has found nothing else.
 
 import asyncio
 import itertools
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from api.http.forwarding.leading import Target
@@ -15,14 +16,21 @@ from api.http.protocol.errors import ApiError
 from api.http.protocol.in_flight import RequestBytes, request_bytes
 from api.http.reads.isolation import Isolation
 from api.http.reads.leader_reads import Batches, FetchQuery, RecordsLeft, fetch_batches, fetch_in_turn
+from api.http.reads.tails import TAILS, Tail
 from api.http.routing.context import Context
-from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES, first_results, gather
+from broker.configuration.memory_budgets import shrunk
+from broker.steps import PARTITION_BYTES_MAX, STEP_BYTES, Pace, first_results, gather
 from metadata.image import Topic
 
 AT_ONCE: Final = 8
 """How many partitions are fetched at the same time.
 
 Each fetch may exceed its share of the bytes by one batch, so this bounds the memory that a read takes beyond its limit.
+"""
+OWN_WAITS_MAX: Final = 20_000
+"""For how many partitions the long polls of a node with 2 GiB wait with fetches of their own.
+
+Such a fetch returns new records soonest, but keeps about 8 KiB: two tasks with their coroutines, and a timer.
 """
 
 Key = TypeVar("Key")
@@ -115,16 +123,54 @@ async def wait_for_any(
     """Wait until any partition has `min_bytes`, the timeout ends, or `until` is set. Return the finished fetches.
 
     Each fetch counts the timeout from its own start, so that thousands of them do not end in the same loop iteration.
+    Beyond `OWN_WAITS_MAX`, the read shares its waits with others, and does not wait for `min_bytes`.
     """
     request_bytes().set_answer(0)
     wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
+    interruptions = [] if until is None else [_wait_until_set(until)]
+    if context.own_waits_count and context.own_waits_count + len(positions) > shrunk(
+        OWN_WAITS_MAX, context.node.config
+    ):
+        changed, *_ = await first_results([_wait_at_tails(context, positions, limits, timeout_ms), *interruptions])
+        some = {key: positions[key] for key in changed or ()}
+        return await read_available(context, some, limits, RecordsLeft(limits.max_records), lists_all=False)
     fetches = (_fetch(context, at, FetchQuery(at.offset, None, *wanted), None) for at in positions.values())
-    if until is None:
-        results: list[Batches | ApiError | None] = await first_results(fetches)
-    else:
-        _, *results = await first_results(itertools.chain([_wait_until_set(until)], fetches))
+    context.own_waits_count += len(positions)
+    try:
+        results: list[Batches | ApiError | None] = await first_results(itertools.chain(interruptions, fetches))
+    finally:
+        context.own_waits_count -= len(positions)
+    del results[: len(interruptions)]
     finished = {key: result for key, result in zip(positions, results, strict=True) if result is not None}
     return await _with_large_batch(context, positions, limits, finished)
+
+
+async def _wait_at_tails(
+    context: Context, positions: Mapping[Key, Position], limits: ReadLimits, timeout_ms: int
+) -> list[Key]:
+    """Return the partitions that have got a record or an error. All readers at the same offset share one wait."""
+    tails, changed, has_changed, pace = context.app[TAILS], list[Key](), asyncio.Event(), Pace()
+
+    def on_change(key: Key) -> None:
+        changed.append(key)
+        has_changed.set()
+
+    watched: list[tuple[Tail, Callable[[], None]]] = []
+    timer = asyncio.get_running_loop().call_later(timeout_ms / 1000, has_changed.set)
+    try:
+        for key, at in positions.items():
+            assert isinstance(at.offset, int), "a read has found the offset before it waits"
+            watched.append(
+                (Tail(at.topic.topic_id, at.partition, at.offset, limits.isolation), partial(on_change, key))
+            )
+            tails.watch(at.topic, *watched[-1])
+            await pace.pause_if_due()
+        await context.poll(has_changed.wait())
+    finally:
+        timer.cancel()
+        for tail, callback in watched:
+            tails.unwatch(tail, callback)
+    return changed
 
 
 async def _with_large_batch(

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from api.http.protocol.errors import PASSING_STATUSES, ApiError, topic_not_found
 from api.http.protocol.in_flight import request_bytes
 from api.http.reads.leader_reads import EARLIEST, FetchQuery, fetch_batches
-from api.http.streams.tails import Tail
+from api.http.reads.tails import Tail
 from metadata.integers import MAX_INT32
 from runtime.background.backoff import pause_after_s
 
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 
     from api.http.reads.isolation import Isolation
     from api.http.reads.leader_reads import Batches
+    from api.http.reads.tails import Tails
     from api.http.routing.context import Context
     from api.http.streams.positions import Offsets
-    from api.http.streams.tails import Tails
     from metadata.image import Topic
 
 FETCH_S: Final = 2.0

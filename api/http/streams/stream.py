@@ -34,6 +34,7 @@ from api.http.reads.record_forms import ReadFormat, ValueBytesField, form_for
 from api.http.reads.record_rendering import DecodedForm, FetchedRecord, Form, convert_records, records_v3
 from api.http.reads.record_shapes import JsonShape
 from api.http.reads.schema_decoding import RecordDecoder
+from api.http.reads.tails import PIECE_BYTES, TAILS
 from api.http.routing.context import Context, context_of
 from api.http.routing.declaration import Details, route
 from api.http.routing.overload import claim_of, take_slot
@@ -45,7 +46,6 @@ from api.http.streams.positions import PARTITIONS_MAX, Offsets, find_offsets, pa
 from api.http.streams.reader import Gap, Piece, StreamReader
 from api.http.streams.record_filter import RecordFilter, SearchQuery
 from api.http.streams.search import SEARCHES, SLICE_BYTES, batches_to_parse, count_records, select
-from api.http.streams.tails import PIECE_BYTES, TAILS
 from metadata.image import Topic
 from metadata.integers import MAX_INT32, MAX_INT64
 from runtime.background.client_tasks import current_flow, current_request, pause

@@ -9,10 +9,11 @@ import msgspec
 import pytest
 
 from api.http.protocol.errors import ApiError
+from api.http.reads import tails
 from api.http.reads.batch_records import ANSWER_WEIGHT_MAX
 from api.http.reads.leader_reads import Batches
 from api.http.reads.record_rendering import FetchedRecord
-from api.http.streams import search, stream, tails
+from api.http.streams import search, stream
 from api.http.streams.events import StreamEvent
 from api.http.streams.record_filter import RecordFilter
 from metadata.requests import CreatePartitionsRequest

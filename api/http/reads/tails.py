@@ -1,5 +1,7 @@
 """Waits for new records at the ends of partitions. All streams of a node that wait at the same offset share one wait.
 
+Long polls use these waits too, when the node has no memory for their own (`many_partitions.py`).
+
 Invariants: there is one wait for each partition, offset and isolation level, however many streams watch it. At most
 `REMOTE_WAITS_MAX` waits use connections to other nodes, because writes need those connections too. The batches that the
 waits return are kept for the streams, up to `RECENT_BYTES_MAX` in total.
