@@ -11,10 +11,10 @@ from typing import Final
 
 from scripts.bench.nodes import cluster
 from scripts.bench.report import parser, show
-from scripts.bench.sizing import costs, read_loads, stored_state
+from scripts.bench.sizing import costs, read_loads, stored_state, waiting_clients
 from scripts.bench.sizing.limited_nodes import Load, limited_cluster
 
-LOADS: Final[dict[Load, int]] = {**read_loads.LOADS, **stored_state.LOADS}
+LOADS: Final[dict[Load, int]] = {**read_loads.LOADS, **waiting_clients.LOADS, **stored_state.LOADS}
 """Each load with its number of nodes."""
 
 

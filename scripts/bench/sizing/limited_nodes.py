@@ -50,6 +50,14 @@ class LimitedCluster(Cluster):
         del self._processes[node]
         self.nodes.remove(node)
 
+    def restart_with(self, settings: dict[str, object]) -> None:
+        """Restart the first node with these settings in its file."""
+        self.stop_node(node := self.nodes[0])
+        file = node.directory / "server.properties"
+        lines = [line for line in file.read_text().splitlines() if line.partition("=")[0] not in settings]
+        file.write_text("\n".join([*lines, *(f"{key}={value}" for key, value in settings.items())]))
+        self.start_nodes([node])
+
     def check_alive(self) -> None:
         """End the bench if a node has ended by itself. The exit code -9 means that the kernel has killed the node."""
         for node, process in self._processes.items():

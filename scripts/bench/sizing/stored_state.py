@@ -1,10 +1,15 @@
 """Loads that grow what a node keeps in memory for good. After each, the node must be able to load it all again."""
 
+import datetime as dt
+import os
+import re
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from typing import Final
 
 from kraft_log import Message, Refused, ScheduledMessage
+from scripts.bench.nodes import KRAFT, cluster
 from scripts.bench.sizing.costs import Figure, client_of
 from scripts.bench.sizing.limited_nodes import LimitedCluster, Load
 from scripts.bench.sizing.new_names import TOPIC, Rounds, gauge, new_groups, new_queues, new_transactional_ids
@@ -63,6 +68,34 @@ def deduplicated_jobs(made: LimitedCluster) -> Iterator[Figure]:
     """Delay the jobs too, so that the node keeps both a schedule and a deduplication id for each."""
     count = _schedule(made, lambda number: ScheduledMessage(number, delay_s=86_400, deduplication_id=str(number)))
     yield f"delayed jobs with a deduplication id, of {JOBS:,}", count
+
+
+def due_schedules(made: LimitedCluster) -> Iterator[Figure]:
+    names, due = [f"mails-{number}" for number in range(50)], dt.datetime.now(dt.UTC) + dt.timedelta(seconds=90)
+    with client_of(made) as kraft:
+        for name in names:
+            kraft.create_topic(name)
+            kraft.schedule_many(name, [ScheduledMessage(os.urandom(25_000).hex(), at=due)] * 100)
+        assert dt.datetime.now(dt.UTC) < due, "the machine is too slow to let all schedules fall due together"
+        _wait(made, lambda: all(kraft.api.list_partition_offsets(name, 0)["latest_offset"] == 100 for name in names))
+    yield "schedules of 50 kB in 50 topics that fell due together", 100 * len(names)
+
+
+def restored_groups(made: LimitedCluster) -> Iterator[Figure]:
+    """Restore a quarter more groups than fit, and then the rest with the limit that the command advises."""
+    larger_bytes = int(1.25 * gauge(made.nodes[0], "kraft_memory_limit_bytes"))
+    with cluster(settings=[f"node.memory.bytes={larger_bytes}"]) as source, client_of(source) as kraft:
+        kraft.create_topic(TOPIC, partitions=50)
+        kraft.send(TOPIC, "by this record, the second restore recognizes the topic")
+        count = sum(new_groups(source, 50))
+        source.kraft("backup", str(made.directory / "backup"))
+    words = [KRAFT, "-b", f"127.0.0.1:{made.nodes[0].port}", "--yes", "restore", "backup"]
+    first = subprocess.run(words, cwd=made.directory, capture_output=True, text=True, timeout=WAIT_S, check=False)
+    advised = re.search(r"about ([\d,]+) MiB", first.stderr)
+    assert advised, first.stderr
+    yield f"characters in the message of a restore of {count:,} groups that do not fit", len(first.stderr)
+    made.restart_with({"node.memory.bytes": f"{advised[1].replace(',', '')}MiB"})
+    subprocess.run(words, cwd=made.directory, stdout=subprocess.DEVNULL, timeout=WAIT_S, check=True)
 
 
 def compacted_keys(made: LimitedCluster) -> Iterator[Figure]:
@@ -129,6 +162,6 @@ def _wait(made: LimitedCluster, holds: Callable[[], bool]) -> None:
 
 LOADS: Final[dict[Load, int]] = {
     **dict.fromkeys((groups, padded_groups, queues, wide_queues, transactional_ids), 1),
-    **dict.fromkeys((delayed_jobs, deduplicated_jobs, compacted_keys), 1),
+    **dict.fromkeys((delayed_jobs, deduplicated_jobs, due_schedules, restored_groups, compacted_keys), 1),
     failovers: 3,
 }
