@@ -68,10 +68,21 @@ class Outgoing:
     def pending(self) -> int:
         return self._size_bytes + self._bio.pending
 
-    def make_room(self) -> None:
-        if size_bytes := self._bio.pending:
-            self._size_bytes += size_bytes
-            self._records.append(self._bio.read())
+    def fill(self, encrypt: Callable[[bytes | memoryview], int], data: bytes | memoryview) -> int:
+        """Encrypt the data, and return how much of it was taken. That is all of it, except during a renegotiation."""
+        bio, size_bytes = self._bio, len(data)
+        if bio.pending + size_bytes <= RECORD_BYTES:
+            return encrypt(data)
+        view, count = memoryview(data), 0
+        try:
+            while count < size_bytes:
+                self._records.append(record := bio.read())
+                self._size_bytes += len(record)
+                count += encrypt(view[count : count + RECORD_BYTES])
+        except ssl.SSLWantReadError:
+            if not count:
+                raise
+        return count
 
     def read(self) -> bytes:
         if not self._records:
@@ -83,26 +94,14 @@ class Outgoing:
 class RecordWise:
     """An `SSLObject` that reads from `Incoming` and writes to `Outgoing`."""
 
-    __slots__ = ("_outgoing", "_tls", "do_handshake", "read", "unwrap")
+    __slots__ = ("_tls", "do_handshake", "read", "unwrap", "write")
 
     def __init__(self, tls: ssl.SSLObject, incoming: Incoming, outgoing: Outgoing) -> None:
         self._tls = tls
-        self._outgoing = outgoing
+        self.write = partial(outgoing.fill, tls.write)
         self.do_handshake = partial(incoming.feed, tls.do_handshake)
         self.read = partial(incoming.feed, tls.read)
         self.unwrap = partial(incoming.feed, tls.unwrap)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._tls, name)
-
-    def write(self, data: bytes | memoryview) -> int:
-        """Encrypt the data, and return how much of it was taken. That is all of it, except during a renegotiation."""
-        view, count = memoryview(data), 0
-        try:
-            while count < len(view):
-                self._outgoing.make_room()
-                count += self._tls.write(view[count : count + RECORD_BYTES])
-        except ssl.SSLWantReadError:
-            if not count:
-                raise
-        return count
