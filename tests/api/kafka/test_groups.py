@@ -13,7 +13,7 @@ from tests.api.kafka.group_requests import SUBSCRIBED_TO_T, commit, coordinator,
 from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster
 from tests.waiting import until
-from wire.errors import ErrorCode
+from wire.errors import ErrorCode, RefusedError
 from wire.messages import API, ApiKey
 from wire.messages.delete_groups import DeleteGroupsRequest
 from wire.messages.describe_groups import DescribeGroupsRequest
@@ -57,6 +57,29 @@ async def test_the_first_question_makes_the_topic_and_names_the_coordinator(clus
     topic = cluster.nodes[0].node.image.topic("__consumer_offsets")
     assert topic is not None
     assert 3 == len(topic.partitions)
+
+
+@pytest.mark.parametrize(
+    ("cause", "code", "pause_s"),
+    [
+        (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.COORDINATOR_NOT_AVAILABLE, 0.05),
+        (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_COORDINATOR, 3600),
+    ],
+)
+async def test_an_unstored_assignment_is_refused_after_a_pause_unless_the_coordinator_has_moved(
+    client, monkeypatch, cause, code, pause_s
+):
+    def refuse(*_, **__):
+        raise RefusedError(cause, "nothing was written")
+
+    await coordinator(client)
+    joined = await client.ask(ApiKey.JOIN_GROUP, joining(), 3)
+    monkeypatch.setattr("api.kafka.groups.sync_group.UNSTORED_PAUSE_S", pause_s)
+    monkeypatch.setattr("broker.replication.replica.Replica.append_now", refuse)
+    began_s = asyncio.get_running_loop().time()
+    assert code == (await client.ask(ApiKey.SYNC_GROUP, syncing(joined), 3)).error_code
+    has_paused = asyncio.get_running_loop().time() - began_s > 0.9 * pause_s
+    assert (cause is ErrorCode.NOT_ENOUGH_REPLICAS) == has_paused
 
 
 async def test_coordinators_of_other_kinds_are_not_promised(client):
