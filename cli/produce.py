@@ -264,7 +264,7 @@ def produce(
     resume_at: ResumePoint | None,
     also_written: list[ResumePoint],
     acks: Acks,
-    compression: str,
+    compression: str | None,
     value_subject: str | None,
     key_subject: str | None,
     delay: float | None,
@@ -283,8 +283,9 @@ def produce(
                                               a JSON record for each row
       kraft produce orders --input json < orders.json
                                               a record for each element or line
-      kraft consume orders --from-beginning --format ndjson |
-        kraft produce copy --input ndjson     the same records in another topic
+      kraft consume orders --from-beginning --format ndjson > orders.ndjson
+      kraft produce copy --input ndjson < orders.ndjson
+                                              the same records in another topic
 
     Records with a key go to the partition that Kafka's Java client would choose. librdkafka chooses the same only with
     partitioner=murmur2_random. Batches of records without a key rotate over the partitions. With --acks all, the
@@ -305,7 +306,7 @@ def produce(
         topic=topic,
         partition=partition,
         acks=acks,
-        compression=Compression[compression.upper()],
+        compression=Compression[compression.upper()] if compression else None,
         headers=tuple(parse_header(text) for text in headers),
         by_key=by_key,
         noun="file" if files else noun,
@@ -333,7 +334,7 @@ def produce(
     producer.is_resumed |= saved is not None  # the file will be gone, so even a failure at line 1 must say how to go on
     encoders = _encoders(client, options, {"key": key_subject, "value": value_subject})
     source = source or _file_source(reading, encoders, scale)
-    resumption = Resumption(start, options.noun, saved.digest if saved else None)
+    resumption = Resumption(start, options.noun, saved.expected_input() if saved else None)
     unwritten = resumption.unwritten(source.runs)
     source = source._replace(runs=saved.use_up(resume, unwritten) if saved and resume else unwritten)
     for encoder in encoders.values():

@@ -16,6 +16,7 @@ from cli.client.configs import change_or_show, split_setting
 from cli.client.deletion import delete_each
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.mirroring.mirror_source import mirrored_cluster_id
+from cli.terminal.compression_notice import COMPRESSION_NOTICE, sets_codec
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -106,6 +107,8 @@ def create(
         if not invocation.is_machine_readable:
             done = "exists already" if existed else "could be created" if validate_only else ""
             click.echo(f"Topic {name} {done}." if done else f"Created topic {name}.")
+    if any(sets_codec(*split_setting(setting)) for setting in settings):
+        invocation.notice(f"{COMPRESSION_NOTICE}.")
     if invocation.is_machine_readable:
         print_rows(invocation, (), created)
 

@@ -7,6 +7,7 @@ import click
 
 from cli.client.cluster_partitions import without_links
 from cli.client.http_client import HttpClient
+from cli.terminal.compression_notice import COMPRESSION_NOTICE, sets_codec
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_rows
@@ -53,6 +54,8 @@ def alter_configs(
     """Change settings of a topic or a group in one request, so that either all changes apply or none."""
     alter = client.api.update_topic_config_batch if kind == "topic" else client.api.update_group_config_batch
     alter(name, {"data": changes})
+    if any(sets_codec(change["name"], change.get("value")) for change in changes):
+        current().notice(f"{COMPRESSION_NOTICE}.")
 
 
 def list_configs(

@@ -10,6 +10,7 @@ from decimal import Decimal
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from cli.terminal.compression_notice import sets_codec
 from metadata import group_configs, topic_configs
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.integers import MAX_INT64
@@ -112,6 +113,8 @@ class FollowedSettings(NamedTuple):
     """The flags that are off at the source, and must be deleted from the mirrored topic."""
     own: set[str]
     """The settings that are set on the source's group itself and are not defaults. It stays empty for a topic."""
+    has_codec: bool = False
+    """Whether the source's topic has a codec as its `compression.type`, perhaps as a default of the brokers."""
 
 
 def followed_topic_settings(entries: Iterable[DescribeConfigsResourceResult]) -> FollowedSettings:
@@ -124,6 +127,8 @@ def followed_topic_settings(entries: Iterable[DescribeConfigsResourceResult]) ->
     for entry in entries:
         key, value, rule = entry.name, entry.value, TOPIC_RULES.get(entry.name)
         is_own = entry.config_source in _OWN_SOURCES
+        if sets_codec(key, value):
+            followed = followed._replace(has_codec=True)
         if value is None or rule is None or rule is Rule.NAMED:
             if _is_changed(entry, TOPIC_CONFIGS):
                 followed.left_out.append(key)

@@ -20,6 +20,7 @@ from cli.mirroring.mirror_source import mirror_source_text, mirrored_cluster_id
 from cli.mirroring.source import Source, SourceTopic, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
+from cli.terminal.compression_notice import COMPRESSION_NOTICE
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count
 from kraft_log.api_types import AlteredConfig, NewTopic, PartitionData, TopicData
@@ -200,6 +201,8 @@ class TopicFollower:
                 by_key.setdefault(key, []).append(name)
         for key, names in sorted(by_key.items()):
             self._name(f"The setting {key} is not copied", names)
+        compressed = [name for name, found in settings.items() if not isinstance(found, Failure) and found.has_codec]
+        self._name(COMPRESSION_NOTICE, compressed)
 
     def _name(self, text: str, names: Sequence[str]) -> None:
         """Print `text` with the names of the topics, leaving out the topics for which it was printed before."""

@@ -11,6 +11,7 @@ from cli.terminal.invocation import current
 from kraft_log.core.foreign_answers import check_receipts
 from kraft_log.core.session import CALLS
 from kraft_log.core.write_rules import SCHEDULES_MAX, ask_once
+from wire.compression import Compression
 
 NO_PARTITION: Final = -1
 KEYS_MAX: Final = 100_000
@@ -51,6 +52,10 @@ class LaterProducer(Producer):
                 self._key_hashes = None
                 return
             hashes.add(hash(line.key))
+
+    def _topic_compression(self) -> Compression:
+        """Do not ask for the codec, because the cluster builds the batches."""
+        return Compression.NONE
 
     def _get_identities(self) -> None:
         """Take no producer id, because each request has its own `Idempotency-Key`."""

@@ -22,6 +22,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import partial
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from cli.client.command_session import CommandSession, failure_of, run_or_fail
@@ -74,7 +75,8 @@ class ProduceOptions:
     topic: str
     partition: int | None = None
     acks: Acks = "all"
-    compression: Compression = Compression.NONE
+    compression: Compression | None = None
+    """The codec of the batches, or None for that of the topic."""
     headers: tuple[tuple[str, bytes | None], ...] = ()
     """The headers that are added to every record, after the record's own headers."""
     by_key: bool = False
@@ -164,6 +166,7 @@ class Producer:
         # start at a random partition: small inputs must not all go to partition 0
         self._rotation = time.monotonic_ns() // 1000 % len(self._partitions)
         self._acknowledged: list[Run] = []  # the parts of the unfinished run
+        self._compression = self._topic_compression() if options.compression is None else options.compression
         self._identities = self._get_identities()
         self._sequencers: dict[int, Sequencer] = {}
         self._concurrent = ConcurrentRequests(
@@ -374,7 +377,7 @@ class Producer:
 
     def _build_batch(self, lines: Run, stamp: Stamp | None) -> bytearray:
         headers, now_ms = self._options.headers, time.time_ns() // 1_000_000
-        fields: dict[str, Any] = {"compression": self._options.compression}
+        fields: dict[str, Any] = {"compression": self._compression}
         fields |= {} if stamp is None else stamp._asdict()
         if lines.others is None:
             parts = encode_columns(lines.keys, lines.values, headers)
@@ -384,6 +387,16 @@ class Producer:
             for line in lines
         ]
         return build_batch(records, **fields)
+
+    def _topic_compression(self) -> Compression:
+        """Return the codec of the topic's `compression.type`, because a node stores a batch as it comes."""
+        try:
+            codec = self._client.api.get_topic_config(self._options.topic, "compression.type")["value"]
+        except RequestFailure as failure:
+            if failure.status not in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+                raise
+            return Compression.NONE  # a writer needs no permission to read the topic's settings
+        return Compression.__members__.get((codec or "").upper(), Compression.NONE)
 
     def _get_identities(self) -> Identities | None:
         """Request a producer id. Return None if acks is not `all`, or if the node does not support producer ids."""

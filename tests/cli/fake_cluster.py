@@ -144,9 +144,9 @@ class FakeCluster:
             self.topics[name] += [[] for _ in range(document["partitions_count"] - len(self.topics[name]))]
         if rest == "":
             return 200, self._topic(name)
-        if rest == "/configs":
+        if rest in ("/configs", "/configs/compression.type"):
             entry = {"name": "retention.ms", "value": "1", "source": "TOPIC", "is_default": False}
-            return 200, {"data": [entry | self.config_warning]}
+            return 200, {"data": [entry | self.config_warning]} if rest == "/configs" else {"value": "producer"}
         if rest == "/configs:alter":
             return 204, None
         if rest == "/partitions":

@@ -90,7 +90,10 @@ async def test_m1_m3_committed_records_keep_their_offsets_and_lose_their_produce
 async def test_settings_in_force_are_followed_and_those_about_the_sources_disks_are_named(mirror, source, target):
     await source.http("PUT", "/broker-configs/log.retention.ms", json={"value": str(30 * DAY_MS)})
     await source.create("t", max_message_bytes="5000", segment_bytes="100000", flush_messages="9")
-    assert "The setting flush.messages is not copied: t." in (await mirror()).err
+    await source.http("PUT", "/broker-configs/compression.type", json={"value": "zstd"})
+    said = (await mirror()).err
+    assert "The setting flush.messages is not copied: t." in said
+    assert "set compression.type in those producers too: t." in said
     configs, there = target.node.image.topic("t").configs, source.node.image.topic("t")
     assert f"{source.cluster.cluster_id}:{uuid_to_text(there.topic_id)}" == configs["mirror.source"]
     expected = [str(30 * DAY_MS), "5000", "100000", None, str(7 * DAY_MS)]
