@@ -187,15 +187,15 @@ def _parse_written(context: click.Context, parameter: click.Parameter, texts: Se
     "--resume",
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="Find out what a failed command has written, and write the rest. That command has saved FILE, which works "
-    "once.",
+    help="Find out what a failed command has written, check that this part of the input is unchanged, and write the "
+    "rest. That command has saved FILE, which works once.",
 )
 @click.option(
     "--resume-at",
     callback=_parse_resume_point,
     metavar="N",
-    help="Start at line N of the input, or at element N with --input json. After a failure, pass exactly the text "
-    "that the command has printed.",
+    help="Start at line N of the input, or at element N with --input json. A plain number checks nothing, so "
+    "records are lost if the input's order has changed. Prefer --resume if the failed command has printed it.",
 )
 @click.option(
     "--also-written",
@@ -247,9 +247,8 @@ def _parse_written(context: click.Context, parameter: click.Parameter, texts: Se
 @click.option(
     *("-z", "--compression"),
     type=click.Choice([codec.name.lower() for codec in Compression]),
-    default="none",
-    show_default=True,
-    help="Compression of the record batches.",
+    help="Compression of the record batches. The default is the topic's compression.type if you may read that "
+    "setting, and otherwise none.",
 )
 @time_options
 def produce(
@@ -297,7 +296,7 @@ def produce(
     invocation = current()
     reading = InputOptions(**of_input)
     _check_options(reading)
-    if (timing := timing_of(delay, at)) and (acks not in ("all", "-1") or compression != "none"):
+    if (timing := timing_of(delay, at)) and (acks not in ("all", "-1") or compression not in (None, "none")):
         raise click.UsageError(
             "--acks and -z can't be combined with --delay or --at, because the cluster writes the records."
         )

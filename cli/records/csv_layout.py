@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from cli.records.resumption import numbers_text
 from cli.terminal.failure import Failure
 
 SEPARATORS: Final = ",;\t|"
@@ -120,5 +121,6 @@ def column_names(header: Row) -> list[str]:
     names = [cell.strip(BLANKS) for cell in header.cells[: extent(header.cells)]]
     for name, count in Counter(names).items():
         if name and count > 1:
-            raise Failure(f"line {header.number}: {count} columns have the name {name[:60]!r}: give each its own")
+            columns = numbers_text([number for number, other in enumerate(names, 1) if other == name], "column")
+            raise Failure(f"line {header.number}: {columns} have the name {name[:60]!r}: give each its own")
     return names

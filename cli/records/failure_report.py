@@ -14,24 +14,27 @@ from cli.records.resume_file import ResumeFile
 from cli.records.resumption import ResumePoint, Resumption, numbers_text
 from cli.terminal.rendering import count
 
-OPTION_CHARACTERS_MAX: Final = 80
-"""A longer text for `--resume-at` goes into a file."""
 _RESUME_OPTIONS: Final = ("--resume", "--resume-at", "--also-written")
 
 
 def failure_report(producer: Producer, resumption: Resumption, noun: str, descriptor: int | None) -> str:
-    """Return the report. Unless a short `--resume-at` says everything, save a file and name the command that uses it.
+    """Return the report. If any record may be written, try to save a file, and name the command that uses it.
 
     `descriptor` is that of stdin, if the records came from there.
     """
+    if descriptor is not None and os.isatty(descriptor) and not (producer.doubts or producer.resume_point().later):
+        return f"{count(producer.receipts.records, 'record')} acknowledged"  # nobody types the same lines again
     lines, point = [*_state_lines(producer, resumption, noun)], producer.resume_point()
-    resume_at, batches = resumption.text_of(point), producer.sent_batches()
-    if batches is not None and (producer.doubts or len(resume_at) > OPTION_CHARACTERS_MAX):
-        numbers = {batch: frozenset(producer.doubts[batch.partition].numbers) for batch in batches}
+    if point == ResumePoint() and not producer.doubts:
+        return "\nkraft: ".join(lines)
+    lines.append(f"--resume-at does not check the {noun}s that it skips, so they must be the same, in the same order")
+    batches = producer.sent_batches()
+    numbers = {batch: frozenset(producer.doubts[batch.partition].numbers) for batch in batches or ()}
+    digest = resumption.digest_of(ResumePoint(point.first, point.later.union(*numbers.values())))
+    if batches is not None and digest is not None:
         by_text = {resumption.text_of(ResumePoint(min(own), own)): batch for batch, own in numbers.items()}
-        digest = resumption.digest_up_to(max(map(max, numbers.values()))) if batches else None
         with contextlib.suppress(OSError, RuntimeError):  # without a home that takes files, the lines must do
-            path = ResumeFile(producer.ids, resume_at, by_text, digest, lines).save()
+            path = ResumeFile(producer.ids, resumption.text_of(point), by_text, digest, lines).save()
             command = resume_command(click.get_current_context().meta["kraft.arguments"], path, descriptor)
             unknown = f", {sum(map(len, numbers.values())):,} with an unknown outcome" if batches else ""
             return (

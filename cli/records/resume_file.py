@@ -5,12 +5,13 @@ A batch is never sent again to find out, because its leader may have forgotten t
 Invariant (P7): a batch counts as missing only if a confirmed leader has served every offset that it could have.
 """
 
+import contextlib
 import math
 import os
 import secrets
 import time
 from collections.abc import Iterator
-from functools import partial
+from functools import partial, reduce
 from http import HTTPStatus
 from itertools import chain, islice
 from pathlib import Path
@@ -22,7 +23,7 @@ from cli.client.concurrent_requests import ConcurrentRequests
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.line_runs import Run
 from cli.records.producer import RECORD_BATCH, SentBatch
-from cli.records.resumption import ChangedInput, InputDigest, ResumePoint
+from cli.records.resumption import ChangedInput, ExpectedInput, InputDigest, ResumePoint
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
@@ -34,6 +35,7 @@ from wire.record_batch import iterate_batches
 
 SETTLING_S: Final = WRITE_ATTEMPT_S
 """How long a node may still work on a request of the failed command, as while it waits for a leader."""
+KEPT_DAYS: Final = 30
 _FILE_BYTES_MAX: Final = 64 << 20
 _BEYOND_ANY_LOG: Final = 2**62
 
@@ -47,15 +49,22 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
     batches: dict[str, SentBatch]
     """The batches with an unknown outcome, by their text for `--also-written`."""
     digest: InputDigest | None
-    """The digest of the input up to the last record of those batches."""
+    """The digest of the records that are written, and of those batches."""
     report: list[str]
     """The lines that tell the operator how to resume without the search."""
     ended_s: float = msgspec.field(default_factory=time.time)
 
     def save(self) -> str:
-        """Write a new file that only this user can read, and return its path. Raises OSError or RuntimeError."""
+        """Write a new file that only this user can read, and return its path. Raises OSError or RuntimeError.
+
+        It also deletes the files that nobody has used within `KEPT_DAYS`.
+        """
         folder = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state", "kraft", "resume")
         make_folder(folder)
+        for old in folder.glob("[0-9a-f]" * 12 + ".json"):
+            with contextlib.suppress(OSError):  # another command has deleted it
+                if old.stat().st_mtime < time.time() - KEPT_DAYS * 86_400:
+                    old.unlink()
         write_file(path := folder / f"{secrets.token_hex(6)}.json", msgspec.json.encode(self), mode=PRIVATE)
         return str(path)
 
@@ -68,11 +77,18 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
             for text in (saved.resume_at, *saved.batches):
                 ResumePoint.parse(text)
         except FileNotFoundError:
-            advice = "A file works once, so continue as the latest attempt has reported."
+            advice = f"A file works once and is kept for {KEPT_DAYS} days. Continue as the latest attempt has reported."
             raise Failure(f"--resume: {path} does not exist", ExitCode.NOT_FOUND, advice=advice) from None
         except (ValueError, msgspec.DecodeError):
             raise Failure(f"--resume: {path} is not a file that kraft produce has written", ExitCode.USAGE) from None
         return saved
+
+    def expected_input(self) -> ExpectedInput | None:
+        """Return what the input must have, or None if the file has no digest."""
+        if self.digest is None:
+            return None
+        lines = reduce(ResumePoint.including, map(ResumePoint.parse, (self.resume_at, *self.batches)))
+        return ExpectedInput(ResumePoint(self.digest.last + 1) if self.digest.details is None else lines, self.digest)
 
     def find_start(self, client: HttpClient, topic: str) -> ResumePoint:
         """Search for the batches, and return which records are written. Raise Failure unless that is certain."""
@@ -98,7 +114,11 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
         try:
             first = list(islice(runs, 1))
         except ChangedInput as failure:
-            raise self._uncertain(failure) from None
+            raise Failure(
+                f"can't resume safely: {failure.problem}\nkraft: nothing more was written. Retry with the written "
+                "records unchanged and in the same places. If the source does not repeat its order, save its output to "
+                "a file, and load that file into an empty topic"
+            ) from None
         path.resolve().unlink()
         return chain(first, runs)
 

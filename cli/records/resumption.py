@@ -4,20 +4,19 @@ Records with keys go to several partitions, so a failure can leave records writt
 one. The text names each of them by its line. It therefore stays right if the operator corrects a key, or if the topic
 gets more partitions meanwhile. It would be wrong if the operator deleted the refused row, because the later rows then
 move to other lines. So the text also has a checksum of the last record that it names.
-`--resume` also compares a digest of all records up to the last doubtful one (P7).
+`--resume` also compares a digest of all records that are written or doubtful, since a pipe may change its order (P7).
 """
 
 import base64
-import math
 import re
 import zlib
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial, reduce
 from itertools import chain, groupby
 from typing import Final, NamedTuple
 
-from cli.records.line_runs import Run
+from cli.records.line_runs import Line, Run
 from cli.terminal.failure import Failure
 
 _BITMAP_BYTES_MAX: Final = 16 << 20
@@ -84,23 +83,43 @@ class ResumePoint(NamedTuple):
 
 
 class InputDigest(NamedTuple):
-    """Checksums of all keys and all values up to line `last`. They do not depend on where the runs end."""
+    """Checksums of records, of which the last is in line `last`. They do not depend on where the runs end."""
 
     last: int = 0
     keys: int = 0
     values: int = 0
+    details: int | None = None
+    """The checksum of the other fields. It is None in files before 0.10.0, whose digest has all lines up to `last`."""
 
-    def after(self, run: Run, last: float = math.inf) -> "InputDigest":
-        """Return the digest with the next run added, as far as its lines are not above `last`."""
-        if run and run.numbers[-1] > last:
-            run = run[: bisect_right(run.numbers, last)]
+    def after(self, run: Run, within: ResumePoint | None = None) -> "InputDigest":
+        """Return the digest with the run's records after `last` added, or only with those that `within` names."""
+        if run and run.numbers[0] <= self.last:
+            run = _from_line(run, self.last + 1)
+        if run and within is not None and run.numbers[-1] >= within.first:
+            run = run.select([at for at, one in enumerate(run.numbers) if one < within.first or one in within.later])
         if not run:
             return self
-        keys, values = run.keys or (), run.values
+        keys, values, details = run.keys or (), run.values, self.details or 0
         if run.others is not None:
             keys, values = [line.key or b"" for line in run], [line.value or b"" for line in run]
+            details = zlib.crc32(b"".join(map(_details_of, run)), details)
         values_crc = zlib.crc32(b"\n".join(values), zlib.crc32(b"\n", self.values))
-        return InputDigest(run.numbers[-1], zlib.crc32(b"".join(keys), self.keys), values_crc)
+        return InputDigest(run.numbers[-1], zlib.crc32(b"".join(keys), self.keys), values_crc, details)
+
+
+def _details_of(line: Line) -> bytes:
+    """Return what tells records with the same key and value apart. It is empty if a plain run could hold the record."""
+    number, key, value, headers, timestamp_ms, partition = line
+    if value is not None and not headers and timestamp_ms is None and partition is None:
+        return b""
+    return b"%a" % ((number, key is None, value is None, headers, timestamp_ms, partition),)
+
+
+class ExpectedInput(NamedTuple):
+    """The records that a failed command has written or may have written, and their digest."""
+
+    lines: ResumePoint
+    digest: InputDigest
 
 
 class ChangedInput(Failure):
@@ -110,11 +129,12 @@ class ChangedInput(Failure):
 class Resumption:
     """Leaves the written records out of an input, and gives the point for the next attempt its checksum."""
 
-    def __init__(self, start: ResumePoint, noun: str, expected: InputDigest | None = None) -> None:
-        """`expected` is what `digest_up_to` has returned to the failed command."""
+    def __init__(self, start: ResumePoint, noun: str, expected: ExpectedInput | None = None) -> None:
         self._expected = expected
         self._digest, self._undigested = InputDigest(), Run(())
         """The digest of the input before the present run, and that run with its written records too."""
+        self._checked: list[Run] = []
+        """The first runs from the start on, up to the last record that may be written."""
         self._start = start
         self._noun = noun
         self._last_written = max(start.later, default=0)
@@ -124,7 +144,8 @@ class Resumption:
     def unwritten(self, runs: Iterator[Run]) -> Iterator[Run]:
         """Yield the runs without the records that are written. Raise Failure instead if those records have moved."""
         later, rests = self._start.later, self._from_start(runs)
-        for run in chain(self._checked_runs(rests), rests):
+        self._checked = self._checked_runs(rests)
+        for run in chain(self._checked, rests):
             self._digest = self._digest.after(self._undigested)
             self._present = self._undigested = run
             if run.numbers[0] <= self._last_written:
@@ -135,13 +156,16 @@ class Resumption:
     def _from_start(self, runs: Iterator[Run]) -> Iterator[Run]:
         first = self._start.first
         for run in filter(None, runs):
-            self._digest = self._digest.after(run, first - 1)
+            self._digest = self._digest.after(run, ResumePoint(first))
             if rest := run if run.numbers[0] >= first else _from_line(run, first):
                 yield rest
 
-    def digest_up_to(self, last: int) -> InputDigest:
-        """Return the digest of the input up to a line of the run that is being written."""
-        return self._digest.after(self._undigested, last)
+    def digest_of(self, point: ResumePoint) -> InputDigest | None:
+        """Return the digest of the records that `point` names, or None if the input was not read up to the start."""
+        return self._digest_with([self._undigested, *self._checked], point) if self._undigested else None
+
+    def _digest_with(self, runs: list[Run], point: ResumePoint) -> InputDigest:
+        return reduce(partial(InputDigest.after, within=point), runs, self._digest)
 
     def text_of(self, point: ResumePoint) -> str:
         """Return the value of `--resume-at` for a point in the run that is being written."""
@@ -152,15 +176,17 @@ class Resumption:
     def _checked_runs(self, runs: Iterator[Run]) -> list[Run]:
         """Take the runs up to the last record that may be written, and return them unless the input has changed."""
         expected = self._expected
-        if not (last := max(self._last_written, expected.last if expected else 0)):
+        if not (last := max(self._last_written, expected.digest.last if expected else 0)):
             return []
         taken = []
         for run in runs:
             taken.append(run)
             if run.numbers[-1] >= last:
                 break
-        if expected and expected != reduce(partial(InputDigest.after, last=expected.last), taken, self._digest):
-            raise ChangedInput(f"the input has changed in or before {self._noun} {expected.last}")
+        if expected is not None:
+            found = self._digest_with(taken, expected.lines)
+            if expected.digest not in (found, found._replace(details=None)):
+                raise ChangedInput(f"the input has changed in or before {self._noun} {max(last, found.last)}")
         if self._last_written and self._start.checksum not in (_checksum(run, self._last_written) for run in taken):
             raise ChangedInput(
                 f"--resume-at: {self._noun} {self._last_written} is not the record that was written from there, so "

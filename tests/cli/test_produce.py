@@ -83,7 +83,7 @@ def test_a_failure_reports_the_acknowledged_records_and_where_to_resume(kraft, c
     ended = kraft("produce", "a", "--acks", "1", "--timeout", "4", stdin=stdin)
     assert 5 == ended.code
     assert "the leader is gone" in ended.err
-    assert "20,000 records acknowledged; resume at line 20001 (--resume-at 20001)" in ended.err
+    assert "20,000 records acknowledged. To write what is missing from line 20001 on" in ended.err
     cluster.rules.clear()
     assert 0 == kraft("produce", "a", "--resume-at", "20001", stdin=stdin).code
     assert [str(i) for i in range(3 * RUN_RECORDS)] == cluster.values("a")
@@ -216,7 +216,7 @@ def test_the_acknowledged_half_of_a_batch_is_not_sent_again(kraft, cluster):
     )
     ended = kraft("produce", "a", "--timeout", "2", stdin=b"x\ny\n")
     assert 5 == ended.code
-    assert "(--resume-at 2)" in ended.err
+    assert "missing from line 2 on" in ended.err
     assert "may or may not" not in ended.err
     assert 1 == len({target.partition("?")[0] for _, target in cluster.requests if "/records" in target})
 
@@ -240,7 +240,7 @@ def test_a_batch_that_is_too_large_is_halved_and_a_record_is_refused(kraft, clus
     ended = kraft("produce", "a", stdin=b"small\n" + b"x" * 1000)
     assert 1 == ended.code
     assert "line 2: the record is above 400 bytes" in ended.err
-    assert "1 record acknowledged; resume at line 2" in ended.err
+    assert "1 record acknowledged. To write what is missing from line 2 on" in ended.err
 
 
 def test_a_line_without_a_key_ends_the_command_and_is_named(kraft, cluster):

@@ -213,7 +213,7 @@ def test_a_fault_is_named_and_only_the_records_before_it_are_read(read, monkeypa
         ("csv", 'a,b\n1,2\n3,"x\n' + "5,6\n" * 50, {}, 1, "line 3: the row is longer than"),
         ("csv", 'a,b\n"1"x,2\n', {}, 0, "line 2: a cell in quotes has more text"),
         ("csv", "a,,b\n1,,2\n3,4,5\n", {}, 1, "line 3 has a value in column 2"),
-        ("csv", "a,b, a\n1,2,3\n", {}, 0, "2 columns have the name 'a'"),
+        ("csv", "a,b, a\n1,2,3\n", {}, 0, "columns 1, 3 have the name 'a'"),
         ("csv", "a;b,c\n1;2,3\n", {}, 0, "--separator"),
         ("csv", "a,b\n1,2\n", {"key_field": "c"}, 0, "has only a, b"),
         ("csv", b"a,b\n1,2\n\xe9,3\n", {}, 0, "line 3 is not text in utf-8"),
@@ -251,12 +251,12 @@ def test_a_record_of_a_pipe_does_not_wait_for_the_next_one(kind, content):
 @pytest.mark.parametrize(
     ("kind", "broken", "whole", "position"),
     [
-        ("csv", b"n,m\n1,x\n2,x\n3\n4,x", b"n,m\n1,x\n2,x\n3,x\n4,x", "line 4 (--resume-at 4)"),
+        ("csv", b"n,m\n1,x\n2,x\n3\n4,x", b"n,m\n1,x\n2,x\n3,x\n4,x", "line 4"),
         (
             "json",
             b'[{"n":"1"},{"n":"2"},{n:3}]',
             b'[{"n":"1"},{"n":"2"},{"n":"3"},{"n":"4"}]',
-            "element 3 (--resume-at 3)",
+            "element 3",
         ),
     ],
 )
@@ -265,8 +265,8 @@ def test_a_refusal_says_what_was_written_and_how_to_go_on(kraft, cluster, kind, 
     command = ("produce", "a", "--input", kind, "--key-field", "n")
     ended = kraft(*command, stdin=broken)
     assert 1 == ended.code, ended
-    assert f"2 records acknowledged; resume at {position}" in ended.err, ended
-    assert 0 == kraft(*command, "--resume-at", position[-2], stdin=whole).code
+    assert f"2 records acknowledged. To write what is missing from {position} on" in ended.err, ended
+    assert 0 == kraft(*command, "--resume-at", position[-1], stdin=whole).code
     assert ["1", "2", "3", "4"] == [record["key"]["data"] for record in cluster.topics["a"][0]]
 
 

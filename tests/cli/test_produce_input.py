@@ -111,7 +111,7 @@ def test_a_value_or_whole_files_are_a_record_each(kraft, cluster, away):
     absent = kraft("produce", "a", "-f", "one", "-f", "absent")
     assert 2 == absent.code
     assert "-f absent: No such file" in absent.err
-    assert "1 record acknowledged; resume at file 2 (--resume-at 2)\n" in absent.err
+    assert "1 record acknowledged. To write what is missing from file 2 on" in absent.err
     for arguments in (
         ("x", "-f", "one"),
         ("x", "-D", ";"),
@@ -194,7 +194,7 @@ def test_undecodable_text_stops_before_its_line(kraft, cluster, text, encoding):
     ended = kraft("produce", "a", "--encoding", encoding, stdin=text)
     assert 1 == ended.code
     assert f"line 2 is not text in {encoding}" in ended.err
-    assert "1 record acknowledged; resume at line 2 (--resume-at 2)\n" in ended.err
+    assert "1 record acknowledged. To write what is missing from line 2 on" in ended.err
     assert ["good"] == cluster.values("a")
 
 

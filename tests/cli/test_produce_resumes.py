@@ -190,6 +190,31 @@ def test_a_resume_point_does_not_count_for_rows_that_have_moved(kraft, cluster, 
     assert list(range(40)) == sorted(int(json.loads(value)["id"]) for value in cluster.values("a"))
 
 
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("kind", ["csv", "json", "pairs"])
+def test_a_resume_file_allows_repairs_but_no_change_of_any_written_row(kraft, cluster, monkeypatch, tmp_path, kind):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    cluster.add_topic("a", 4)
+    Accidents(cluster, random.Random(SEED)).left_count = 0
+    rows = [(n, "bad", "OVERSIZED") if n in (5, 7) else (n, f"k{n}", "two\nlines") for n in range(20)]
+
+    def produce(rows):
+        options, text = file_of(kind, rows)
+        keys = ("-K", ":") if kind == "pairs" else ("--key-field", "key")
+        resume = [f"--resume={path}" for path in tmp_path.glob("kraft/resume/*")]
+        return kraft("produce", "a", *options, *keys, *resume, stdin=text.encode())
+
+    for refused in (5, 7):
+        assert "too large" in produce(rows).err
+        rows[refused] = refused, "repaired", "tea"
+        for module in (line_runs, line_source):  # the written rows are now in several runs
+            monkeypatch.setattr(module, "RUN_RECORDS", 3)
+        for n in (int(json.loads(value)["id"]) for value in cluster.values("a")[::2]):
+            assert "the input has changed" in produce([*rows[:n], (99, *rows[n][1:]), *rows[n + 1 :]]).err
+    assert 0 == produce(rows).code
+    assert list(range(20)) == sorted(int(json.loads(value)["id"]) for value in cluster.values("a"))
+
+
 def test_many_scattered_lines_are_named_in_a_bounded_text():
     assert "lines 2 to 4, 9" == numbers_text([2, 3, 4, 9], "line")
     assert numbers_text(range(2, 10_001, 2), "line").endswith("58, 60 and 4,970 more up to 10000")

@@ -5,14 +5,16 @@ import os
 import random
 import shlex
 import subprocess
+import time
+import zlib
 from pathlib import Path
 
 import pytest
 
 from cli.records.failure_report import resume_command
-from cli.records.line_runs import Run
+from cli.records.line_runs import Line, Run
 from cli.records.resume_file import ResumeFile
-from cli.records.resumption import InputDigest
+from cli.records.resumption import InputDigest, ResumePoint
 from cli.terminal.failure import Failure
 from kraft_log.core.calls import Answer
 from kraft_log.core.requester import Requester
@@ -148,14 +150,9 @@ def test_the_search_passes_over_other_producers_and_their_transactions(load, kra
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize("change", ["early line", "doubtful line", "no input", "trim", "compaction", "acl", "topic"])
+@pytest.mark.parametrize("change", ["trim", "compaction", "acl", "topic"])
 def test_a_resume_that_can_not_be_sure_lists_the_batches_and_writes_nothing(load, change):
     load.begin("fine", "written")
-    stdin = {
-        "early line": LINES.replace(b":3\n", b":4\n"),
-        "doubtful line": LINES.replace(b":50\n", b":51\n"),
-        "no input": b"",
-    }.get(change, LINES)
     load.on_fetch = {"compaction": lambda answer: answer._replace(body=b""), "acl": lambda _: error(403)}.get(
         change, load.on_fetch
     )
@@ -163,12 +160,51 @@ def test_a_resume_that_can_not_be_sure_lists_the_batches_and_writes_nothing(load
         assert 0 == load.kraft("topic", "trim", load.topic, "-o", "end", "-y").code
     if change == "topic":
         assert [0, 0] == [load.kraft("topic", verb, load.topic, "-y").code for verb in ("delete", "create")]
-    before, ended = load.stored(), load.resume(stdin=stdin)
+    before, ended = load.stored(), load.resume()
     assert "lines 41 to 80 may or may not have been written to partition 0" in ended.err
     assert "continue with --resume-at 81" in ended.err
+    assert "--resume-at does not check the lines that it skips" in ended.err
     assert ended.code
     assert before == load.stored()
     assert Path(load.words[-1]).exists()
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("fates", [("fine", "written"), ("fine", "fine", "refused")])
+def test_a_changed_input_is_refused_without_advice_to_skip_it_unchecked(load, fates):
+    load.begin(*fates)
+    reordered = b"".join(LINES.splitlines(keepends=True)[::-1])
+    for stdin in (LINES.replace(b":3\n", b":4\n"), LINES.replace(b":50\n", b":51\n"), reordered, b""):
+        ended = load.resume(stdin=stdin)
+        assert (1, True, False) == (ended.code, "the input has changed" in ended.err, "--resume-at" in ended.err)
+    assert list(range(80)) == load.stored()
+    assert 0 == load.resume(stdin=LINES + b"appended:%d\n" % COUNT).code
+    assert list(range(COUNT + 1)) == load.stored()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_a_file_of_release_0_9_still_checks_its_input_and_resumes(load):
+    load.begin("fine", "written")
+    keys, values = zip(*(line.split(b":") for line in LINES.splitlines()[:80]), strict=True)
+    path, digest = Path(load.words[-1]), [80, zlib.crc32(b"".join(keys)), zlib.crc32(b"\n" + b"\n".join(values))]
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"digest": digest}))
+    assert [1, 0] == [load.resume(stdin=b"other" + LINES).code, load.resume().code]
+    assert list(range(COUNT)) == load.stored()
+
+
+def test_a_digest_tells_records_with_the_same_key_and_value_apart():
+    changes = [{}, {"value": None}, {"partition": 0}, {"partition": 1}, {"timestamp_ms": 0}, {"headers": (("a", b""),)}]
+    assert len(changes) == len({InputDigest().after(Run.of([Line(1, b"k", b"")._replace(**one)])) for one in changes})
+
+
+def test_saving_a_file_deletes_those_older_than_30_days():
+    saved = ResumeFile(("c", "t"), "7", {}, InputDigest(), [])
+    paths = {days: Path(saved.save()) for days in (29, 31)}
+    for days, path in paths.items():
+        os.utime(path, (time.time() - days * 86_400,) * 2)
+    saved.save()
+    assert [29] == [days for days, path in paths.items() if path.exists()]
 
 
 def test_an_oversized_line_gets_the_command_that_raises_the_limit(load, kraft_topic):
@@ -179,7 +215,8 @@ def test_an_oversized_line_gets_the_command_that_raises_the_limit(load, kraft_to
 def test_a_digest_does_not_depend_on_the_runs():
     chance = random.Random(SEED)
     run = Run(range(1, 31), *([chance.randbytes(chance.randrange(3)) for _ in range(30)] for _ in range(2)))
-    assert 1 == len({InputDigest().after(run[:at], 25).after(Run.of([*run[at:]]), 25) for at in range(31)})
+    point = ResumePoint(20, frozenset({22, 25}))
+    assert 1 == len({InputDigest().after(run[:at], point).after(Run.of([*run[at:]]), point) for at in range(31)})
 
 
 def test_a_damaged_file_is_refused():

@@ -69,7 +69,7 @@ async def test_the_cells_of_a_csv_file_get_the_types_of_the_schemas(kraft, sourc
         monkeypatch.setattr("sys.stdin", rows)
         failed = await kraft(source, "produce", "t", *options, code=1)
     assert "line 4: the key does not fit" in failed.err, failed
-    assert "(--resume-at 4)" in failed.err, failed
+    assert "missing from line 4 on" in failed.err, failed
     printed = await kraft(source, "consume", "t", "--from-beginning", "--decode", "--format", "csv")
     rows = [line.split(",", 4)[4] for line in printed.out.splitlines()]
     assert ["key,value,headers,id,zip,total", "1,,,1,01234,1.5", '2,,,2,"",'] == rows
@@ -92,7 +92,7 @@ async def test_lines_of_json_become_protobuf_with_imports_and_are_read_back(kraf
         monkeypatch.setattr("sys.stdin", lines)
         failed = await kraft(source, "produce", "t", "--schema", code=1)
     assert "line 4: the value does not fit" in failed.err
-    assert "resume at line 2" in failed.err
+    assert "missing from line 2 on" in failed.err
     await kraft(source, "produce", "t", "plain")
     printed = await kraft(source, "consume", "t", "--from-beginning", "--decode")
     assert '{"price":{"amount":0.5}}\n{"price":{"amount":2.0}}\nplain\n' == printed.out
