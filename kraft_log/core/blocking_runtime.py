@@ -20,6 +20,7 @@ import weakref
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kraft_log._clock import monotonic_with_sleep
+from kraft_log._mutex import new_mutex
 from kraft_log.core.links.blocking_connection import Connection
 from kraft_log.core.links.transfer import IDLE_CONNECTION_S
 from kraft_log.core.retries import WAIT_S_MIN, NoAnswerError
@@ -327,7 +328,7 @@ class JobThreads(BlockingRuntime):
         super().__init__()
         self._slots_count = slots_count
         self._inbox: queue.SimpleQueue[Coroutine[Any, Any, None] | None] = queue.SimpleQueue()
-        self._counting = threading.Lock()
+        self._counting = new_mutex()
         self._threads_count = 0
         self._unfinished_count = 0
 

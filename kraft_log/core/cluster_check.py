@@ -15,11 +15,11 @@ from __future__ import annotations
 
 import contextlib
 import math
-import threading
 from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 from urllib.parse import quote, unquote
 
 from kraft_log._clock import monotonic
+from kraft_log._mutex import new_mutex
 from kraft_log.core.error_codes import OTHER_CLUSTER
 from kraft_log.core.retries import NoAnswerError, NotANodeError
 from kraft_log.core.runtime import Address
@@ -85,7 +85,7 @@ class ClusterCheck(Generic[S]):
         """The learned addresses, each with the time at which it last answered as a node of this cluster."""
         self._next_check_s = math.inf
         self._checks_count = 0
-        self._changing = threading.Lock()
+        self._changing = new_mutex()
 
     def learn(self, cluster_id: str, servers: Iterable[S]) -> None:
         """Allow the servers that the cluster `cluster_id` advertises, wherever they lead to the client's cluster."""

@@ -10,9 +10,10 @@ Invariants:
 
 from __future__ import annotations
 
-import threading
 from collections import deque
 from typing import TYPE_CHECKING, TypeAlias
+
+from kraft_log._mutex import new_mutex
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -45,7 +46,7 @@ class HeldRecords:
         self._auto_commit = auto_commit
         self._skipped: dict[Partition, list[int]] = {}
         """The first offset of each skipped range, damaged or deleted, that no finished record follows yet."""
-        self._mutex = threading.Lock()
+        self._mutex = new_mutex()
 
     @property
     def is_empty(self) -> bool:

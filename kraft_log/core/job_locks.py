@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import math
-import threading
 from collections import Counter
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
@@ -18,6 +17,7 @@ import msgspec
 from msgspec import Struct
 
 from kraft_log._clock import monotonic
+from kraft_log._mutex import new_mutex
 from kraft_log.core.error_codes import RETRIABLE
 from kraft_log.core.foreign_answers import is_from_node
 from kraft_log.core.handlers import ACCEPT, GIVE_BACK, JobOutcome, fate_after_failure, job_name, log
@@ -117,7 +117,7 @@ class JobLocks:
         self._start_jobs = start_jobs
         self._on_failure = on_failure
         self._outlasts_outages = outlasts_outages
-        self._mutex = threading.Lock()
+        self._mutex = new_mutex()
         self._jobs: dict[str, HeldJob] = {}
         self._has_news = session.runtime.signal()
         self._asleep_until_s = math.inf

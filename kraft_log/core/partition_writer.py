@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from kraft_log._clock import monotonic
+from kraft_log._mutex import new_mutex
 from kraft_log.core.calls import MSGPACK
 from kraft_log.core.error_codes import PAYLOAD
 from kraft_log.core.foreign_answers import unconfirmed_write
@@ -118,7 +119,7 @@ class PartitionWriter:
         """Whether a write that may outlast the timeout, as part of a grown run, has come since the writer was idle."""
         self._session = session
         self._topic = topic
-        self._mutex = threading.Lock()
+        self._mutex = new_mutex()
         self._waiting: deque[PendingWrite] = deque()
         self._last: PendingWrite | None = None
         self._sender_number = 0

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import os
 import struct
-import threading
 from collections import defaultdict
 from collections.abc import AsyncIterable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from kraft_log._clock import monotonic
+from kraft_log._mutex import new_mutex
 from kraft_log.core.links.sizes import RUN_TARGET_S, TransferSize
 from kraft_log.core.links.uploads_ahead import pays_to_upload_ahead
 from kraft_log.core.partition_writer import (
@@ -59,7 +59,7 @@ class _Topic:
         """
         self.waiting_bytes = 0
         """The total size of the records of the sends that are waiting for that look-up."""
-        self._mutex = threading.Lock()
+        self._mutex = new_mutex()
         self.writers: dict[int, PartitionWriter] = {}
         self._session = session
         self._identities = identities

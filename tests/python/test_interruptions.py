@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import importlib.util
 import itertools
 import signal
 import subprocess
@@ -12,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from kraft_log import AsyncClient, Client, Unavailable
+from kraft_log._mutex import _Mutex, new_mutex
 from kraft_log.core.blocking_runtime import run
 from kraft_log.core.partition_writer import PartitionWriter, PendingWrite
 from kraft_log.testing import async_cluster
@@ -81,8 +83,8 @@ def interrupt(action, number):
     points = itertools.count(1)
 
     def profile(_, event, function):
-        # Only Python 3.14 runs a handler between a lock's `__enter__` and its block. The manual names that limit.
-        if event == "c_return" and function.__name__ == "__enter__":
+        # From 3.15 on, the profiler still reports the return of a lock's `__enter__`, but no handler runs there.
+        if sys.version_info >= (3, 15) and event == "c_return" and function.__name__ == "__enter__":
             return
         if event in ("call", "c_return") and next(points) == number:
             raise KeyboardInterrupt
@@ -95,6 +97,43 @@ def interrupt(action, number):
     finally:
         sys.setprofile(None)
     return next(points) > number
+
+
+@pytest.mark.parametrize("make", [new_mutex, _Mutex])
+def test_a_mutex_is_free_after_a_signal_handler_has_raised_anywhere_in_its_use(make, monkeypatch):
+    lock = threading.Lock()
+    with monkeypatch.context() as patch:
+        patch.setattr("kraft_log._mutex.threading", SimpleNamespace(Lock=lambda: lock))
+        mutex = make()
+
+    def use():
+        with mutex:
+            assert lock.locked()
+
+    for number in itertools.takewhile(lambda number: interrupt(use, number), itertools.count(1)):
+        assert not lock.locked(), number
+    assert number > 1
+
+
+GREENLETS = """
+from kraft_log._mutex import _Mutex
+import gevent.monkey
+gevent.monkey.patch_all()
+mutex = _Mutex()
+def hold(name):
+    with mutex:
+        print(name)
+        gevent.idle()
+        print(name)
+gevent.joinall([gevent.spawn(hold, name) for name in "ab"])
+"""
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.skipif(not importlib.util.find_spec("gevent"), reason="gevent has no wheel for this Python")
+def test_the_mutex_of_python_3_14_excludes_greenlets_without_blocking_their_thread():
+    assert [*"aabb"] == subprocess.check_output([sys.executable, "-c", GREENLETS], text=True, timeout=60).split()
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited", "ignore::pytest.PytestUnraisableExceptionWarning")

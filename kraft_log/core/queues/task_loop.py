@@ -6,6 +6,7 @@ import inspect
 import threading
 from collections.abc import Callable
 
+from kraft_log._mutex import new_mutex
 from kraft_log.core.handlers import await_function
 from kraft_log.records import Job
 
@@ -21,7 +22,7 @@ class TaskLoop:
         self._handler = handler
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         self._thread = threading.Thread(target=self._serve, name="kraft-loop", daemon=True)
-        self._starting = threading.Lock()
+        self._starting = new_mutex()
         self._closed = asyncio.Event()
 
     def __call__(self, job: Job) -> object:

@@ -1,0 +1,38 @@
+"""A lock for `with` statements that the exception of a signal handler does not leave held.
+
+Python 3.14 may run a handler between an `__enter__` that is written in C and its block, and then never calls
+`__exit__`. It runs none after an `__enter__` that is written in Python. Other versions have no such gap.
+"""
+
+import sys
+import threading
+from contextlib import AbstractContextManager
+from typing import cast
+
+
+class _Mutex:
+    """Wraps whatever `threading.Lock` is at the time, so that greenlets still yield to each other under gevent."""
+
+    __slots__ = ("__exit__", "_acquire")
+
+    def __init__(self) -> None:
+        lock = threading.Lock()
+        self._acquire = lock.acquire
+        # This is the lock's own method, because a handler may run at the start of any function in Python.
+        self.__exit__ = lock.__exit__
+
+    def __enter__(self) -> None:
+        acquired: list[bool] = []
+        try:
+            acquired.extend(map(self._acquire, (True,)))  # one call into C both takes the lock and notes that
+        except BaseException:
+            if acquired:
+                self.__exit__(None, None, None)
+            raise
+
+
+def new_mutex() -> AbstractContextManager[object, None]:
+    """Return a lock that is not reentrant. Use it for every lock that the application's thread may take."""
+    return cast(
+        "AbstractContextManager[object, None]", _Mutex() if sys.version_info[:2] == (3, 14) else threading.Lock()
+    )
