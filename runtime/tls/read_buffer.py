@@ -1,7 +1,7 @@
 """Lets the TLS connections of one thread share a read buffer, where asyncio gives 256 KiB to each connection.
 
 That is safe because the buffer holds no data between two callbacks. A selector loop calls `get_buffer`, `recv_into` and
-`buffer_updated` in a row, and `buffer_updated` first copies the bytes into the connection's own buffer. Each
+`buffer_updated` in a row, and `buffer_updated` copies the bytes that it does not decrypt at once. Each
 thread needs a buffer of its own, because `recv_into` releases the GIL. The connection's own buffers stay small too
 (`small_buffers.py`).
 
@@ -34,5 +34,12 @@ def share_read_buffers() -> None:
             if (own := vars(self)).keys() >= {"_incoming", "_outgoing", "_sslobj"}:
                 self._incoming, self._outgoing = Incoming(own["_incoming"]), Outgoing(own["_outgoing"])
                 self._sslobj = RecordWise(own["_sslobj"], self._incoming, self._outgoing)
+
+        def buffer_updated(self, nbytes: int) -> None:
+            try:
+                super().buffer_updated(nbytes)
+            finally:
+                if isinstance(incoming := getattr(self, "_incoming", None), Incoming):
+                    incoming.copy_rest()
 
     setattr(asyncio.sslproto, "SSLProtocol", SharingProtocol)  # noqa: B010 - mypy forbids the assignment

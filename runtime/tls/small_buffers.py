@@ -34,10 +34,16 @@ class Incoming:
         return self._bio.pending + sum(map(len, self.backlog))
 
     def write(self, data: memoryview) -> None:
+        """Take the data without a copy. Call `copy_rest` before its buffer is overwritten."""
         if self.backlog or self._bio.pending + len(data) > INCOMING_BYTES_MAX:
-            self.backlog.append(memoryview(bytes(data)))  # a copy, because the next read overwrites `data`
+            self.backlog.append(data)
         else:
             self._bio.write(data)
+
+    def copy_rest(self) -> None:
+        """Copy what OpenSSL has left of the last write, which is nothing unless the application has paused."""
+        if self.backlog:
+            self.backlog[-1] = memoryview(bytes(self.backlog[-1]))
 
     def feed(self, operation: Callable[..., T], *arguments: Any) -> T:
         """Run an operation of OpenSSL, and give it as much of the backlog as it needs."""

@@ -10,6 +10,7 @@ import pytest
 
 from cli.security.authority import Authority
 from runtime.tls.read_buffer import share_read_buffers
+from tests.waiting import until
 
 
 @pytest.fixture(autouse=True)
@@ -28,6 +29,9 @@ async def echo_through_tls(pem_file, seed):
 
     async def echo(reader, writer):
         buffers.append(writer.transport._ssl_protocol.get_buffer(-1))
+        writer.transport.pause_reading()  # so the other connections read while this one has bytes to decrypt
+        await until(lambda: writer.transport.get_read_buffer_size() > 50_000 or len(reader._buffer) > 400_000)
+        writer.transport.resume_reading()
         while piece := await reader.read(50_000):
             writer.write(piece)
         writer.close()
