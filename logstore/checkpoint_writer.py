@@ -11,7 +11,7 @@ checkpoint never replaces a newer one.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from logstore.files.checkpoints import (
     CLEANER_FILE,
@@ -40,6 +40,8 @@ FILES = (RECOVERY_POINT_FILE, LOG_START_FILE, HIGH_WATERMARK_FILE, CLEANER_FILE)
 
 The cleaner's file comes last, because a log's clean end on the disk must not exceed its high watermark there.
 """
+FLUSHED_AT_ONCE: Final = 16
+"""How many logs have their indexes written in one loop iteration before a checkpoint, which takes about 2 ms."""
 
 
 class _Checkpoint:
@@ -121,6 +123,12 @@ class CheckpointWriter:
         self._is_due = False
         self._waiters: list[CheckpointWaiter] = []
         """The callbacks that wait for a checkpoint which is not captured yet."""
+        self._is_preparing = False
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a checkpoint is being prepared or written in the background."""
+        return self._is_preparing or self._running is not None
 
     def finish(self) -> None:
         """Wait for the checkpoint that is being written in the background, if there is one, and apply its result."""
@@ -133,6 +141,7 @@ class CheckpointWriter:
     def write_now(self) -> None:
         """Write a checkpoint, durable when this returns. Raises OSError."""
         self.finish()
+        self._is_due = False  # so that nothing is written after the directory's last checkpoint
         checkpoint = self._capture()
         checkpoint.write()
         if not self._apply_result(checkpoint) and checkpoint.error is not None:
@@ -140,13 +149,8 @@ class CheckpointWriter:
 
     def write_in_background(self) -> None:
         """Write a checkpoint in another thread. If one is being written already, write the next one after it."""
-        if self._running is not None:
-            self._is_due = True
-            return
-        # These snapshots only shorten a recovery, and cost two fsyncs each. So no other checkpoint takes them.
-        for log in self._logs.values():
-            log.producers.take_snapshot_if_new(log.segments, log.log_end_offset)
-        self._start()
+        self._is_due = True
+        self._prepare()
 
     def request(self, waiter: CheckpointWaiter) -> None:
         """Have a checkpoint captured soon and written in another thread, and then call `waiter` with its error or None.
@@ -156,10 +160,25 @@ class CheckpointWriter:
         """
         self._waiters.append(waiter)
         if len(self._waiters) == 1:
-            self._post(self._start_requested)
+            self._post(self._prepare)
 
-    def _start_requested(self) -> None:
-        if self._waiters and self._running is None:
+    def _prepare(self) -> None:
+        if (self._is_due or self._waiters) and not self.is_busy:
+            self._flush_in_steps([log for log in self._logs.values() if log.recovery_point != log.checkpointed_point])
+
+    def _flush_in_steps(self, logs: list[PartitionLog]) -> None:
+        """Flush the indexes of these logs in advance, which is the costly part of capturing, and then start."""
+        self._is_preparing = len(logs) > FLUSHED_AT_ONCE and self._disk.failure is None
+        if self._is_preparing:
+            self._post(partial(self._flush_in_steps, logs[FLUSHED_AT_ONCE:]))
+            try:
+                for log in logs[:FLUSHED_AT_ONCE]:
+                    if not log.is_closed:
+                        _flush_indexes(log)
+            except OSError as error:
+                if error.errno not in TRANSIENT_ERRORS:
+                    self._disk.fail(error)
+        elif self._is_due or self._waiters:
             self._start()
 
     def _start(self) -> None:
@@ -168,24 +187,17 @@ class CheckpointWriter:
             for waiter in waiters:
                 waiter(self._disk.failure)
             return
+        if self._is_due:
+            self._is_due = False
+            # These snapshots only shorten a recovery, and cost two fsyncs each. So no other checkpoint takes them.
+            for log in self._logs.values():
+                log.producers.take_snapshot_if_new(log.segments, log.log_end_offset)
         checkpoint = self._capture()
         if checkpoint.files or checkpoint.snapshots:
             self._running = checkpoint
             checkpoint.job = self._submit(partial(self._run, checkpoint))
         else:
             self._finish(checkpoint)
-
-    def prepare(self, keys: Iterable[PartitionKey]) -> None:
-        """Flush the indexes of these logs in advance, which is the costly part of capturing the next checkpoint.
-
-        Logs that were deleted meanwhile are skipped.
-        """
-        try:
-            for key in keys:
-                if (log := self._logs.get(key)) is not None:
-                    _flush_indexes(log)
-        except OSError as error:
-            self._disk.fail(error)
 
     def _run(self, checkpoint: _Checkpoint) -> None:
         checkpoint.write()
@@ -194,10 +206,7 @@ class CheckpointWriter:
     def _on_written(self, checkpoint: _Checkpoint) -> None:
         if self._running is checkpoint:
             self._finish(checkpoint)
-            if self._is_due:
-                self._is_due = False
-                self.write_in_background()
-        self._start_requested()
+        self._prepare()
 
     def _finish(self, checkpoint: _Checkpoint) -> None:
         """Apply the result of a checkpoint that was written in the background.

@@ -9,7 +9,7 @@ serves only reads (S19).
 """
 
 import contextlib
-from collections.abc import Callable, Collection, Generator, Iterable, Sequence
+from collections.abc import Callable, Collection, Generator, Sequence
 from functools import partial
 from typing import Final
 from uuid import UUID
@@ -639,10 +639,10 @@ class LogDirectory:
             if not self.is_offline and self.storage.status(f"{self.path}/{TRUNCATED_TAILS}") is not None:
                 self._submit_removal(remove)
 
-    def prepare_checkpoint(self, keys: Iterable[tuple[UUID, int]]) -> None:
-        """Flush the indexes of these logs, so that the next checkpoint of very many logs takes less time."""
-        if not self.is_offline:
-            self._checkpoints.prepare(keys)
+    @property
+    def is_checkpointing(self) -> bool:
+        """Whether a checkpoint is under way in the background. One on the node's loop would have to wait for it."""
+        return self._checkpoints.is_busy
 
     def checkpoint(self) -> None:
         """Write all checkpoints in the background; call it every few seconds."""

@@ -38,6 +38,8 @@ It keeps the searches from occupying the loop on a broker with thousands of logs
 """
 ERASING_PAUSE_S: Final = 0.01
 """The pause after each step of a copy while no disk is full, which limits the copy to 25 MiB a second."""
+CHECKPOINT_POLL_S: Final = 0.02
+CHECKPOINT_POLLS_MAX: Final = 500
 ERASING_RETRY_MS: Final = 3_600_000
 """The pause after a copy that has failed, because it may have read a whole segment up to a bad sector."""
 
@@ -215,6 +217,7 @@ class DiskSpace:
             while shortening.is_current and await loop.run_in_executor(self._executor, shortening.copy):
                 if not self._full:
                     await asyncio.sleep(ERASING_PAUSE_S)
+            await self._wait_for_checkpoints()
             began_ms = self._clock.monotonic_ms()
             if is_replaced := shortening.replace():
                 self._log.info("segment shortened", log=log.name, freed_bytes=point.freed_bytes, offset=point.offset)
@@ -224,6 +227,13 @@ class DiskSpace:
             discarded = loop.run_in_executor(self._executor, shortening.discard)  # after a step that still runs
         await discarded
         return is_replaced
+
+    async def _wait_for_checkpoints(self) -> None:
+        """Wait a while for a moment without a checkpoint, because a swap would block the loop until its end."""
+        for _ in range(CHECKPOINT_POLLS_MAX):
+            if not any(directory.is_checkpointing for directory in self._directories):
+                return
+            await asyncio.sleep(CHECKPOINT_POLL_S)
 
     def _on_failure(self, log: PartitionLog, error: RefusedError | OSError) -> None:
         """Handle an error of a shortening: leave a passing error to the next round, and fail the disk for any other.

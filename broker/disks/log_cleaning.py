@@ -133,7 +133,7 @@ class LogCleaning:
                     log.sync_again()
                 else:
                     synced.append(log.key)
-            await self._directories.checkpoint(synced)
+            self._directories.checkpoint(synced)
             await asyncio.sleep(pause_s)
 
     def _waits_for_checkpoint(self, log: PartitionLog) -> bool:

@@ -32,7 +32,7 @@ from broker.event_log import logger
 from broker.health.conditions import Condition, Finding
 from broker.machine import Machine
 from broker.metrics import Histogram
-from broker.steps import Pace, runs
+from broker.steps import Pace
 from logstore.flusher import Flusher
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
@@ -60,7 +60,6 @@ switch. With 4, a replicated GB takes a fifth more CPU time than with 2.
 TICK_S: Final = 1.0
 PRESENCE_TICKS: Final = 5
 """The ticks between two checks that the directories are still there."""
-CHECKPOINTED_AT_ONCE: Final = 200
 MEASURING_SHARE: Final = 0.005
 """The share of the loop's time that may be spent on measuring the size of the records that are set aside."""
 
@@ -348,7 +347,7 @@ class LogDirectories:
             if now_ms - checkpoint_ms >= self._config.log_flush_offset_checkpoint_interval_ms:
                 checkpoint_ms = now_ms
                 for directory in self._directories:
-                    await _checkpoint_in_steps(directory)
+                    directory.checkpoint()
             has_clock_again = self._waits_for_clock and self._deletion_ms() != NOTHING_IS_OLD_MS
             if has_clock_again or now_ms - retention_ms >= self._config.log_retention_check_interval_ms:
                 retention_ms = now_ms
@@ -501,10 +500,10 @@ class LogDirectories:
         self._homes[key] = home
         return log
 
-    async def checkpoint(self, keys: Iterable[tuple[UUID, int]]) -> None:
+    def checkpoint(self, keys: Iterable[tuple[UUID, int]]) -> None:
         """Begin to write the checkpoints of these partitions' directories. Many logs take several loop iterations."""
         for home in dict.fromkeys(self._homes[key] for key in keys if key in self._homes):
-            await _checkpoint_in_steps(home)
+            home.checkpoint()
 
     def delete(self, topic_id: UUID, partition: int) -> None:
         """Delete the log of a deleted or moved partition."""
@@ -666,14 +665,6 @@ class LogDirectories:
     def _on_failure(self, path: str, error: OSError) -> None:
         self._log.error("log directory offline", path=path, error=str(error))
         self._on_offline([key for key, home in self._homes.items() if home.path == path])
-
-
-async def _checkpoint_in_steps(directory: LogDirectory) -> None:
-    if len(directory.logs) > CHECKPOINTED_AT_ONCE:
-        for keys in runs(list(directory.logs), CHECKPOINTED_AT_ONCE):
-            directory.prepare_checkpoint(keys)
-            await asyncio.sleep(0)
-    directory.checkpoint()
 
 
 def _offline_reason(directory: LogDirectory) -> str:

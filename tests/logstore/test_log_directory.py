@@ -16,7 +16,7 @@ from logstore.files.partition_folder import folder_name, parse_folder_name
 from logstore.flusher import Flusher
 from logstore.log_config import LogConfig, TimestampType
 from logstore.log_directory import LogDirectory
-from logstore.storage import PosixStorage, read_whole_file
+from logstore.storage import PosixStorage
 from tests.logstore.owner import TOPIC_ID, Owner, append, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import RefusedError
@@ -147,21 +147,43 @@ def test_offsets_survive_a_restart_as_checkpointed():
     assert (3, 7, 10) == (log.log_start_offset, log.high_watermark, log.log_end_offset)
 
 
-def test_a_prepared_checkpoint_has_the_indexes_of_what_was_appended_since():
-    def index_after(*, prepares):
-        storage = SimulatedStorage()
-        owner = Owner(storage).open()
-        for step in range(2):
-            for _ in range(3):
-                append(owner.log(), [b"x" * 5000])
+@pytest.mark.parametrize("is_trim", [False, True])
+def test_a_checkpoint_writes_indexes_in_steps_and_has_what_was_synced_meanwhile(monkeypatch, is_trim):
+    monkeypatch.setattr("logstore.checkpoint_writer.FLUSHED_AT_ONCE", 2)
+    storage = SimulatedStorage()
+    owner = Owner(storage).open()
+    logs = [owner.log(partition) for partition in range(7)]
+    for log in logs * 3:
+        append(log, [b"x" * 5000])
+    owner.settle()
+    logs[0].advance_high_watermark(1)
+    logs[0].begin_trim(1, bool) if is_trim else owner.posted.append(owner.directory.checkpoint)
+    written_counts = []
+    while owner.posted:
+        storage.calls.clear()
+        owner.posted.popleft()()
+        written_counts.append(sum(name == "pwrite" and path.endswith(".index") for name, path in storage.calls))
+        if len(written_counts) == 1:
+            next_step = owner.posted.pop()
+            append(logs[0], [b"x" * 5000])
+            owner.directory.delete_log(TOPIC_ID, 2)
             owner.settle()
-            if prepares and step == 0:
-                owner.directory.prepare_checkpoint([(TOPIC_ID, 0), (TOPIC_ID, 99)])
-        owner.directory.checkpoint()
-        owner.settle()
-        return read_whole_file(storage, f"{owner.log().folder}/{0:020}.index")
+            owner.posted.append(next_step)
+    assert [2, 1, 2, 2] == written_counts, "the last step has the last log, and the first one again"
 
-    assert index_after(prepares=False) == index_after(prepares=True) != b""
+
+def test_a_checkpoint_that_is_prepared_when_its_directory_closes_writes_nothing_later(monkeypatch):
+    monkeypatch.setattr("logstore.checkpoint_writer.FLUSHED_AT_ONCE", 1)
+    owner = Owner(storage := SimulatedStorage()).open()
+    for partition in range(3):
+        append(owner.log(partition), [b"x"])
+    owner.settle()
+    owner.directory.checkpoint()
+    owner.directory.close()
+    owner.directory.logs[TOPIC_ID, 0].advance_high_watermark(1)
+    storage.calls.clear()
+    owner.settle()
+    assert [] == storage.calls
 
 
 def test_a_checkpoint_that_changes_nothing_writes_nothing():

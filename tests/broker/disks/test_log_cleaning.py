@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from broker.disks import log_cleaning, log_directories
+from broker.disks import log_cleaning
 from broker.replication.replica import ACKS_ALL
 from logstore.log_directory import LogDirectory
 from tests.broker.nodes import leader_on, ready
@@ -33,24 +33,6 @@ async def records(replica):
         found += [(one.offset, one.key, one.value) for batch in iterate_batches(slice_.data) for one in batch.records()]
         offset = slice_.next_offset
     return found
-
-
-@pytest.mark.long
-@pytest.mark.ci
-async def test_the_cleaners_checkpoints_are_prepared_in_steps(tmp_path: Path, monkeypatch):
-    """Otherwise the indexes of all logs would be written in one iteration of the loop."""
-    prepared = []
-    monkeypatch.setattr(log_directories, "CHECKPOINTED_AT_ONCE", 2)
-    monkeypatch.setattr(LogDirectory, "prepare_checkpoint", lambda _, keys: prepared.append(len(keys)))
-    configs = {"cleanup_policy": "compact", "segment_bytes": "1000", "min_cleanable_dirty_ratio": "0.1"}
-    never = f"log.flush.offset.checkpoint.interval.ms={2**31 - 1}"
-    async with RealCluster(tmp_path).running(1, "log.cleaner.backoff.ms=20", never) as node:
-        replica = await leader_on(node, await create(await ready(node), "latest", 3, **configs))
-        await until(lambda: len(node.replicas()) == 3)
-        for number in range(60):
-            await put(replica, b"k", b"v%d" % number)
-        await until(lambda: replica.log.compaction.clean_end_offset)
-        assert [2, 1] == prepared[:2]
 
 
 @pytest.mark.long

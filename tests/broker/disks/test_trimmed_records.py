@@ -120,3 +120,13 @@ async def test_a_tiered_log_is_not_copied_for_expired_records(owner, log, check,
     commit(owner, log)
     log.delete_records_before(start_offset)
     assert is_copied == (b"first" not in await check(day * DAY_MS))
+
+
+async def test_a_swap_does_not_block_the_loop_for_a_running_checkpoint(owner, log, check, monkeypatch):
+    log.delete_records_before(2)
+    busy = [False, True, True]
+    monkeypatch.setattr("logstore.log_directory.LogDirectory.is_checkpointing", property(lambda _: busy.pop()))
+    write, polls_left = log.disk.checkpoint, []
+    monkeypatch.setattr(log.disk, "checkpoint", lambda: polls_left.append(len(busy)) or write())
+    assert b"first" not in await check(0)
+    assert [0] == polls_left
