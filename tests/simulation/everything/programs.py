@@ -168,6 +168,9 @@ class ProgramSocket(asyncio.Protocol):
     def settimeout(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
 
+    def gettimeout(self) -> float:
+        return self._timeout_s
+
     def setsockopt(self, *_option: int) -> None:
         """Without effect."""
 
