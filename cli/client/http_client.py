@@ -25,6 +25,7 @@ from cli.terminal.invocation import Invocation
 from cli.terminal.output import check_reader
 from kraft_log import errors
 from kraft_log.api import Api
+from kraft_log.core.access.passwords import Password
 from kraft_log.core.access.search import usual_http_port
 from kraft_log.core.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.calls import Answer, Call, Options, T, TokenKeeper
@@ -111,6 +112,9 @@ class _Credentials:
 
     async def authorization(self, server: Server, _: TokenKeeper | None, /) -> str | None:
         return None if server.access.login is None else server.access.login.authorization
+
+    def password_for(self, server: Server, /) -> Password | None:
+        return server.access.login.find_password() if isinstance(server.access.login, Login) else None
 
     def tls_context(self, server: Server) -> ssl.SSLContext:
         authority = server.access.authority_file, server.access.authority

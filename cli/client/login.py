@@ -1,7 +1,7 @@
 """The login of the command line at a server, and the certificate authority that it trusts there.
 
 Invariant: a password or token is never an argument of a command, and nothing prints it. It is read when the first
-request needs it.
+request needs it, and a password's file again after a 401.
 """
 
 import base64
@@ -13,6 +13,7 @@ import click
 
 from cli.terminal.failure import ExitCode, Failure, failing_with
 from cli.terminal.invocation import Invocation
+from kraft_log.core.access.passwords import Password
 from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
 from kraft_log.core.access.search import PASSWORD_VARIABLE, LoginSource, choose_login, read_password
 from kraft_log.core.access.tokens import TokenFile
@@ -27,15 +28,23 @@ class Login:
     may_ask: bool = False
     """Whether to prompt for a password that has no other source."""
     _password: str | None = field(default=None, repr=False)
+    """The password, if a client's file has given it."""
+    _found: Password | None = field(default=None, repr=False)
     _marked_password: str | None = field(default=None, repr=False)
 
-    def read_password(self) -> str:
+    def find_password(self) -> Password:
         """Return the password, reading it at the first call. Raise Failure if no source has a password."""
-        if self._password is None:
+        if self._found is None and self._password is not None:
+            self._found = Password(self._password)
+        elif self._found is None:
             read = self._read()
-            self._password = read.removeprefix(BYTE_ORDER_MARK)
-            self._marked_password = None if read == self._password else read
-        return self._password
+            self._found = Password(read.removeprefix(BYTE_ORDER_MARK), self.password_file)
+            self._marked_password = None if read == self._found.text else read
+        return self._found
+
+    def read_password(self) -> str:
+        """Return the present text of that password."""
+        return self.find_password().text
 
     def try_with_mark(self) -> bool:
         """Switch to the password with its file's byte-order mark in front, and return whether to retry the login.
@@ -45,7 +54,7 @@ class Login:
         """
         if self._marked_password is None:
             return False
-        self._password, self._marked_password = self._marked_password, None
+        self.find_password().text, self._marked_password = self._marked_password, None
         return True
 
     @property

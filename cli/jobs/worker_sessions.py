@@ -52,6 +52,7 @@ def access_of(client: HttpClient, cluster_id: str | None, timeout_s: float | Non
         config_file=None,
         timeout_s=timeout_s or math.inf,
     )
+    settings.password = login.find_password() if isinstance(login, Login) else None  # with its file
     settings.servers = given  # a text can't say that plain HTTP is only a guess, if other addresses have TLS
     advertised = [parse_server(str(server)) for server in servers if server.learned_by is not None]
     return ClusterAccess(settings, cluster_id, client.cluster.identity, advertised)

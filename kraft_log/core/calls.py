@@ -145,6 +145,11 @@ class Answer(NamedTuple):
         return json.loads(self.body) if self.body else None
 
 
+class RefusalPause(Protocol):
+    def __call__(self, refusal: Answer, /) -> float | None:
+        """Return the seconds after which the refused request is retried, or None to leave that to the usual rules."""
+
+
 def segment(name: object) -> str:
     """Encode a name as a segment of a path; bytes that are not UTF-8 are kept."""
     return quote(str(name), safe="", errors="surrogateescape")

@@ -3,6 +3,9 @@
 One request carries whatever is due for all jobs. A node's answer "try again" does not mean that a lock is lost, because
 a new leader starts the lock's time again. So a lock counts as lost only when the cluster says so, or when no node has
 answered for as long as the lock lasts. The error page of a proxy is no answer of a node (P1).
+
+While the cluster refuses a changed password, its locks run out as usual. So the worker gives each up just before its
+end, and keeps the verdicts until the password is right again.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from kraft_log._mutex import new_mutex
 from kraft_log.core.error_codes import RETRIABLE
 from kraft_log.core.foreign_answers import is_from_node
 from kraft_log.core.handlers import ACCEPT, GIVE_BACK, JobOutcome, fate_after_failure, job_name, log
+from kraft_log.core.queues.refusal_wait import RefusalWait
 from kraft_log.core.runtime import Background
 from kraft_log.core.session import CALLS
 from kraft_log.errors import KraftError, Refused
@@ -112,6 +116,7 @@ class JobLocks:
         """Whether the worker replaces an accepted job at once, so that the accept may wait for `ACCEPT_WAIT_S`."""
         self.verdict_counts = Counter[str]()
         """How many verdicts of each name the cluster has confirmed."""
+        self._password_wait = RefusalWait(f"the worker of queue {group}")
         self._session = session
         self._group = group
         self._start_jobs = start_jobs
@@ -125,6 +130,17 @@ class JobLocks:
         self._sends_reasons_from_s = 0.0
         self._retries: dict[tuple[str, int], Background[None]] = {}
         """The loop that sends the requests for the troubled jobs of each topic and partition."""
+
+    def note_success(self) -> None:
+        """Note that a request of this worker has succeeded."""
+        self.answered_s = monotonic()
+        self._password_wait.end()
+
+    def password_pause_s(self, error: Exception) -> float | None:
+        """Return the pause before a retry, if the error may come from a change of the password that is under way."""
+        if not isinstance(error, KraftError) or error.status != 401:
+            return None
+        return self._password_wait.password_pause_s(self._session.proven_password, error)
 
     def held_jobs(self) -> list[HeldJob]:
         """Return all jobs that the worker holds, in the order of their arrival."""
@@ -233,9 +249,10 @@ class JobLocks:
             answer = await self._session.request(call, retry=False, patient=False, timeout_s=attempt_s)
             failures = {failure.receipt: failure for failure in _decode_acknowledged(answer.body).failures}
         except Exception as error:  # noqa: BLE001 - the worker raises it, unless it may pass
-            self._on_failed_request(error, request, named)
+            await self._on_failed_request(error, request, named)
             return
-        self.answered_s, renewed, settled = monotonic(), set(request["renew"]), []
+        self.note_success()
+        renewed, settled = set(request["renew"]), []
         for held in named:
             failure = failures.get(held.receipt)
             if failure is None and held.receipt in renewed:
@@ -250,9 +267,20 @@ class JobLocks:
         if any(failure.error_code == RETRIABLE for failure in failures.values()):
             self._session.change_node()  # this node may be isolated from the others
 
-    def _on_failed_request(self, error: Exception, request: AcknowledgeRequest, jobs: list[HeldJob]) -> None:
+    async def _wait_for_password(self, jobs: list[HeldJob], pause_s: float) -> None:
+        """Pause, and give up the locks that could expire before the next attempt has ended (Q7)."""
+        await self._session.runtime.sleep(min(pause_s, min(map(_lock_s_of, jobs)) / 12))
+        for held in jobs:
+            # A renewal is due after a third of the lock, so a sixth of it is left at this time.
+            if held.is_running and monotonic() > held.renewal_due_s + held.lock_s / 2:
+                self._lose(held, "the cluster refuses the password")
+
+    async def _on_failed_request(self, error: Exception, request: AcknowledgeRequest, jobs: list[HeldJob]) -> None:
         """Prepare the next attempt after a request has failed as a whole, or give up the locks that it was for."""
         if isinstance(error, Refused) and error.status == 400 and self._adapt_to_older_cluster(request):
+            return
+        if (pause_s := self.password_pause_s(error)) is not None:
+            await self._wait_for_password(jobs, pause_s)
             return
         is_final = isinstance(error, Refused) or not isinstance(error, KraftError)
         if isinstance(error, KraftError) and is_from_node(error):

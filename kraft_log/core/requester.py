@@ -31,6 +31,7 @@ from kraft_log.core.links.first_contact import Race, may_race
 from kraft_log.core.links.sizes import FAR_S
 from kraft_log.core.retries import (
     ABOVE_QUOTA,
+    PAUSE_S,
     WAIT_S_MIN,
     Attempts,
     Next,
@@ -46,7 +47,8 @@ if TYPE_CHECKING:
     import ssl
     from collections.abc import Awaitable, Callable, Sequence
 
-    from kraft_log.core.calls import Answer, Call, Options, T, TokenKeeper
+    from kraft_log.core.access.passwords import Password
+    from kraft_log.core.calls import Answer, Call, Options, RefusalPause, T, TokenKeeper
     from kraft_log.core.cluster_check import ClusterCheck
     from kraft_log.core.runtime import Runtime, SentRequest
 
@@ -69,6 +71,9 @@ class Credentials(Protocol[S_contra]):
 
     async def authorization(self, server: S_contra, keeper: TokenKeeper | None, /) -> str | None:
         """Return the value of the header `Authorization` for this server, or None to send no login."""
+
+    def password_for(self, server: S_contra, /) -> Password | None:
+        """Return the password in that header, if it has one."""
 
     def tls_context(self, server: S_contra) -> ssl.SSLContext:
         """Return the TLS context for connecting to this HTTPS listener."""
@@ -101,6 +106,7 @@ class Requester(Generic[S]):
         self.timeout_s = timeout_s
         self.user_agent: str | None = None
         self.warn: Callable[[str], None] = _log.warning
+        self.new_refusal_pause: Callable[[], RefusalPause] | None = None
         self.has_connected = False
         self.cluster = cluster
         self._changes_count = 0
@@ -139,7 +145,9 @@ class Requester(Generic[S]):
         attempts = Attempts(call, options, servers_count=count, timeout_s=self.timeout_s, now_s=monotonic())
         server = preferred or self.servers[0]
         is_given_up = options.get("_is_given_up")
+        refusal_pause = self.new_refusal_pause() if self.new_refusal_pause and options.get("retry", True) else None
         while is_given_up is None or not is_given_up():
+            began_s = monotonic()
             try:
                 answer = None
                 if not self.has_connected and early is None and (rivals := self._rivals(server, call)):
@@ -159,7 +167,8 @@ class Requester(Generic[S]):
                 if is_success(call, answer):
                     self.has_connected = True
                     return answer
-                following = attempts.on_refusal(answer, monotonic(), jitter_s())
+                passes_in_s = self._passes_in_s(server, answer, began_s, refusal_pause)
+                following = attempts.on_refusal(answer, monotonic(), jitter_s(), passes_in_s)
             if following.changes_node:
                 self.put_last(server)
                 server = self.servers[0]
@@ -206,6 +215,13 @@ class Requester(Generic[S]):
         cluster.note_answer(winner, answer)
         # Another thread's race may have chosen another cluster meanwhile.
         return winner, None if is_misdirected(answer) or cluster.contradicts(answer) else answer
+
+    def _passes_in_s(self, server: S, refusal: Answer, began_s: float, pause: RefusalPause | None) -> float | None:
+        """Return the pause before a retry that the status alone does not call for, or else None."""
+        password = self._credentials.password_for(server) if refusal.status == HTTPStatus.UNAUTHORIZED else None
+        if password is not None and password.is_new_at(began_s):
+            return PAUSE_S
+        return None if pause is None else pause(refusal)
 
     def _drop_former_cluster(self) -> None:
         """If the client has followed to another cluster, drop the addresses that it has learned from the former one."""
@@ -376,10 +392,16 @@ class Requester(Generic[S]):
             raise ProxyFailureError(server, answer)
         if is_proxy_failure(answer):
             raise ProxyFailureError(server, answer)
+        if answer.status == HTTPStatus.UNAUTHORIZED and _has_secret(attempt):
+            self._read_password_again(server)
         self._note_link(answer, began_s)
         if not self.cluster.has_worked(server) and is_own_answer(attempt.call, answer):
             self.cluster.mark_working(server)
         return answer
+
+    def _read_password_again(self, server: S) -> None:
+        if (password := self._credentials.password_for(server)) is not None:
+            password.read_again()
 
     def _note_link(self, answer: Answer, began_s: float) -> None:
         """Update `needs_small_writes` and `is_far` with the response to an attempt."""

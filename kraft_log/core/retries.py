@@ -156,6 +156,10 @@ class Attempts:
             if (on_overrun := self._options.get("_on_overrun")) is not None:
                 on_overrun(overrun_s)
 
+    def _discount_long_poll(self, now_s: float) -> None:
+        """Keep the wait that a long poll has asked for from counting against its timeout."""
+        self._deadline_s = min(now_s, self._began_s + self._call.wait_s) + self._timeout_s
+
     def on_silence(self, silence: NoAnswerError, now_s: float, *, has_connected: bool = False) -> Next:
         """Decide how to go on after an attempt has got no answer from a node, or raise KraftError.
 
@@ -165,8 +169,8 @@ class Attempts:
         self._silences.append(silence)
         self._timeouts_count += silence.has_timed_out
         self.is_in_doubt |= silence.is_sent and self._call.is_write
-        if silence.is_sent:  # the wait that a long poll has asked for does not count against its timeout
-            self._deadline_s = min(now_s, self._began_s + self._call.wait_s) + self._timeout_s
+        if silence.is_sent:
+            self._discount_long_poll(now_s)
         if silence.is_sent and not self._is_repeatable:
             # The request can't be sent again, and an earlier refusal must not hide that this answer was lost.
             self._last_answer = None
@@ -198,10 +202,11 @@ class Attempts:
         )
         return self._options.get("patient", may_be_balanced and self._options.get("retry", True))
 
-    def on_refusal(self, answer: Answer, now_s: float, jitter_s: float = 0.0) -> Next:
+    def on_refusal(self, answer: Answer, now_s: float, jitter_s: float = 0.0, passes_in_s: float | None = None) -> Next:
         """Decide how to go on after an answer that is neither a success nor a proxy's failure, or raise KraftError.
 
         `jitter_s` is added to the pause after a 429, but takes at most half of the time that is left for the retry.
+        With `passes_in_s`, the caller expects the refusal to pass, and wants a retry after that pause.
         """
         self._discount_overrun(now_s)
         self._silences.clear()
@@ -211,16 +216,19 @@ class Attempts:
         says_nothing |= answer.status < 300  # a foreign page, which may have replaced the node's answer
         is_unknown = details.get("outcome", "unknown" if says_nothing else None) in ("unknown", "written")
         self.is_in_doubt |= is_unknown and self._call.is_write
-        may_retry = answer.status in _RETRIED and (self._is_repeatable or not is_unknown)
+        may_retry = (answer.status in _RETRIED or passes_in_s is not None) and (self._is_repeatable or not is_unknown)
         pause_s, wants_retry = PAUSE_S, self._options.get("retry", True)
-        if answer.status == ABOVE_QUOTA:
+        if passes_in_s is not None:
+            pause_s, wants_retry = passes_in_s, True
+            self._discount_long_poll(now_s)  # a change of the password ends one at any time
+        elif answer.status == ABOVE_QUOTA:
             pause_s = retry_after_s(answer)
             pause_s += max(0.0, min(jitter_s, (self._deadline_s - now_s - pause_s) / 2))
             wants_retry = self._options.get("_retry_after_429", wants_retry)
         if may_retry and (wants_retry or self.is_in_doubt) and now_s + pause_s < self._deadline_s:
             self._attempt_began_s += pause_s
             # After a 503 another node is asked, because this node may be isolated from the others.
-            return Next(pause_s, changes_node=answer.status != ABOVE_QUOTA)
+            return Next(pause_s, changes_node=answer.status == 503)
         raise self._answer_error(answer)
 
     def _answer_error(self, answer: Answer) -> KraftError:

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Mapping, Sequence
 
     from kraft_log.api_types import NewTopic
+    from kraft_log.core.access.passwords import Password
     from kraft_log.core.calls import Answer, Call, Options, T, TokenKeeper
     from kraft_log.core.requester import EarlyAttempt
     from kraft_log.core.runtime import Runtime
@@ -56,6 +57,8 @@ class Session:
         self._settings = settings
         cluster = ClusterCheck(settings.servers, self._forget_cluster)
         self._requester = Requester(runtime, settings.servers, settings, settings.timeout_s, cluster)
+        self._requester.new_refusal_pause = settings.new_refusal_pause
+        self._has_adopted_nodes = False
         host = socket.gethostname().encode("ascii", "replace").decode()
         self._requester.user_agent = f"{program} (pid {self.pid} on {host})"  # a worker's name in the console
         self._nodes: dict[int, Server] = {}
@@ -73,13 +76,18 @@ class Session:
         """Whether bulk writes must keep their usual size even if the cluster is far."""
         return self._requester.needs_small_writes
 
+    @property
+    def proven_password(self) -> Password | None:
+        """The password, once the cluster has accepted this login. A 401 then means a change, and not a typing error."""
+        return self._settings.password if self._requester.has_connected or self._has_adopted_nodes else None
+
     def adopt_nodes(self, advertised: Sequence[Server], *, cluster_id: str | None, identity: str) -> None:
         """Begin with the nodes that another client of the same cluster has found, and its `ClusterCheck.identity`.
 
         The nodes get arbitrary broker ids until the session asks for the nodes itself. That does no harm, because the
         ids only find a partition's leader, and any other node passes a request on.
         """
-        self._nodes = dict(enumerate(advertised))
+        self._nodes, self._has_adopted_nodes = dict(enumerate(advertised)), True
         self._requester.cluster.identity = identity
         if cluster_id is not None:
             self._requester.cluster.learn(cluster_id, advertised)

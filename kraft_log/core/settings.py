@@ -29,6 +29,7 @@ from kraft_log.core.access.local_cluster import (
     read_listeners,
     readable_listeners,
 )
+from kraft_log.core.access.passwords import Password
 from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
 from kraft_log.core.access.search import LoginSource, choose_login, encrypted_listener, named_servers, read_password
 from kraft_log.core.access.tokens import TokenFile, checked_token
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
-    from kraft_log.core.calls import TokenKeeper
+    from kraft_log.core.calls import RefusalPause, TokenKeeper
 
 File: TypeAlias = str | os.PathLike[str]
 
@@ -70,7 +71,8 @@ class BaseClient:
         - `servers` are HTTP listeners, such as `"a:8082,b:8082"` or `"https://a:8082"`. Without them, the client looks
           in `config_file`, KRAFT_BOOTSTRAP_SERVER and the folder `kraft-data`, and finally uses 127.0.0.1:8082.
         - `user` and `password`, or `token`, are the credentials. A `token` function is called for each request.
-          With `AsyncClient`, that function may be async.
+          With `AsyncClient`, that function may be async. A password from KRAFT_PASSWORD_FILE is read again when the
+          cluster refuses it.
         - `ca_file` is a PEM file with the certificate authority to trust.
         - `certificate` is the client's certificate and key for mTLS, as one file or as `(chain, key)`.
         - `tls` is an SSL context to use in place of `ca_file` and `certificate`.
@@ -168,7 +170,10 @@ class Settings:
         login = None if token is not None else _find_login(user, password, file, environment, local)
         self._token = TokenFile(login.token_file).read if login and login.token_file else token
         self._used_tokens: tuple[str, ...] = ()
-        self._basic = _basic_login(login, environment) if login and login.user else None
+        self._user = login.user if login else None
+        self.password = _find_password(login, environment) if login and login.user else None
+        self.new_refusal_pause: Callable[[], RefusalPause] | None = None
+        """For a client that waits out more refusals than usual: returns the `RefusalPause` for one request."""
         self._tls = tls
         self._create_tls: Callable[[], ssl.SSLContext] | None = None
         if tls is None and any(server.scheme == "https" for server in self.servers):
@@ -178,12 +183,19 @@ class Settings:
     @property
     def has_login(self) -> bool:
         """Whether requests carry a secret."""
-        return self._token is not None or self._basic is not None
+        return self._token is not None or self.password is not None
+
+    def password_for(self, _: Server, /) -> Password | None:
+        """Return the client's password, which is the same for all servers."""
+        return self.password
+
+    def _encode_login(self, password: str) -> str:
+        return base64.b64encode(f"{self._user}:{password}".encode()).decode()
 
     async def authorization(self, _: Server, keeper: TokenKeeper | None = None, /) -> str | None:
         """Return the value of the header `Authorization`, or None without a login. A token function is called here."""
         if self._token is None:
-            return self._basic
+            return None if self.password is None else f"Basic {self._encode_login(self.password.text)}"
         return f"Bearer {await (self._fetch_token() if keeper is None else keeper(self._fetch_token))}"
 
     async def _fetch_token(self) -> str:
@@ -205,10 +217,14 @@ class Settings:
         return token
 
     def secrets(self) -> list[str]:
-        """Return the texts that would give this process's login away: its password or its latest tokens."""
-        encoded = (self._basic or "").removeprefix("Basic ")
-        password = base64.b64decode(encoded).decode().partition(":")[2]
-        return [password, encoded, os.environ.get("KRAFT_PASSWORD", ""), *self._used_tokens]
+        """Return the texts that would give this process's login away: its latest passwords or tokens."""
+        passwords = [self.password.text, self.password.former_text] if self.password else []
+        return [
+            *passwords,
+            *map(self._encode_login, passwords),
+            os.environ.get("KRAFT_PASSWORD", ""),
+            *self._used_tokens,
+        ]
 
     def tls_context(self, server: Server) -> ssl.SSLContext:  # noqa: ARG002 - as above
         """Return the client's TLS context, which is the same for all servers."""
@@ -303,16 +319,17 @@ def _find_login(
     return login
 
 
-def _basic_login(login: LoginSource, environment: Mapping[str, str]) -> str:
-    """Return the header value for HTTP Basic authentication. Raises ValueError without a password."""
-    user, password = login.user, login.password
-    if password is None:
-        with _with_os_errors():
-            password = read_password(login.password_file, environment)
-        if password is None:
-            raise ValueError(f"the password of {user} is needed: give it, or set KRAFT_PASSWORD_FILE or KRAFT_PASSWORD")
-        password = password.removeprefix(BYTE_ORDER_MARK)
-    return "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
+def _find_password(login: LoginSource, environment: Mapping[str, str]) -> Password:
+    """Return the password for HTTP Basic authentication, or raise ValueError if there is none."""
+    if login.password is not None:
+        return Password(login.password)
+    with _with_os_errors():
+        text = read_password(login.password_file, environment)
+    if text is None:
+        raise ValueError(
+            f"the password of {login.user} is needed: give it, or set KRAFT_PASSWORD_FILE or KRAFT_PASSWORD"
+        )
+    return Password(text.removeprefix(BYTE_ORDER_MARK), login.password_file)
 
 
 def _find_authorities(

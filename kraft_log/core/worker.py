@@ -37,6 +37,7 @@ from kraft_log.core.queues.acquire_size import AcquireSize
 from kraft_log.core.queues.delivery_log import log_delivery
 from kraft_log.core.queues.draining import is_drained
 from kraft_log.core.queues.failure_texts import stored_reason, stored_traceback
+from kraft_log.core.queues.prefetch import POLL_INTERVAL_S, Prefetch
 from kraft_log.core.reader import JsonRecord, content_of
 from kraft_log.core.runtime import Background, WaitEndedError, jitter_s
 from kraft_log.core.session import CALLS
@@ -157,7 +158,9 @@ class LoneJobWait:
             if count < wanted_count:  # a full answer may have ended before it came to the waiting job's partition
                 self.end()
             return
-        self._since_s = min(self._since_s, now_s)
+        if self._since_s == math.inf:
+            self._since_s = now_s
+            log.warning("a job must run alone at its last delivery, so it waits for an idle worker")
         if self._awaited and not any(held.is_running for held in self._awaited):
             self._awaited, self.due_s = [], now_s + max(ASK_AGAIN_S, now_s - self._since_s)
         else:
@@ -180,12 +183,14 @@ class Worker:
         *,
         on_ready: Callable[[str], object] | None = log.info,
         slots_count: Callable[[], int] | None = None,
+        prefetch: Prefetch | None = None,
     ) -> None:
         """`on_ready` gets a line for the log when the cluster has first responded to a request for jobs.
 
         The worker then also warns of group settings that may surprise the user. With None it does neither.
 
         `slots_count` returns how many jobs may run now, if that can be less than the order's `concurrency`.
+        `prefetch` is for a handler that makes some of these jobs wait.
         """
         self._session = session
         self._order = order
@@ -202,11 +207,12 @@ class Worker:
             on_failure=self._fail,
             outlasts_outages=order.outlasts_outages,
         )
+        self._prefetch = prefetch
         self._long_polls = session.runtime.for_long_polls()
         self._acquire_size = AcquireSize()
         self._drops_answer_s = math.inf
         self._doubts_login = False
-        """Whether a request that waited has got 401. The next request does not wait, so its 401 is final."""
+        """Whether a request that waited has got 401. The next request does not wait, so its 401 counts."""
         self._is_stopping = False
         self._is_cancelled = False
         self._failure: BaseException | None = None
@@ -329,8 +335,12 @@ class Worker:
             if must_be_alone or free_count <= 0 or monotonic() < lone_job.due_s:
                 await locks.slot_freed.wait(WATCH_S)
                 continue
+            if not (free_count := self._share_burst(free_count, jobs)):
+                await locks.slot_freed.wait(POLL_INTERVAL_S)
+                continue
             # The first request may create the group. It does not wait, so that advice on the settings comes at once.
-            acquired = await self._acquire(free_count, is_busy=bool(jobs), waits=not (is_ahead or self._on_ready))
+            waits = not (is_ahead or self._on_ready) and (self._prefetch is None or self._prefetch.may_wait)
+            acquired = await self._acquire(free_count, is_busy=bool(jobs), waits=waits)
             records, now_s = [] if acquired is None else acquired.records, monotonic()
             if acquired is not None:
                 must_be_alone = acquired.must_run_alone and any(record.is_last_delivery for record in records)
@@ -347,12 +357,24 @@ class Worker:
             if self._order.drain and not records and not locks.held_jobs() and await self._is_drained():
                 return
 
+    def _share_burst(self, free_count: int, jobs: list[HeldJob]) -> int:
+        """Return for how many of its free slots the worker may ask now."""
+        if self._prefetch is None:
+            return free_count
+        return self._prefetch.wanted_count(free_count, sum(held.started_s is None for held in jobs), monotonic())
+
     async def _hold(self, acquired: _Acquired) -> None:
         """Pass the acquired jobs on. At the first response, report readiness before that, and advise afterwards."""
         on_ready, self._on_ready = self._on_ready, None
         if on_ready is not None:
             on_ready(f"worker of queue {self._order.group} is ready for jobs from {', '.join(self._topics)}")
-        self._locks.add([_held_job(record, acquired) for record in acquired.records])
+        jobs = [_held_job(record, acquired) for record in acquired.records]
+        for held in jobs if acquired.must_run_alone and self._order.concurrency > 1 else ():
+            if held.job.is_last_delivery and held.job.delivery_count > 1:  # `_advise` explains a limit of 1
+                log.warning(
+                    "%s is the last, and runs alone because the job may have killed workers", job_name(held.job)
+                )
+        self._locks.add(jobs)
         if on_ready is not None:
             await self._advise()
 
@@ -421,11 +443,13 @@ class Worker:
                 # The time of a download, or of a frozen process, was no silence of the cluster.
                 await self._wait_out(error, max(expected_s, monotonic() - timeout_s))
             return None
-        self._locks.answered_s, self._failing_since_s, self._has_reported_absence = monotonic(), math.inf, False
-        self._doubts_login = False
+        self._locks.note_success()
+        self._failing_since_s, self._has_reported_absence, self._doubts_login = math.inf, False, False
         if not waits:
             self._request_s = self._locks.answered_s - expected_s
         acquired = _decode_acquired(answer.body)
+        if self._prefetch is not None:
+            self._prefetch.on_answer(len(acquired.records), count, monotonic())
         if acquired.records and acquired.lock_ms:
             self._acquire_size.note(answer, len(acquired.records), acquired.lock_ms / 1000)
         return acquired
@@ -437,12 +461,13 @@ class Worker:
         """
         if self.must_stop():
             return
-        if isinstance(error, Refused):
+        pause_s = self._locks.password_pause_s(error)
+        if pause_s is None and isinstance(error, Refused):
             raise error
-        # A quota or overload only slows the worker down. The cluster is answering, so the timeout begins again.
-        if error.retry_after_s is not None:
+        # A quota, overload or new password only slows the worker down. Nodes answer, so the timeout begins again.
+        if (pause_s := pause_s or error.retry_after_s) is not None:
             self._failing_since_s = math.inf
-            end_s = monotonic() + min(error.retry_after_s, SLOW_ANSWER_S) + jitter_s()
+            end_s = monotonic() + min(pause_s, SLOW_ANSWER_S) + jitter_s()
             while (left_s := end_s - monotonic()) > 0 and not self.must_stop():
                 await self._session.runtime.sleep(min(left_s, WATCH_S))
             return

@@ -273,7 +273,7 @@ def test_a_file_that_the_program_names_goes_before_the_environment(tmp_path, mon
     monkeypatch.setenv("KRAFT_USER", "other")
     kraft = Client(config_file=tmp_path / "own")
     expected = Client("own:8082", user="own", password="sesame")
-    assert (repr(expected), expected._settings._basic) == (repr(kraft), kraft._settings._basic)
+    assert (repr(expected), expected._settings.secrets()) == (repr(kraft), kraft._settings.secrets())
 
 
 def test_the_workers_of_the_command_get_only_the_servers_that_their_login_is_for():

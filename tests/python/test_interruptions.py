@@ -64,7 +64,7 @@ def test_exception_of_a_signal_handler_ends_a_waiting_send(kraft_client, kraft_c
     def on_alarm(*_):
         raise kind("the application's limit")
 
-    former = signal.signal(signal.SIGUSR1, on_alarm)  # pytest's own timeout uses SIGALRM
+    former = signal.signal(signal.SIGUSR1, on_alarm)
     request.addfinalizer(lambda: signal.signal(signal.SIGUSR1, former))
     kraft_client.send(topic, "before")
     kraft_cluster.pause(1)

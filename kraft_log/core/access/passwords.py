@@ -1,0 +1,40 @@
+"""Follows a password's file, so that the password can change under a running program.
+
+The file is read again only after a 401. So it may get the new password at any time before the cluster does.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from pathlib import Path
+from typing import Final
+
+from kraft_log._clock import monotonic
+from kraft_log.core.access.saved_text import BYTE_ORDER_MARK
+from kraft_log.core.access.search import read_password
+
+SPREAD_S: Final = 2.0
+"""For how long a 401 for a new password is retried, because it may come from a node that lags behind the others."""
+
+
+class Password:
+    """A user's present password. Any thread may call it."""
+
+    def __init__(self, text: str, file: str | Path | None = None) -> None:
+        self.text = self.former_text = text
+        self.file = Path(file).absolute() if file and Path(file).is_file() else None
+        """Where a new password may appear. A pipe does not count, because reading it again could block for ever."""
+        self._changed_s = -math.inf
+
+    def read_again(self) -> None:
+        """Take the file's password if it is a new one. A file that is missing or empty is just being replaced."""
+        with contextlib.suppress(OSError, ValueError):
+            if self.file is not None and self.file.is_file():
+                text = (read_password(self.file, {}) or "").removeprefix(BYTE_ORDER_MARK)
+                if text != self.text.removeprefix(BYTE_ORDER_MARK):
+                    self._changed_s, self.former_text, self.text = monotonic(), self.text, text
+
+    def is_new_at(self, time_s: float) -> bool:
+        """Whether the password has changed after this monotonic time, or just before it."""
+        return time_s < self._changed_s + SPREAD_S
