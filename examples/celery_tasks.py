@@ -7,7 +7,6 @@ python -c "from celery_tasks import add; add.delay(2, 3)"
 from celery import Celery
 
 app = Celery("celery_tasks")
-app.conf.broker_transport = "kraft_log.celery:Transport"
 app.conf.broker_url = "kraft:///sums"  # without a host, the client finds its cluster as usual
 app.conf.task_acks_late = True  # a task runs again if its worker dies
 

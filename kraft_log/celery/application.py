@@ -7,30 +7,40 @@ The application NAME has the share group NAME, and these topics:
 - `NAME.-signals` has broadcasts, replies and events.
 """
 
+import functools
 import math
 import re
 import threading
+import time
 import zlib
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias, TypeVar
 
 from celery import current_task
 
+from kraft_log.celery.refusals import WorkerPause, is_passing
 from kraft_log.celery.settings import Settings
 from kraft_log.client import Client
 from kraft_log.core.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.handlers import log
 from kraft_log.core.session import Session
-from kraft_log.errors import Refused
+from kraft_log.errors import Refused, Unavailable
 
 T = TypeVar("T")
 Envelope: TypeAlias = dict[str, Any]
 """A message as kombu gives it to a transport: `headers`, `properties`, and a `body` that Kraft never decodes."""
 
 _LARGE_RECORDS: Final = {"max.message.bytes": 8 << 20}
+_TASKS_RETENTION: Final = {"segment.ms": 86_400_000}
+"""Retention deletes whole segments, so with a week in each, a task's arguments would stay for two weeks."""
 _SIGNALS_RETENTION: Final = {"retention.ms": 86_400_000, "segment.ms": 3_600_000, "retention.bytes": 256 << 20}
+
+warn_once: Final = functools.lru_cache(maxsize=1024)(log.warning)
 
 
 class Application:
+    """A forked child keeps this object, and so the password that works, even if its file already has the next one."""
+
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.group = settings.name
@@ -39,7 +49,11 @@ class Application:
         without_timeout: dict[str, Any] = {**settings.client, "timeout_s": math.inf}
         self.worker_client = Client(**without_timeout)
         """The client without a timeout. After a connection error, Celery would give back tasks that still run."""
+        own = self.worker_client._settings  # noqa: SLF001 - no argument of `Client` sets this
+        own.new_refusal_pause = lambda: WorkerPause(own.password)
         self._client = Client(**settings.client)
+        self.created_topics: set[str] = set()
+        """The queues' topics that this process has found missing, and has not enlisted in the group since."""
 
     @property
     def client(self) -> Client:
@@ -58,20 +72,30 @@ class Application:
         safe = re.sub(r"[^A-Za-z0-9._-]", "-", queue)[:150].lstrip("-")  # only Kraft's own names begin with a dash
         return f"{self.group}.{queue}" if safe == queue else f"{self.group}.{safe}-{zlib.crc32(queue.encode()):08x}"
 
-    def with_topic(self, topic: str, action: Callable[[str], T]) -> T:
+    def with_topic(self, topic: str, action: Callable[[str], T], client: Client | None = None) -> T:
         """Return `action(topic)`. If the topic is missing, as at first or after a deletion, create it and retry."""
-        try:
-            return action(topic)
-        except Refused as error:
-            if error.code != TOPIC_NOT_FOUND:
-                raise
+        client, may_create = client or self.client, True
+        while True:
+            try:
+                return action(topic)
+            except (Refused, Unavailable) as error:  # neither has changed anything, unless it has a `progress`
+                is_temporary = isinstance(error, Unavailable) or is_passing(error.status, error.code, str(error))
+                if error.code == TOPIC_NOT_FOUND and may_create:
+                    self._create_topic(topic, client)
+                    may_create = False
+                elif is_temporary and client is self.worker_client and error.progress is None:
+                    time.sleep(1)  # even this client gives up: on a schedule after five minutes, or with a full buffer
+                else:
+                    raise
+
+    def _create_topic(self, topic: str, client: Client) -> None:
         if topic == self.bindings_topic:
-            self.client.create_topic(topic, partitions=1, configs={"cleanup.policy": "compact"}, exist_ok=True)
+            client.create_topic(topic, partitions=1, configs={"cleanup.policy": "compact"}, exist_ok=True)
         elif topic == self.signals_topic:
-            self.client.create_topic(topic, partitions=3, configs=_LARGE_RECORDS | _SIGNALS_RETENTION, exist_ok=True)
+            client.create_topic(topic, partitions=3, configs=_LARGE_RECORDS | _SIGNALS_RETENTION, exist_ok=True)
         else:
-            self.client.create_topic(topic, configs=_LARGE_RECORDS, exist_ok=True)
-        return action(topic)
+            client.create_topic(topic, configs=_LARGE_RECORDS | _TASKS_RETENTION, exist_ok=True)
+            self.created_topics.add(topic)
 
 
 def start_thread(function: Callable[..., object], *arguments: object) -> threading.Thread:

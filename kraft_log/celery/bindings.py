@@ -10,9 +10,10 @@ import msgspec
 from kombu.transport.virtual.exchange import TopicExchange
 
 from kraft_log._clock import monotonic
-from kraft_log.celery.application import Application
+from kraft_log.celery.application import Application, warn_once
 
 CACHE_S: Final = 1.0
+QUEUES_CACHE_S: Final = 30.0
 MAILBOXES: Final = ""
 """The queue's name in a stored binding that stands for all private queues, whose own names are never stored."""
 
@@ -29,43 +30,96 @@ class Binding(NamedTuple):
         if exchange != self.exchange:
             return False
         if self.exchange_type == "topic":
-            return bool(re.match(TopicExchange(None).key_to_pattern(self.routing_key), routing_key))
+            return _matches_words(_words(self.routing_key), _words(routing_key))
         return self.exchange_type == "fanout" or routing_key == self.routing_key
+
+    def matches_loosely(self, exchange: str, routing_key: str) -> bool:
+        """Match as kombu does for Redis. In older releases of kombu, `*` may also stand for several words."""
+        if (exchange, "topic") != (self.exchange, self.exchange_type):
+            return False
+        return bool(re.match(TopicExchange(None).key_to_pattern(self.routing_key), routing_key))
+
+
+def _words(key: str) -> list[str]:
+    return key.split(".") if key else []
+
+
+def _matches_words(pattern: list[str], words: list[str]) -> bool:
+    """Match as AMQP does: `*` is exactly one word, and `#` is any number of words, even none."""
+    used_counts = {0}  # how many words the pattern so far can stand for
+    for part in pattern:
+        if part != "#":
+            used_counts = {count + 1 for count in used_counts if count < len(words) and part in ("*", words[count])}
+        elif used_counts:
+            used_counts = set(range(min(used_counts), len(words) + 1))
+    return len(words) in used_counts
 
 
 class Bindings:
+    """kombu declares a binding only once. So a process stores its own again if their topic is a new one."""
+
     def __init__(self, application: Application) -> None:
         self._application = application
         self._cached: list[Binding] = []
         self._read_s = -math.inf
+        self._topic_id: str | None = None
+        self._own: dict[Binding, str | None] = {}
+        """The bindings that this process has declared, each with the id of the topic that had it last."""
 
     def queues_for(self, exchange: str, routing_key: str) -> set[str]:
         """Return the queues that get a message. An outdated cache never makes a message unroutable."""
         for age_s_max in (CACHE_S, 0):
-            if queues := {each.queue for each in self._read(age_s_max) if each.matches(exchange, routing_key)}:
-                break
-        return queues
+            bindings = self._read(age_s_max)
+            if queues := {each.queue for each in bindings if each.matches(exchange, routing_key)}:
+                return queues
+            if loose := [each for each in bindings if each.matches_loosely(exchange, routing_key)]:
+                text = "exchange %r has routed a key to %r that RabbitMQ would drop: write # in place of *"
+                warn_once(text, exchange, loose[0].routing_key)
+                return {each.queue for each in loose}
+        return set()
+
+    def queues(self) -> set[str]:
+        """Return all shared queues that have a binding. It notices a new topic at once, and other changes later."""
+        age_s_max = QUEUES_CACHE_S if self._find_topic_id() == self._topic_id else 0
+        return {each.queue for each in self._read(age_s_max)} - {MAILBOXES}
 
     def add(self, binding: Binding) -> None:
         if binding not in self._read(CACHE_S):
             self._write(binding, "bound")
+        self._own[binding] = self._topic_id
 
     def remove(self, is_chosen: Callable[[Binding], bool]) -> None:
         for binding in filter(is_chosen, self._read(0)):
             self._write(binding, None)
+            self._own.pop(binding, None)
 
     def _read(self, age_s_max: float) -> list[Binding]:
         if (now_s := monotonic()) >= self._read_s + age_s_max:
-            self._cached = self._application.with_topic(self._application.bindings_topic, self._read_topic)
-            self._read_s = now_s
+            own, topic_id = self._own.copy(), self._find_topic_id()
+            is_bound = self._application.with_topic(self._application.bindings_topic, self._read_topic)
+            if own.keys() - is_bound.keys() and topic_id != self._find_topic_id():
+                return self._read(0)  # the topic was replaced during the read
+            for binding, former_id in own.items():
+                if binding not in is_bound and former_id != topic_id:
+                    self._write(binding, "bound")
+                    is_bound[binding] = True
+                if is_bound.get(binding):
+                    self._own[binding] = topic_id
+                else:  # someone has removed it, and compaction may have removed the tombstone
+                    self._own.pop(binding, None)
+            self._cached, self._topic_id, self._read_s = [*filter(is_bound.get, is_bound)], topic_id, now_s
         return self._cached
 
-    def _read_topic(self, topic: str) -> list[Binding]:
-        values = {}
+    def _find_topic_id(self) -> str | None:
+        application = self._application
+        return application.with_topic(application.bindings_topic, application.client.api.get_topic)["topic_id"]
+
+    def _read_topic(self, topic: str) -> dict[Binding, bool]:
+        is_bound = {}
         for record in self._application.client.read(topic):
             with contextlib.suppress(msgspec.DecodeError, ValueError):  # a foreign record must not stop all producers
-                values[msgspec.json.decode(record.key or b"", type=Binding)] = record.value
-        return [binding for binding, value in values.items() if value]
+                is_bound[msgspec.json.decode(record.key or b"", type=Binding)] = bool(record.value)
+        return is_bound
 
     def _write(self, binding: Binding, value: str | None) -> None:
         self._application.client.send(self._application.bindings_topic, value, key=msgspec.json.encode(binding))

@@ -4,7 +4,6 @@ Threads talk to the cluster, but only the thread that calls `deliver_signal` and
 """
 
 import contextlib
-import functools
 import re
 import uuid
 from collections.abc import Callable, Iterator
@@ -16,19 +15,20 @@ from kombu.transport import virtual
 from kombu.utils import json
 
 from kraft_log.celery import task_queues
-from kraft_log.celery.application import Application, Envelope
+from kraft_log.celery.application import Application, Envelope, warn_once
+from kraft_log.celery.batches import PublishBatch
 from kraft_log.celery.bindings import MAILBOXES, Binding, Bindings
 from kraft_log.celery.feed import Delivery, Feed, acquire_one
-from kraft_log.celery.settings import Settings
+from kraft_log.celery.share_group import Enlistment
 from kraft_log.celery.signals import Mailbox, Signals, has_only_mailboxes
 from kraft_log.core.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.handlers import ACCEPT, GIVE_BACK, JobOutcome, log
 from kraft_log.core.job_locks import JOBS_MAX, LAST_VERDICTS_S
 from kraft_log.errors import OutcomeUnknown, Refused, Unavailable
+from kraft_log.records import Message
 
 UNLIMITED_PREFETCH_COUNT: Final = 1_000
 _GENERATED_NAME: Final = re.compile(r"(amq\.gen-)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
-_warn_once: Final = functools.lru_cache(maxsize=1024)(log.warning)
 
 
 class ClusterUnavailableError(OperationalError):
@@ -46,10 +46,11 @@ def _without_kombus_retries() -> Iterator[None]:
 class ProcessState:
     """What all channels of an application share in one process."""
 
-    def __init__(self, settings: Settings) -> None:
-        self.application = Application(settings)
-        self.bindings = Bindings(self.application)
-        self.signals = Signals(self.application)
+    def __init__(self, application: Application, bindings: Bindings | None = None) -> None:
+        self.application = application
+        self.bindings = bindings or Bindings(application)
+        self.signals = Signals(application)
+        self.enlistment = Enlistment(application)
         self.declared_queues: set[str] = set()
         """The lasting queues that this process has declared. Their topics are created at their first use."""
 
@@ -60,6 +61,16 @@ class _Consumer(NamedTuple):
     mailbox: Mailbox | None
 
 
+class _QueueLengths(NamedTuple):
+    """Stands in for the client of Redis, which some applications ask for the length of a queue."""
+
+    application: Application
+
+    @_without_kombus_retries()
+    def llen(self, name: str) -> int:
+        return task_queues.waiting_count(self.application, name) or 0
+
+
 class Channel(virtual.Channel):
     do_restore = False  # kombu would publish copies of the unacknowledged messages
 
@@ -67,17 +78,30 @@ class Channel(virtual.Channel):
         super().__init__(connection, **options)
         self._shared: Callable[[], ProcessState] = connection.process_state
         self._wake: Callable[[], None] = connection.wake
+        self.supports_batch_publish: bool = connection.supports_batch_publish
         self._temporary_queues: set[str] = set()
         self.forget_consumers()
 
     def forget_consumers(self) -> None:
         """Begin without consumers and messages. A forked child calls this, and so leaves them to its parent."""
         self.unsettled: dict[int, Delivery] = {}
+        self.unstarted: dict[int, bool] = {}
+        """The tags of the unsettled tasks that a worker has not given to its pool. Only one thread can `pop` each."""
         self._consumer_by_queue: dict[str, _Consumer] = {}
         self._feed: Feed | None = None
         self._stopped_feeds: list[Feed] = []
 
+    @property
+    def client(self) -> _QueueLengths:
+        return _QueueLengths(self._shared().application)
+
     # ---- declaring
+
+    def enlist_queues(self, queues: set[str]) -> None:
+        """Add these queues and those of all bindings to the group."""
+        shared = self._shared()
+        queues = (queues | shared.bindings.queues()) - shared.signals.mailboxes.keys()
+        shared.enlistment.add(map(shared.application.topic_of, queues))
 
     @_without_kombus_retries()
     def queue_declare(self, queue: str = "", passive: bool = False, **options: Any) -> queue_declare_ok_t:
@@ -152,11 +176,18 @@ class Channel(virtual.Channel):
     # ---- publishing
 
     @_without_kombus_retries()
-    def basic_publish(self, message: Envelope, exchange: str | None, routing_key: str | None, **_: Any) -> None:
+    def basic_publish(
+        self,
+        message: Envelope,
+        exchange: str | None,
+        routing_key: str | None,
+        batch: PublishBatch | None = None,
+        **_: Any,
+    ) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
         shared, exchange, routing_key = self._shared(), exchange or "", routing_key or ""
         if message["properties"].get("priority"):
-            _warn_once("Kraft ignores the priority of a task: use a queue for urgent tasks, and share.urgent.topics")
+            warn_once("Kraft ignores the priority of a task: use a queue for urgent tasks, and share.urgent.topics")
         if has_only_mailboxes(exchange):
             queues = {MAILBOXES}
         elif exchange:
@@ -168,14 +199,21 @@ class Channel(virtual.Channel):
         else:
             queues = {routing_key} if routing_key else set()
         if not queues:
-            _warn_once(
-                "dropping messages for exchange %r with routing key %r: no queue is bound", exchange, routing_key
-            )
+            warn_once("dropping messages for exchange %r with routing key %r: no queue is bound", exchange, routing_key)
         for queue in queues:
             if queue == MAILBOXES:
                 shared.signals.send(exchange, routing_key, message)
-            else:
-                task_queues.put(shared.application, queue, message)
+            elif task_queues.put(shared.application, topic := shared.application.topic_of(queue), message, batch):
+                shared.enlistment.add([topic])
+
+    def create_publish_batch(self, max_size: int) -> PublishBatch:
+        return PublishBatch(self, self._write_batch, max_size)
+
+    @_without_kombus_retries()
+    def _write_batch(self, topic: str, messages: list[Message]) -> None:
+        shared = self._shared()
+        shared.application.with_topic(topic, lambda topic: shared.application.client.send_many(topic, messages))
+        shared.enlistment.add([topic])
 
     def _next_delivery_tag(self) -> int:
         return int(next(self._delivery_tags))
@@ -207,10 +245,10 @@ class Channel(virtual.Channel):
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
         super().basic_qos(prefetch_size, prefetch_count, apply_global)
         if self._feed:
-            self._feed.worker.recount_slots()
+            self._feed.recount_slots()
 
     def _slots_count(self) -> int:
-        held_count = sum(feed.worker.running_count for feed in self._stopped_feeds)
+        held_count = sum(feed.held_count for feed in self._stopped_feeds)
         return min(int(self.qos.prefetch_count or UNLIMITED_PREFETCH_COUNT), JOBS_MAX) - held_count
 
     def _stop_feed(self) -> None:
@@ -233,7 +271,8 @@ class Channel(virtual.Channel):
         """Pass one task to its consumer, or return False. Raises the error with which the feed has ended."""
         if self._feed is None:
             if queues := [queue for queue, consumer in self._consumer_by_queue.items() if consumer.mailbox is None]:
-                self._feed = Feed(self._shared().application, queues, self._slots_count, self._wake)
+                pool = self.connection.pool_of(self)
+                self._feed = Feed(self._shared().application, queues, pool, self._slots_count, self._wake)
         elif taken := self._feed.take():
             queue, delivery = taken
             self._deliver(delivery, self._consumer_by_queue[queue])
@@ -287,9 +326,22 @@ class Channel(virtual.Channel):
 
     def basic_recover(self, requeue: bool = False) -> None:  # noqa: ARG002 - any worker may get the tasks
         for tag in list(self.unsettled):
-            self._settle(tag, GIVE_BACK)
+            self.give_back(tag)
+
+    def give_back(self, delivery_tag: int) -> None:
+        """Return a task to its queue without using one of its deliveries."""
+        self._settle(delivery_tag, GIVE_BACK)
+
+    def give_back_unstarted(self) -> None:
+        """Acquire no more tasks, and give back those that the pool has not got."""
+        if feed := self._feed:
+            feed.stop()
+        for tag in list(self.unstarted):
+            if self.unstarted.pop(tag, False):
+                self.give_back(tag)
 
     def _settle(self, delivery_tag: int, verdict: JobOutcome) -> None:
+        self.unstarted.pop(delivery_tag, None)  # first, so that a task which is given back can never start here
         if delivery := self.unsettled.pop(delivery_tag, None):
             delivery.settle(verdict)
 

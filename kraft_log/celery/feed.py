@@ -9,16 +9,24 @@ from typing import Final, NamedTuple
 from kombu.utils.compat import detect_environment
 
 from kraft_log._clock import monotonic
-from kraft_log.celery import task_queues
+from kraft_log.celery import share_group
 from kraft_log.celery.application import Application, start_thread
 from kraft_log.core.blocking_runtime import run
 from kraft_log.core.handlers import GIVE_BACK, JobOutcome, log
 from kraft_log.core.job_locks import JOBS_MAX, HeldJob, JobLocks
+from kraft_log.core.queues.prefetch import Prefetch
 from kraft_log.core.worker import Worker, WorkOrder
 from kraft_log.records import Job
 
-GREENLET_LOCK_S: Final = 300.0
-"""The lock with gevent or eventlet, where a task that does not yield also stops the renewals."""
+LONG_LOCK_S: Final = 300.0
+"""The lock where a task can stop the renewals: a greenlet that does not yield, or a thread that keeps the GIL."""
+
+
+class Pool(NamedTuple):
+    """What a feed knows of the pool that runs its tasks. The defaults are for a plain consumer of kombu."""
+
+    may_stop_renewals: bool = False
+    idle_count: Callable[[], int] | None = None
 
 
 class Delivery(NamedTuple):
@@ -33,7 +41,12 @@ class Feed:
     """Runs Kraft's worker for some queues, and is its `Handler`. To that worker, a prefetched task is a running job."""
 
     def __init__(
-        self, application: Application, queues: list[str], slots_count: Callable[[], int], on_news: Callable[[], None]
+        self,
+        application: Application,
+        queues: list[str],
+        pool: Pool,
+        slots_count: Callable[[], int],
+        on_news: Callable[[], None],
     ) -> None:
         self.failure: Exception | None = None
         """Why the worker has ended, after all its jobs."""
@@ -41,26 +54,38 @@ class Feed:
         self._on_news = on_news
         self._arrived: deque[tuple[Job, Callable[[JobOutcome], None]]] = deque()
         self._stop = threading.Event()
-        lock_s = application.settings.lock_s or (None if detect_environment() == "default" else GREENLET_LOCK_S)
-        order = WorkOrder(
-            [*self._queues], application.group, JOBS_MAX, lock_s=lock_s, outlasts_outages=True, logs_deliveries=False
-        )
-        self.worker = Worker(
-            application.worker_session(), order, self, self._stop, on_ready=None, slots_count=slots_count
-        )
-        self.thread = start_thread(self._run, application)
+        self._slots_count = slots_count
+        self._worker: Worker | None = None
+        self.thread = start_thread(self._run, application, pool)
 
-    def _run(self, application: Application) -> None:
+    @property
+    def held_count(self) -> int:
+        return 0 if self._worker is None else self._worker.running_count
+
+    def recount_slots(self) -> None:
+        if self._worker is not None:
+            self._worker.recount_slots()
+
+    def _run(self, application: Application, pool: Pool) -> None:
+        topics, idle_count = [*self._queues], pool.idle_count
+        prefetch = None if idle_count is None else Prefetch(lambda: idle_count() - len(self._arrived))
         try:
-            task_queues.declare(application, application.worker_client, self._queues)
-            run(self.worker.run())
+            share_group.declare(application, application.worker_client, topics)
+            session, lock_s = application.worker_session(), _lock_s(application, pool)
+            order = WorkOrder(
+                topics, application.group, JOBS_MAX, lock_s=lock_s, outlasts_outages=True, logs_deliveries=False
+            )
+            self._worker = Worker(
+                session, order, self, self._stop, on_ready=None, slots_count=self._slots_count, prefetch=prefetch
+            )
+            run(self._worker.run())
         except Exception as error:  # noqa: BLE001 - the channel raises it in Celery's thread
             self.failure = error
             self._on_news()
 
     def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], None]:
         self._arrived.append((job, on_end))
-        return lambda: None  # `take` and `worker_hooks.py` check the lock before a task starts
+        return lambda: None  # `take` and `running_worker.py` check the lock before a task starts
 
     def flush(self) -> None:
         if self._stop.is_set():
@@ -81,15 +106,24 @@ class Feed:
     def stop(self) -> None:
         """Acquire no more tasks. Those that Celery has keep their locks, on which a warm shutdown depends."""
         self._stop.set()
-        self.worker.stop_waiting()
-        self.worker.recount_slots()
+        if self._worker is not None:
+            self._worker.stop_waiting()
+        self.recount_slots()
         self.take()
+
+
+def _lock_s(application: Application, pool: Pool) -> float | None:
+    """Return how long the feed's locks last, or None for the group's setting."""
+    if application.settings.lock_s or not (pool.may_stop_renewals or detect_environment() != "default"):
+        return application.settings.lock_s
+    settings = application.worker_client.api.get_share_group(application.group)["settings"]
+    return max(LONG_LOCK_S, int(settings["share.record.lock.duration.ms"]) / 1000)
 
 
 def acquire_one(application: Application, queue: str) -> Delivery | None:
     """Acquire a task without a consumer, as `basic_get` does. A thread renews its lock until the verdict."""
     topic, client = application.topic_of(queue), application.client
-    task_queues.declare(application, client, [topic])
+    share_group.declare(application, client, [topic])
     acquired = client.api.acquire_share_group_records(application.group, {"topics": [topic], "timeout": 100})
     if not acquired["records"]:
         return None

@@ -20,7 +20,8 @@ from kraft_log.celery.application import Application, Envelope, start_thread
 from kraft_log.celery.bindings import Binding
 from kraft_log.core.error_codes import OFFSET_OUT_OF_RANGE
 from kraft_log.core.handlers import log
-from kraft_log.errors import Refused
+from kraft_log.core.queues.refusal_wait import RefusalWait
+from kraft_log.errors import KraftError, Refused
 from kraft_log.records import Message
 
 BROADCASTS, REPLIES, EVENTS = range(3)
@@ -91,6 +92,7 @@ class Mailbox:
                 self._followed_partitions.add(partition)
 
     def _follow(self, partition: int) -> None:
+        wait = RefusalWait(f"the reader of {self._application.signals_topic}")
         while True:
             with self._mutex:
                 if (on_arrival := self._on_arrival) is None:
@@ -101,9 +103,10 @@ class Mailbox:
             try:
                 if len(self.values) < BACKLOG_MAX:
                     self._fetch(partition, POLL_MS)
+                    wait.end()
                     continue
             except Exception as error:  # noqa: BLE001 - also a token function's; without this thread a worker is deaf
-                log.warning("can't read %s: %s; retrying", self._application.signals_topic, error)
+                wait.pause_s(error)  # for its log; a longer pause would let tasks overtake their revokes
             time.sleep(1)
 
     def _fetch(self, partition: int, wait_ms: int) -> bool:
@@ -127,10 +130,14 @@ class Mailbox:
             for record in page["records"]:
                 if record["offset"] >= offset and record["key"] and record["value"]:
                     exchange, _, routing_key = record["key"]["data"].partition("\n")
-                    if any(binding.matches(exchange, routing_key) for binding in self.bindings):
+                    if self._is_bound(exchange, routing_key):
                         self.values.append(record["value"]["data"])
             self._offsets[partition] = max(offset, page["next_offset"])
         return bool(page["records"]) and page["next_offset"] < page["high_watermark"]
+
+    def _is_bound(self, *route: str) -> bool:
+        # A mailbox can't know whether any other has matched the words, so a loose match always counts.
+        return any(binding.matches(*route) or binding.matches_loosely(*route) for binding in self.bindings)
 
     def _offset_range(self, partition: int) -> tuple[int, int]:
         application = self._application
@@ -174,7 +181,13 @@ class Signals:
         """Write a signal. Events leave later, in batches, so that a worker's loop never waits for a disk."""
         message = Message(json.dumps(envelope), f"{exchange}\n{routing_key}", partition=_partition_of(exchange))
         if message.partition != EVENTS:
-            self._write([message])
+            try:
+                self._write([message])
+            except KraftError as error:
+                if not (message.partition == REPLIES and has_only_mailboxes(exchange)):
+                    raise
+                # After an error, Celery would reconnect and give back the tasks that still run.
+                log.warning("dropped a reply to remote control: %s", error)
             return
         with self._events_mutex:
             self._events.append(message)

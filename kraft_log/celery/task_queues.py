@@ -3,34 +3,37 @@
 import datetime as dt
 import os
 import re
-from collections.abc import Iterable
 from typing import Final
 
 from kombu.utils import json
 
 from kraft_log.celery.application import Application, Envelope
-from kraft_log.client import Client
+from kraft_log.celery.batches import PublishBatch
+from kraft_log.celery.share_group import is_denial
 from kraft_log.core.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.handlers import log
 from kraft_log.errors import Refused
 
-GROUP_SETTINGS: Final = {"share.retry.delays.ms": "0,1000,10000,60000"}
 PURGE_RECORDS_MAX: Final = 1_000
 _OWN_SCHEDULE: Final = re.compile(r"\.eta-[0-9a-f]{12}$")
 
 
-def put(application: Application, queue: str, envelope: Envelope) -> None:
-    """Store a task, and return when it is on disk.
+def put(application: Application, topic: str, envelope: Envelope, batch: PublishBatch | None) -> bool:
+    """Store a task and return True when it is on disk, or leave it to the batch and return False.
 
     A task with a far ETA becomes a schedule. In a worker it would hold a lock, and 2,000 locks stop a partition.
     """
-    client, topic = application.client, application.topic_of(queue)
+    client = application.client
     task_id, eta, value = envelope["headers"].get("id"), _eta(envelope), _encode(envelope)
     if eta and (eta - dt.datetime.now(dt.UTC)).total_seconds() > application.settings.hold_eta_s:
         name = f"{task_id!s:.150}.eta-{os.urandom(6).hex()}"  # a second task with this id must not replace the first
         application.with_topic(topic, lambda topic: client.schedule(topic, value, key=task_id, at=eta, id=name))
-    else:
+    elif batch is None:
         application.with_topic(topic, lambda topic: client.send(topic, value, key=task_id))
+    else:
+        batch.hold(topic, value, task_id)
+        return False
+    return True
 
 
 def _encode(envelope: Envelope) -> str:
@@ -52,13 +55,6 @@ def _eta(envelope: Envelope) -> dt.datetime | None:
     return eta if eta.tzinfo else eta.replace(tzinfo=dt.UTC)  # as Celery's worker reads it
 
 
-def declare(application: Application, client: Client, topics: Iterable[str]) -> None:
-    """Create the missing topics, and add them to the group. Settings that an operator has changed stay."""
-    for topic in topics:
-        application.with_topic(topic, client.api.get_topic)
-    client.api.declare_share_group(application.group, {"topics": [*topics], "configs": GROUP_SETTINGS})
-
-
 def waiting_count(application: Application, queue: str) -> int | None:
     """Return how many tasks wait for a worker, or None if the queue has no topic."""
     api, topic = application.client.api, application.topic_of(queue)
@@ -68,7 +64,15 @@ def waiting_count(application: Application, queue: str) -> int | None:
         if error.code != TOPIC_NOT_FOUND:
             raise
         return None
-    declare(application, application.client, [topic])
+    try:
+        api.declare_share_group(application.group, {"topics": [topic]})
+    except Refused as error:
+        if not is_denial(error):
+            raise
+        advice = (
+            f"counting a queue's tasks needs a worker's ACLs, as from kraft acl grant USER read -g {application.group}"
+        )
+        raise Refused(f"{error}; {advice}", error.status, error.details) from None
     partitions = api.get_share_group(application.group)["partitions"]
     return sum(each["waiting_count"] or 0 for each in partitions if each["topic_name"] == topic)
 

@@ -15,7 +15,9 @@ from kombu.transport import virtual
 
 from kraft_log._clock import monotonic
 from kraft_log.celery import worker_hooks
+from kraft_log.celery.application import Application
 from kraft_log.celery.channel import Channel, ClusterUnavailableError, ProcessState
+from kraft_log.celery.running_worker import pool_of, running_workers
 from kraft_log.celery.settings import DEFAULT_PORT, read_settings
 from kraft_log.core.handlers import enable_log
 from kraft_log.core.release import VERSION
@@ -27,13 +29,14 @@ _transports: Final["weakref.WeakSet[Transport]"] = weakref.WeakSet()
 
 
 class Transport(virtual.Transport):
-    """The class to name in Celery's setting `broker_transport`, as `"kraft_log.celery:Transport"`."""
+    """The transport for `kraft://`. Celery's setting `broker_transport` may name it as `kraft_log.celery:Transport`."""
 
     Channel = Channel
+    pool_of = staticmethod(pool_of)
     driver_type = driver_name = "kraft"
     default_port = DEFAULT_PORT
     implements = virtual.Transport.implements.extend(
-        asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
+        asynchronous=True, batch_publish=True, exchange_type=frozenset(["direct", "topic", "fanout"])
     )
     recoverable_connection_errors = (*virtual.Transport.connection_errors, Unavailable, OutcomeUnknown)
     connection_errors = (*recoverable_connection_errors, ClusterUnavailableError)
@@ -42,15 +45,18 @@ class Transport(virtual.Transport):
     def __init__(self, client: Connection, **options: Any) -> None:
         super().__init__(client, **options)
         self._settings = read_settings(client)
+        self.supports_batch_publish = self._settings.batches
         self._state_key = repr(self._settings)
         self._has_news = threading.Event()
         self._hub: Hub | None = None
         self._wakeup_sockets: tuple[socket.socket, ...] = ()
         _transports.add(self)
         enable_log()
-        worker_hooks.install(self.driver_type)
-        if client.password:
-            worker_hooks.hide_broker_url()
+        worker_hooks.install(self.driver_type, has_password=bool(client.password))
+        if worker_hooks.may_be_worker():
+            # The pool forks before the worker connects, and its children should inherit the password that works now.
+            with contextlib.suppress(OSError, ValueError):  # `establish_connection` raises it again
+                self.process_state()
 
     @property
     def default_connection_params(self) -> dict[str, object]:
@@ -61,12 +67,14 @@ class Transport(virtual.Transport):
         return VERSION
 
     def process_state(self) -> ProcessState:
-        return _states.get(self._state_key) or _states.setdefault(self._state_key, ProcessState(self._settings))
+        key = self._state_key
+        return _states.get(key) or _states.setdefault(key, ProcessState(Application(self._settings)))
 
     def establish_connection(self) -> Self:
         """Check that a node responds. The sockets belong to the clients, which all connections share."""
         application = self.process_state().application
-        if (client := application.client) is not application.worker_client:
+        # A running worker connects for its first reply, and must not take an outage for a lost connection.
+        if (client := application.client) is not application.worker_client and not running_workers:
             client.api.using(timeout_s=self.client.connect_timeout or Connection.connect_timeout).list_clusters()
         super().establish_connection()
         return self
@@ -131,15 +139,17 @@ class Transport(virtual.Transport):
 
 
 def _after_fork() -> None:
-    _states.clear()
+    running_workers.clear()
+    _states.update({key: ProcessState(state.application, state.bindings) for key, state in _states.items()})
     for transport in list(_transports):
         transport.forget_parent()
 
 
 @atexit.register
-def _send_last_events() -> None:
+def _finish_background_requests() -> None:
     for state in list(_states.values()):
         state.signals.wait_for_events()
+        state.enlistment.wait()
 
 
 if hasattr(os, "register_at_fork"):  # Windows has no fork

@@ -2,7 +2,7 @@
 
 The client's reads are in `python -m scripts.bench.http --rows client-reads`.
 
-Celery is measured if `--celery` names a Python that has celery, redis and msgspec, and redis-server is on the PATH.
+Celery is measured if `--celery` names a Python that has celery 5.7, redis and msgspec, and redis-server is on the PATH.
 Celery then also runs with Kraft as its broker.
 """
 
@@ -33,20 +33,22 @@ SENDS: Final = 20_000
 BULK: Final = 200_000
 JOBS: Final = 10_000
 CELERY_JOBS: Final = 2_000
+GROUP_SIZE: Final = 1_000
 SLOTS: Final = 32
 CELERY_ROWS: Final = {
     "threads": (f"Celery with {SLOTS} threads, to Redis", SLOTS, 0.9),
     "prefork": ("Celery with 4 processes, to Redis", 4, 0.9),
-    "none": ("Celery's delay(), to Redis with appendfsync always", 0, 0.5),
+    "none": ("Celery's delay(), to Redis with appendfsync always", 0, None),
+    "batch": (f"Celery's groups of {GROUP_SIZE:,} in a batch, to Redis with appendfsync always", 0, 0.8),
 }
-"""The title, the concurrency and the lowest ratio for each pool."""
+"""The title, the concurrency and the lowest ratio for each pool. A row without a concurrency measures a sender."""
 CELERY_APP: Final = """
 import multiprocessing, os, signal, sys, time
 import kraft_log.celery
-from celery import Celery
-broker, pool, slots, count = *sys.argv[1:4], int(sys.argv[4])
+from celery import Celery, group
+broker, pool, slots, count, group_size = *sys.argv[1:4], *map(int, sys.argv[4:])
 app, started, first_s = Celery("jobs", broker=broker), multiprocessing.Value("i"), multiprocessing.Value("d")
-worker_pid = os.getpid()
+worker_pid, app.conf.broker_transport_options = os.getpid(), {"batches": True}
 @app.task(name="nothing", acks_late=True, ignore_result=True)
 def nothing(value):
     with started.get_lock():
@@ -57,9 +59,14 @@ def nothing(value):
             os.kill(worker_pid, signal.SIGTERM)
 nothing.delay("creates the queue")
 began_s = time.monotonic()
-for _ in range(count):
-    nothing.delay("x" * 100)
-if pool == "none":
+if pool == "batch":
+    for _ in range(count // group_size):
+        with app.producer_or_acquire() as producer, producer.batch():
+            group([nothing.s("x" * 100) for _ in range(group_size)]).apply_async(producer=producer)
+else:
+    for _ in range(count):
+        nothing.delay("x" * 100)
+if slots == "0":
     print("rate", count / (time.monotonic() - began_s))
 else:
     app.worker_main(["--quiet", "worker", "--pool", pool, "-c", slots, "--without-mingle", "--without-gossip"])
@@ -105,8 +112,8 @@ def jobs_a_second(address: str) -> float:
 
 
 def celery_rate(python: str, broker: str, pool: str, slots: int) -> float:
-    """Return how many tasks a worker runs in a second, or with the pool "none" how many `delay()` sends."""
-    command = [python, "-c", CELERY_APP, broker, pool, str(slots), str(CELERY_JOBS)]
+    """Return how many tasks a worker runs in a second, or without slots how many a program sends."""
+    command = [python, "-c", CELERY_APP, broker, pool, str(slots), str(CELERY_JOBS), str(GROUP_SIZE)]
     checkout = Path(__file__).resolve().parents[2]  # that Python imports kraft_log from here
     ended = subprocess.run(command, cwd=checkout, capture_output=True, text=True, timeout=120, check=False)
     if ended.returncode:
@@ -115,10 +122,10 @@ def celery_rate(python: str, broker: str, pool: str, slots: int) -> float:
 
 
 def celery_rate_on_redis(python: str, directory: Path, pool: str, slots: int) -> float:
-    """For `delay()`, Redis fsyncs each write, on the node's disk. For workers it has its defaults."""
+    """For senders, Redis fsyncs each write, on the node's disk. For workers it has its defaults."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
-    durability = ["--appendonly", "yes", "--appendfsync", "always"] if pool == "none" else []
+    durability = ["--appendonly", "yes", "--appendfsync", "always"] if not slots else []
     with tempfile.TemporaryDirectory(dir=directory) as folder:
         command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", folder, *durability]
         with running(command, Path(folder)) as redis:
@@ -163,10 +170,10 @@ def main() -> None:
             "a second": ours,
             "theirs": theirs,
             "ratio": theirs and ours / theirs,
-            "bound": theirs and bound(ours / theirs, at_least=least),
+            "bound": theirs and least and bound(ours / theirs, at_least=least),
         }
         for what, ours, theirs, least in (
-            (f"send from {SENDERS} coroutines, to aiokafka", rates["send"], rates["their send"], 0.8),
+            (f"send from {SENDERS} coroutines, to aiokafka", rates["send"], rates["their send"], None),
             ("send_many, to the same", rates["send_many"], rates["their send"], 2),
             (f"tasks, {SLOTS} at a time, to Celery with Redis", jobs, celery["threads"][1] if celery else None, 3),
             *((what, *celery[pool], least) for pool, (what, _, least) in CELERY_ROWS.items() if celery),

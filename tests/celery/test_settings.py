@@ -56,6 +56,7 @@ def test_broker_use_ssl_names_a_clients_certificate():
         ("kraft:///x?ssl=true", {}, "needs a host"),
         ("kraft://a", {"lock_s": 0}, "lock_s"),
         ("kraft://a", {"hold_eta_s": "5"}, "hold_eta_s"),
+        ("kraft://a", {"batches": "false"}, "batches"),
     ],
 )
 def test_bad_settings_are_refused_without_their_secret(url, options, advice):

@@ -3,8 +3,10 @@
 import datetime as dt
 import json
 import logging
+import re
 import socket
 import threading
+import urllib.request
 import uuid
 
 import pytest
@@ -14,6 +16,7 @@ from kombu.exceptions import ChannelError, OperationalError
 
 from kraft_log import Client, Refused, Unavailable, tasks
 from kraft_log.celery import signals
+from kraft_log.testing import cluster
 from tests.cli.real_cluster import Cluster
 from tests.python.both_clients import configure
 from tests.waiting import wait_until
@@ -243,3 +246,45 @@ def test_warning_appears_after_dict_config_has_disabled_the_logger(app, caplog, 
     monkeypatch.setattr(logging.getLogger("kraft_log"), "disabled", True)
     app.send_task("a", priority=3)
     assert "ignores the priority" in caplog.text
+
+
+@in_ci
+def test_channel_tells_a_queues_length_as_on_redis(app, connection):
+    assert 0 == connection.default_channel.client.llen("celery")
+    for _ in range(3):
+        app.send_task("a")
+    assert 3 == connection.default_channel.client.llen("celery")
+
+
+@in_ci
+@pytest.mark.parametrize(("of_node", "of_group", "expected"), [(None, None, "20"), (None, 5, "5"), (5, None, "5")])
+def test_delivery_limit_is_20_unless_the_group_or_the_node_sets_one(app, name, of_node, of_group, expected):
+    with (
+        cluster(settings={"group.share.delivery.count.limit": of_node} if of_node else {}) as own,
+        own.client() as kraft,
+    ):
+        if of_group:
+            configure(kraft, name, share_delivery_count_limit=of_group)
+        with app.connection(f"kraft://{own.http_servers}/{name}") as connection:
+            CELERY(connection).get()
+        assert expected == kraft.api.get_share_group(name)["settings"]["share.delivery.count.limit"]
+
+
+@in_ci
+def test_queue_without_a_worker_shows_its_backlog_and_its_tasks_expire_within_ten_days(app, name):
+    def metric(series):
+        with urllib.request.urlopen(f"http://{own.http_servers}/metrics") as response:
+            return sum(map(float, re.findall(rf"(?m)^kraft_share_group_{series}\S* (\S+)$", response.read().decode())))
+
+    with cluster() as own, own.client() as kraft:
+        app.conf.broker_url = f"kraft://{own.http_servers}/{name}"
+        kraft.create_topic(f"{name}.not-a-queue")
+        kraft.send(f"{name}.not-a-queue", "a")
+        app.send_task("first")
+        wait_until(lambda: 1 == metric("lag") and metric("oldest_job_age_seconds") > 0)
+        (first,) = kraft.read(f"{name}.celery")
+        for day in range(1, 11):
+            own.move_time(dt.timedelta(days=1))
+            kraft.send(f"{name}.celery", {"task": "later"}, timestamp=first.timestamp + day * 86_400_000 - 60_000)
+        wait_until(lambda: "first" not in tasks_in(kraft, f"{name}.celery"))
+        wait_until(lambda: metric(r'failed_jobs_total\S*end="expired"'))

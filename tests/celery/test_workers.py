@@ -1,94 +1,14 @@
 """Celery's real workers lose no task, and repeat none without need (Q7)."""
 
-import contextlib
-import json
-import os
-import shutil
 import signal
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
-from kraft_log import Client
 from kraft_log.testing import cluster
-from tests.cli.real_cluster import SecureCluster
+from tests.celery.workers import OLDEST_CELERY, kill, wait_until_finished
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
-OLDEST_CELERY = ("celery==5.5.0", "kombu==5.5.2")
-
-
-class Shop:
-    def __init__(self, app, folder, stack):
-        self.app, self.folder, self._stack, self.environment = app, folder, stack, dict(os.environ)
-        shutil.copy(Path(__file__).with_name("shop.py"), folder)
-        (folder / "ledger").touch()
-
-    def start(self, *arguments, result_backend=None, **options):
-        settings = {
-            "CELERY_BROKER_TRANSPORT": "kraft_log.celery:Transport",
-            "CELERY_BROKER_URL": self.app.conf.broker_url,
-            "CELERY_BROKER_TRANSPORT_OPTIONS": options,
-            "CELERY_RESULT_BACKEND": result_backend,
-        }
-        environment = self.environment | {"SHOP_SETTINGS": json.dumps(settings)}
-        command = [sys.executable, "-m", "celery", "-A", "shop", "worker", "-c", "1", "-l", "debug", *arguments]
-        with (self.folder / "log").open("a") as log:
-            worker = subprocess.Popen(
-                command, cwd=self.folder, env=environment, stdout=log, stderr=log, process_group=0
-            )
-        self._stack.callback(kill, worker)
-        return worker
-
-    def note(self, *arguments, **options):
-        return self.app.send_task("note", arguments, **options)
-
-    def ledger(self):
-        return sorted((self.folder / "ledger").read_text().split())
-
-    def log(self):
-        return (self.folder / "log").read_text()
-
-    def wait_for(self, *lines):
-        wait_until(lambda: set(lines) <= set(self.ledger()), f"the ledger has {lines}")
-
-    def count_at_gate(self):
-        active = self.app.control.inspect(limit=1).active() or {}
-        return sum("gate" in task["args"] for tasks in active.values() for task in tasks)
-
-    def open_gate(self):
-        (self.folder / "gate").touch()
-
-
-def kill(worker):
-    if worker.poll() is None:
-        os.killpg(worker.pid, signal.SIGKILL)
-        worker.wait()
-
-
-@pytest.fixture
-def shop(app, tmp_path):
-    with contextlib.ExitStack() as stack:
-        yield (shop := Shop(app, tmp_path, stack))
-    print(shop.log()[-5000:])  # noqa: T201 - shown if the test fails
-
-
-@pytest.fixture(scope="module")
-def install(tmp_path_factory):
-    def install(*packages):
-        folder = tmp_path_factory.mktemp("packages")
-        subprocess.run(
-            [sys.executable, "-m", "pip", "install", "-q", "--no-compile", "--target", folder, *packages], check=True
-        )
-        return str(folder)
-
-    return install
-
-
-def wait_until_finished(kraft, name):
-    wait_until(lambda: 0 == kraft.api.get_share_group(name)["lag"])
 
 
 @pytest.mark.parametrize(
@@ -98,6 +18,10 @@ def wait_until_finished(kraft, name):
         *(pytest.param(pool, (), marks=pytest.mark.regression) for pool in ("threads", "solo")),
         *(pytest.param(pool, (pool,), marks=pytest.mark.regression) for pool in ("gevent", "eventlet")),
         pytest.param("prefork", OLDEST_CELERY, marks=pytest.mark.regression, id="oldest"),
+        *(
+            pytest.param(pool, (*OLDEST_CELERY, "gevent", "eventlet"), id=f"oldest-{pool}")
+            for pool in ("threads", "solo", "gevent", "eventlet")
+        ),
     ],
 )
 def test_orderly_restart_runs_each_task_once(shop, kraft, name, install, pool, packages):
@@ -184,16 +108,8 @@ def test_outage_longer_than_lock_and_timeout_repeats_no_task_and_breaks_no_chain
 
 
 @pytest.mark.regression
-def test_forks_use_tls_with_the_guides_acls_and_the_password_shows_nowhere(shop, tmp_path, request):
-    secure = SecureCluster(tmp_path)
-    secure.run("up", "--secure", "--host", "localhost", "--any-port", "-q")
-    request.addfinalizer(lambda: secure.run("down"))
-    port, authority = secure.nodes[0]["http_port"], tmp_path / "kraft-data/security/ca.pem"
-    with Client(f"localhost:{port}", user="admin", password=secure.password, ca_file=authority) as admin:
-        admin.api.create_user({"user_name": "shop", "password": "open-sesame-1234"})
-    secure.run("acl", "grant", "shop", "read,write,create", "shop.*", "dlq.shop")
-    secure.run("acl", "grant", "shop", "read,alter-configs", "-g", "shop")
-    shop.app.conf.broker_url = f"kraft://shop:open-sesame-1234@localhost:{port}/shop?ssl_ca_certs={authority}"
+def test_forks_use_tls_with_the_guides_acls_and_the_password_shows_nowhere(shop, secure):
+    shop.app.conf.broker_url = secure.url.replace("shop@", "shop:open-sesame-1234@")
     shop.start("--max-tasks-per-child", "1")
     shop.note("a", link=shop.app.signature("note", ["b"], immutable=True))
     shop.wait_for("a", "b")

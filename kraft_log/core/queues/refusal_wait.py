@@ -37,7 +37,7 @@ class RefusalWait:
         began_s = self._began_s = min(self._began_s, now_s)
         if now_s >= max(self._report_due_s, began_s + quiet_s):
             self._report_due_s = now_s + REPORT_INTERVAL_S
-            log.warning("%s waits, because the cluster refuses it: %s", self._subject, reason)
+            log.warning("%s waits for the cluster: %s", self._subject, reason)
         return min(max(PAUSE_S_MIN, (now_s - began_s) / 4), PAUSE_S_MAX)
 
     def password_pause_s(self, password: Password | None, reason: object) -> float | None:

@@ -1,0 +1,59 @@
+"""The private parts of Celery that the transport uses. A new release may drop any of them.
+
+docs/internals/decisions/0036-private-parts-of-celery.md says why Celery has no upper bound all the same.
+"""
+
+import functools
+import pkgutil
+from typing import Final, NamedTuple
+
+import celery
+
+from kraft_log.celery.application import warn_once
+
+
+class Refinement(NamedTuple):
+    """Something that the transport can do without."""
+
+    loss: str
+    """What happens without it."""
+    parts: tuple[str, ...]
+
+
+HIDDEN_URL: Final = Refinement("Celery may show the URL's password", ("celery.app.utils:HIDDEN_SETTINGS.pattern",))
+MINGLE: Final = Refinement(
+    "a new worker does not learn which tasks were revoked",
+    (
+        "celery.worker.consumer.mingle:Mingle.compatible_transports",
+        "celery.worker.consumer.mingle:Mingle.sync",
+        "celery.worker.state:maybe_shutdown",
+    ),
+)
+PROMPT_VERDICTS: Final = Refinement(
+    "the pools of threads and greenlets acknowledge tasks late",
+    ("celery.worker.request:Request._on_ack", "celery.worker.request:Request.on_reject"),
+)
+START_CHECK: Final = Refinement(
+    "prefetched tasks run even without their locks, and are given back only at the end of a shutdown",
+    (
+        "celery.worker.request:Request.execute_using_pool",
+        "celery.worker.worker:WorkController.semaphore",
+        "celery.worker.state:requests",
+        "celery.worker.state:reserved_requests",
+        "celery.worker.state:should_stop",
+    ),
+)
+SHARED_BURSTS: Final = Refinement("one worker may prefetch a whole burst", ("celery.worker.state:reserved_requests",))
+
+
+@functools.cache
+def is_available(refinement: Refinement) -> bool:
+    """Return whether Celery has all parts that the refinement needs, and warn if it does not."""
+    for part in refinement.parts:
+        try:
+            pkgutil.resolve_name(part)
+        except (ImportError, AttributeError):
+            text = "Celery %s lacks %s, so %s: upgrade Kraft's client, or use an older Celery"
+            warn_once(text, celery.__version__, part, refinement.loss)
+            return False
+    return True

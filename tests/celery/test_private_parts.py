@@ -1,0 +1,41 @@
+"""A Celery that lacks a private part loses one refinement, says so, and never shows a password."""
+
+import importlib
+
+import pytest
+from kombu import Connection
+
+from kraft_log.celery import private_parts
+
+REFINEMENTS = [each for each in vars(private_parts).values() if isinstance(each, private_parts.Refinement)]
+
+
+def test_installed_celery_has_every_private_part():
+    assert [] == [each.loss for each in REFINEMENTS if not private_parts.is_available(each)]
+
+
+def test_worker_that_cannot_hide_a_password_refuses_only_a_url_with_one(monkeypatch, request):
+    importlib.import_module("celery.worker")
+    monkeypatch.delattr("celery.app.utils.HIDDEN_SETTINGS")
+    private_parts.is_available.cache_clear()
+    request.addfinalizer(private_parts.is_available.cache_clear)
+    assert Connection("kraft://al@127.0.0.1").transport
+    with pytest.raises(ValueError, match="KRAFT_PASSWORD") as refusal:
+        Connection("kraft://al:sesame@127.0.0.1").create_transport()
+    assert "sesame" not in str(refusal.value)
+
+
+@pytest.mark.long
+@pytest.mark.regression
+def test_worker_names_the_missing_parts_at_its_start_and_runs_tasks(shop):
+    with (shop.folder / "shop.py").open("a") as source:
+        source.write(
+            "import celery.worker.consumer.mingle, celery.worker.request, celery.worker.worker\n"
+            "del celery.worker.consumer.mingle.Mingle.compatible_transports\n"
+            "del celery.worker.request.Request._on_ack, celery.worker.worker.WorkController.semaphore\n"
+        )
+    shop.start("--without-mingle")
+    shop.wait_for_log(" ready.")
+    assert 3 == shop.log().count(" lacks celery.worker.")
+    shop.note("a")
+    shop.wait_for("a")
