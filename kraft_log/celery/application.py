@@ -21,6 +21,7 @@ from celery import current_task
 from kraft_log.celery.refusals import WorkerPause, is_passing
 from kraft_log.celery.settings import Settings
 from kraft_log.client import Client
+from kraft_log.core.access.passwords import Password
 from kraft_log.core.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.handlers import log
 from kraft_log.core.session import Session
@@ -39,9 +40,8 @@ warn_once: Final = functools.lru_cache(maxsize=1024)(log.warning)
 
 
 class Application:
-    """A forked child keeps this object, and so the password that works, even if its file already has the next one."""
-
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, password: Password | None = None) -> None:
+        """`password` is that of the parent process, which still works if the file already has the next one."""
         self.settings = settings
         self.group = settings.name
         self.bindings_topic = f"{settings.name}.-bindings"
@@ -49,9 +49,10 @@ class Application:
         without_timeout: dict[str, Any] = {**settings.client, "timeout_s": math.inf}
         self.worker_client = Client(**without_timeout)
         """The client without a timeout. After a connection error, Celery would give back tasks that still run."""
-        own = self.worker_client._settings  # noqa: SLF001 - no argument of `Client` sets this
-        own.new_refusal_pause = lambda: WorkerPause(own.password)
         self._client = Client(**settings.client)
+        lasting, brief = self.worker_client._settings, self._client._settings  # noqa: SLF001 - no argument sets these
+        self.password = lasting.password = brief.password = password if password and password.file else lasting.password
+        lasting.new_refusal_pause = functools.partial(WorkerPause, self.password)
         self.created_topics: set[str] = set()
         """The queues' topics that this process has found missing, and has not enlisted in the group since."""
 

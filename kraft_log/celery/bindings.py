@@ -58,13 +58,13 @@ def _matches_words(pattern: list[str], words: list[str]) -> bool:
 class Bindings:
     """kombu declares a binding only once. So a process stores its own again if their topic is a new one."""
 
-    def __init__(self, application: Application) -> None:
+    def __init__(self, application: Application, parent: "Bindings | None" = None) -> None:
         self._application = application
         self._cached: list[Binding] = []
         self._read_s = -math.inf
         self._topic_id: str | None = None
-        self._own: dict[Binding, str | None] = {}
-        """The bindings that this process has declared, each with the id of the topic that had it last."""
+        self._own: dict[Binding, str | None] = dict(parent._own) if parent else {}  # noqa: SLF001 - the same class
+        """The bindings that this process or its parent has declared, each with the id of the topic that had it last."""
 
     def queues_for(self, exchange: str, routing_key: str) -> set[str]:
         """Return the queues that get a message. An outdated cache never makes a message unroutable."""

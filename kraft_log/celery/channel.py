@@ -19,6 +19,7 @@ from kraft_log.celery.application import Application, Envelope, warn_once
 from kraft_log.celery.batches import PublishBatch
 from kraft_log.celery.bindings import MAILBOXES, Binding, Bindings
 from kraft_log.celery.feed import Delivery, Feed, acquire_one
+from kraft_log.celery.settings import Settings
 from kraft_log.celery.share_group import Enlistment
 from kraft_log.celery.signals import Mailbox, Signals, has_only_mailboxes
 from kraft_log.core.error_codes import TOPIC_NOT_FOUND
@@ -46,11 +47,11 @@ def _without_kombus_retries() -> Iterator[None]:
 class ProcessState:
     """What all channels of an application share in one process."""
 
-    def __init__(self, application: Application, bindings: Bindings | None = None) -> None:
-        self.application = application
-        self.bindings = bindings or Bindings(application)
-        self.signals = Signals(application)
-        self.enlistment = Enlistment(application)
+    def __init__(self, settings: Settings, parent: "ProcessState | None") -> None:
+        self.application: Application = Application(settings, parent.application.password if parent else None)
+        self.bindings: Bindings = Bindings(self.application, parent.bindings if parent else None)
+        self.signals = Signals(self.application)
+        self.enlistment = Enlistment(self.application)
         self.declared_queues: set[str] = set()
         """The lasting queues that this process has declared. Their topics are created at their first use."""
 

@@ -101,7 +101,9 @@ class RunningWorker:
 
         def execute_using_pool(*arguments: object, **options: object) -> object:
             request: Any = find_request()
-            is_own = channel.unstarted.pop(tag, False) and job.has_lock and not self._is_stopping()
+            if self._is_stopping():
+                channel.give_back_unstarted()
+            is_own = channel.unstarted.pop(tag, False) and job.has_lock
             if is_own or request.acknowledged:
                 return type(request).execute_using_pool(request, *arguments, **options)
             if not job.has_lock:

@@ -15,7 +15,6 @@ from kombu.transport import virtual
 
 from kraft_log._clock import monotonic
 from kraft_log.celery import worker_hooks
-from kraft_log.celery.application import Application
 from kraft_log.celery.channel import Channel, ClusterUnavailableError, ProcessState
 from kraft_log.celery.running_worker import pool_of, running_workers
 from kraft_log.celery.settings import DEFAULT_PORT, read_settings
@@ -25,6 +24,7 @@ from kraft_log.core.worker import WATCH_S
 from kraft_log.errors import OutcomeUnknown, Refused, Unavailable
 
 _states: Final[dict[str, ProcessState]] = {}
+_parents_states: Final[dict[str, ProcessState]] = {}
 _transports: Final["weakref.WeakSet[Transport]"] = weakref.WeakSet()
 
 
@@ -68,7 +68,7 @@ class Transport(virtual.Transport):
 
     def process_state(self) -> ProcessState:
         key = self._state_key
-        return _states.get(key) or _states.setdefault(key, ProcessState(Application(self._settings)))
+        return _states.get(key) or _states.setdefault(key, ProcessState(self._settings, _parents_states.get(key)))
 
     def establish_connection(self) -> Self:
         """Check that a node responds. The sockets belong to the clients, which all connections share."""
@@ -140,7 +140,8 @@ class Transport(virtual.Transport):
 
 def _after_fork() -> None:
     running_workers.clear()
-    _states.update({key: ProcessState(state.application, state.bindings) for key, state in _states.items()})
+    _parents_states.update(_states)
+    _states.clear()
     for transport in list(_transports):
         transport.forget_parent()
 

@@ -121,8 +121,9 @@ def test_deploys_that_kill_use_no_delivery_of_a_prefetched_task(shop, kraft, nam
         worker = shop.start("--pool", pool, "--without-mingle", lock_s=3)
         wait_until(lambda: deploy == shop.ledger().count("began-long"))  # noqa: B023 - it is called at once
         wait_until(lambda: 4 == len(jobs(kraft, name, "running")))
-        worker.terminate()
         kept_count = 2 if pool == "gevent" else 1  # that pool takes one more task, and blocks until it can start it
+        shop.wait_for_log("TaskPool: Apply", deploy * kept_count)
+        worker.terminate()
         wait_until(lambda: kept_count >= len(jobs(kraft, name, "running")))  # noqa: B023 - as above
         kill(worker)
         wait_until(lambda: not jobs(kraft, name, "running"))
