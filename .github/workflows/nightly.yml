@@ -35,6 +35,21 @@ jobs:
           name: results-${{ matrix.suite }}
           path: build/tests/
 
+  # The transport uses private parts of Celery, and applications upgrade Celery before Kraft does.
+  newest-celery:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: scripts/test tests/celery # creates .venv
+      - run: .venv/bin/python -m pip install --upgrade celery kombu billiard
+      - run: scripts/test --suite all tests/celery
+
   # The report is for finding untested branches. It has no threshold, because a branch that ran may still be unchecked.
   coverage:
     runs-on: ubuntu-24.04
