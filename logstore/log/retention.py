@@ -2,7 +2,7 @@
 
 Another thread stores the new start in a checkpoint first, while the log still serves the old records. Then the start
 moves in memory, and the files are deleted in steps, oldest first (`files/deletion.py`). Whatever changes a log's
-segments in another way than by an append calls `finish_trims` before, so it never meets a start that is half moved.
+segments in another way than by an append calls `finish_trims` before, so it never meets a half-moved start (S28).
 
 Only committed records, which are below the high watermark, are deleted. Retention deletes whole segments, and it rolls
 the log before it deletes the active segment. After a trim and on a full disk, `logstore/shortening.py` also frees a
