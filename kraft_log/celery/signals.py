@@ -16,6 +16,7 @@ from typing import Final
 from kombu.utils import json
 
 from kraft_log._clock import monotonic
+from kraft_log._mutex import new_mutex
 from kraft_log.celery.application import Application, Envelope, start_thread
 from kraft_log.celery.bindings import Binding
 from kraft_log.core.error_codes import OFFSET_OUT_OF_RANGE
@@ -60,7 +61,7 @@ class Mailbox:
         self.owner: Callable[[], _ThreadMark | None] = lambda: None
         self.used_s = monotonic()
         self._application = application
-        self._mutex = threading.Lock()
+        self._mutex = new_mutex()
         self._offsets: dict[int, int] = {}
         self._followed_partitions: set[int] = set()
         self._on_arrival: Callable[[], None] | None = None
@@ -156,7 +157,7 @@ class Signals:
         self._thread_state = threading.local()
         self._expired_s = monotonic()
         self._events: deque[Message] = deque(maxlen=BACKLOG_MAX)
-        self._events_mutex = threading.Lock()
+        self._events_mutex = new_mutex()
         self._events_sender: threading.Thread | None = None
 
     def open_mailbox(self, binding: Binding) -> None:

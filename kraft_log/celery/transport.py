@@ -5,7 +5,6 @@ import contextlib
 import math
 import os
 import socket
-import threading
 import weakref
 from typing import Any, Final, Self
 
@@ -18,6 +17,7 @@ from kraft_log.celery import worker_hooks
 from kraft_log.celery.channel import Channel, ClusterUnavailableError, ProcessState
 from kraft_log.celery.running_worker import pool_of, running_workers
 from kraft_log.celery.settings import DEFAULT_PORT, read_settings
+from kraft_log.core.blocking_runtime import ThreadSignal, run
 from kraft_log.core.handlers import enable_log
 from kraft_log.core.release import VERSION
 from kraft_log.core.worker import WATCH_S
@@ -47,7 +47,7 @@ class Transport(virtual.Transport):
         self._settings = read_settings(client)
         self.supports_batch_publish = self._settings.batches
         self._state_key = repr(self._settings)
-        self._has_news = threading.Event()
+        self._has_news = ThreadSignal()
         self._hub: Hub | None = None
         self._wakeup_sockets: tuple[socket.socket, ...] = ()
         _transports.add(self)
@@ -92,7 +92,7 @@ class Transport(virtual.Transport):
 
     def forget_parent(self) -> None:
         """Drop what a forked child has inherited, without touching its parent's tasks, mutexes or event loop."""
-        self._has_news = threading.Event()
+        self._has_news = ThreadSignal()
         self._close_wakeup_sockets()
         for channel in self.channels:
             channel.forget_consumers()
@@ -135,7 +135,7 @@ class Transport(virtual.Transport):
                 return
             if (left_s := deadline_s - monotonic()) <= 0:
                 raise TimeoutError
-            self._has_news.wait(min(left_s, WATCH_S))
+            run(self._has_news.wait(min(left_s, WATCH_S)))
 
 
 def _after_fork() -> None:

@@ -53,7 +53,7 @@ def _check_threads_run() -> None:
         raise RuntimeError("Python is exiting and runs no more threads: use the client earlier, and not in __del__")
 
 
-class _Signal:
+class ThreadSignal:
     """Like `threading.Event`, whose own lock stays held if a signal handler raises at the wrong moment.
 
     Here each waiter blocks on a lock of its own, so an interrupted waiter leaves nothing that others need.
@@ -254,10 +254,10 @@ class BlockingRuntime:
     async def let_others_run(self) -> None:
         """Do nothing, because other threads run even if this thread does not yield."""
 
-    def signal(self) -> _Signal:
+    def signal(self) -> ThreadSignal:
         """Return a new signal, which is not set. Waiting for it blocks the thread."""
         _check_threads_run()  # before the caller takes a lock that a stopped thread may hold
-        return _Signal()
+        return ThreadSignal()
 
     def lock(self) -> _Lock:
         """Return a new lock for `async with`. Waiting for it blocks the thread."""
