@@ -610,7 +610,7 @@ class LogDirectory:
                 yield
             yield from prepare_expiry(log, now_ms)
 
-    def run_retention(self, now_ms: int, on_moved: Callable[[], object] = bool) -> int:
+    def run_retention(self, now_ms: int, on_moved: Callable[[], None] = lambda: None) -> int:
         """Begin retention in all logs, and return the bytes that it frees. Also delete expired folders in `cut-tails/`.
 
         Call this every few minutes, with the wall clock. It does not raise OSError: a disk error in a log takes the

@@ -413,7 +413,7 @@ class PartitionLog(LogState):
         """Move the log start up to `offset`, and block until it is stored. Raises the errors of `begin_trim`."""
         delete_records_before(self, offset)
 
-    def begin_trim(self, offset: int, on_ended: Callable[[RefusedError | OSError | None], object]) -> None:
+    def begin_trim(self, offset: int, on_ended: Callable[[RefusedError | OSError | None], None]) -> None:
         """Have a thread store `offset` as the log's start, and then move the start and delete the segments below it.
 
         `on_ended` is called in a later loop iteration, with None, KAFKA_STORAGE_ERROR or the disk's OSError. It is not

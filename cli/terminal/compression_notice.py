@@ -7,5 +7,5 @@ COMPRESSION_NOTICE: Final = (
 )
 
 
-def sets_codec(key: str, value: str | None) -> bool:
+def sets_codec(key: str, value: object) -> bool:
     return key == "compression.type" and value not in (None, "producer", "uncompressed")

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from logstore.log_config import Retention
     from logstore.segments.segment import Segment
 
-    OnTrimEnded = Callable[[RefusedError | OSError | None], object]
+    OnTrimEnded = Callable[[RefusedError | OSError | None], None]
 
 
 def expired_segments(log: LogState, now_ms: int) -> int:
@@ -107,7 +107,7 @@ def roll_if_old(log: LogState, now_ms: int) -> bool:
     return True
 
 
-def expire_segments(logs: Iterable[LogState], now_ms: int, on_moved: Callable[[], object] = bool) -> int:
+def expire_segments(logs: Iterable[LogState], now_ms: int, on_moved: Callable[[], None] = lambda: None) -> int:
     """Begin retention in logs of one directory, with one checkpoint for all of them. Return the bytes that it frees.
 
     If there are any, `on_moved` is called after that checkpoint. This does not raise OSError. If descriptors or space
