@@ -125,6 +125,7 @@ async def test_a_node_that_is_a_month_ahead_deletes_by_size_only_until_a_majorit
 
         wrong.machine.clock.ahead_ms = MONTH_MS
         wrong.apply_retention()
+        await until(lambda: not any(log.waiting_starts for log in logs))
         assert [0, 1] == [log.log_start_offset for log in logs]
         reason = f"the clock of node {wrong.broker_id} is 30 days ahead of the majority's"
         await until(lambda: all(reason in " ".join(node.health().reasons) for node in cluster.running_nodes))

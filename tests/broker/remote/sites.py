@@ -43,7 +43,7 @@ class TieredSite(Site):
         """Wait until the leader's disk has none of the partition's records."""
         await self.checkpoint()
         log = self.replica(name, partition).log
-        await until(lambda: log.log_start_offset == log.log_end_offset)
+        await until(lambda: log.log_start_offset == log.log_end_offset and not log.waiting_starts)
 
     async def configure(self, name="t", *, status=None, **configs):
         changes = [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()]
