@@ -274,9 +274,10 @@ class Channel(virtual.Channel):
             if queues := [queue for queue, consumer in self._consumer_by_queue.items() if consumer.mailbox is None]:
                 pool = self.connection.pool_of(self)
                 self._feed = Feed(self._shared().application, queues, pool, self._slots_count, self._wake)
-        elif taken := self._feed.take():
+        elif taken := (feed := self._feed).take():
             queue, delivery = taken
             self._deliver(delivery, self._consumer_by_queue[queue])
+            feed.is_delivering = False
             return True
         elif failure := self._feed.failure:
             self._stop_feed()

@@ -50,6 +50,8 @@ class Feed:
     ) -> None:
         self.failure: Exception | None = None
         """Why the worker has ended, after all its jobs."""
+        self.is_delivering = False
+        """Whether a task is between `take` and its pool, where neither counts it."""
         self._queues = {application.topic_of(queue): queue for queue in queues}
         self._on_news = on_news
         self._arrived: deque[tuple[Job, Callable[[JobOutcome], None]]] = deque()
@@ -68,7 +70,7 @@ class Feed:
 
     def _run(self, application: Application, pool: Pool) -> None:
         topics, idle_count = [*self._queues], pool.idle_count
-        prefetch = None if idle_count is None else Prefetch(lambda: idle_count() - len(self._arrived))
+        prefetch = None if idle_count is None else Prefetch(lambda: self._idle_count(idle_count))
         try:
             share_group.declare(application, application.worker_client, topics)
             session, lock_s = application.worker_session(), _lock_s(application, pool)
@@ -83,6 +85,10 @@ class Feed:
             self.failure = error
             self._on_news()
 
+    def _idle_count(self, idle_count: Callable[[], int]) -> int:
+        coming_count = len(self._arrived) + self.is_delivering  # first, so that a task that moves on is not missed
+        return idle_count() - coming_count
+
     def start(self, job: Job, on_end: Callable[[JobOutcome], None]) -> Callable[[], None]:
         self._arrived.append((job, on_end))
         return lambda: None  # `take` and `running_worker.py` check the lock before a task starts
@@ -96,11 +102,13 @@ class Feed:
     def take(self) -> tuple[str, Delivery] | None:
         """Return the next task with its queue. Tasks without a lock are given back, and after `stop` all tasks."""
         with contextlib.suppress(IndexError):
-            while True:
+            while self._arrived:
+                self.is_delivering = True
                 job, settle = self._arrived.popleft()
                 if job.has_lock and not self._stop.is_set():
                     return self._queues[job.topic], Delivery(job.value, settle, job)
                 settle(GIVE_BACK)
+        self.is_delivering = False
         return None
 
     def stop(self) -> None:

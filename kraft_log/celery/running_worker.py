@@ -139,7 +139,7 @@ def _configured_queues(app: Any) -> set[str]:
     routes = app.conf.task_routes.values() if isinstance(app.conf.task_routes, dict) else ()
     queues = [route.get("queue") if isinstance(route, dict) else route for route in routes]
     queues += [getattr(task, "queue", None) for task in app.tasks.values()]
-    return {getattr(queue, "name", queue) for queue in (*app.amqp.queues, *queues) if queue}
+    return {str(getattr(queue, "name", queue)) for queue in (*app.amqp.queues, *queues) if queue}
 
 
 def _send_verdict_at_once(request: Any, channel: Channel, tag: int) -> None:
