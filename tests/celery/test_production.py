@@ -244,6 +244,9 @@ def test_missing_acls_stop_neither_sender_nor_worker_and_the_worker_enlists_the_
     shop.start()
     shop.wait_for("a")
     assert "share.delivery.count.limit=20" in shop.log()
-    wait_until(
-        lambda: {"shop.bound", "shop.routed"} == {job["topic_name"] for job in jobs(secure.admin, "shop", "waiting")}
-    )
+
+    def backlog():
+        partitions = secure.admin.api.get_share_group("shop")["partitions"]
+        return {each["topic_name"]: each["waiting_count"] for each in partitions}
+
+    wait_until(lambda: {"shop.celery": 0, "shop.bound": 1, "shop.routed": 1} == backlog())
