@@ -121,6 +121,7 @@ class CheckpointWriter:
         self._written: dict[str, bytes] = {}
         self._running: _Checkpoint | None = None
         self._is_due = False
+        """Whether `write_in_background` has asked for a checkpoint that is not captured yet."""
         self._waiters: list[CheckpointWaiter] = []
         """The callbacks that wait for a checkpoint which is not captured yet."""
         self._is_preparing = False
@@ -141,7 +142,7 @@ class CheckpointWriter:
     def write_now(self) -> None:
         """Write a checkpoint, durable when this returns. Raises OSError."""
         self.finish()
-        self._is_due = False  # so that nothing is written after the directory's last checkpoint
+        self._is_due = False  # this one takes its place, also as the last one of a directory that closes
         checkpoint = self._capture()
         checkpoint.write()
         if not self._apply_result(checkpoint) and checkpoint.error is not None:
@@ -187,12 +188,8 @@ class CheckpointWriter:
             for waiter in waiters:
                 waiter(self._disk.failure)
             return
-        if self._is_due:
-            self._is_due = False
-            # These snapshots only shorten a recovery, and cost two fsyncs each. So no other checkpoint takes them.
-            for log in self._logs.values():
-                log.producers.take_snapshot_if_new(log.segments, log.log_end_offset)
         checkpoint = self._capture()
+        self._is_due = False
         if checkpoint.files or checkpoint.snapshots:
             self._running = checkpoint
             checkpoint.job = self._submit(partial(self._run, checkpoint))
@@ -244,6 +241,8 @@ class CheckpointWriter:
         return False
 
     def _capture_snapshots(self, checkpoint: _Checkpoint, log: PartitionLog) -> None:
+        if self._is_due:  # such a snapshot only shortens a recovery, so no trim or truncation pays its two fsyncs
+            log.producers.take_snapshot_if_new(log.segments, log.log_end_offset)
         snapshots = log.producers.begin_save()
         if snapshots:
             checkpoint.snapshots.update(snapshots)
