@@ -60,6 +60,8 @@ class SlowDownloads:
         self.held_bytes = 0
         self.queues: list[LargeBatches] = []
         """The queues that use this budget, in which health looks for waiting readers."""
+        self.has_refused = False
+        """Whether a reader has ever had to wait in one of them. Until then, health has nothing to look for."""
 
     def leave_room_for(self, size_bytes: int) -> bool:
         """Whether a response of this size can be built beside the downloads. Together they get twice the budget."""
@@ -121,6 +123,7 @@ class LargeBatches:
         """Note that a reader has not got its turn."""
         now_s = asyncio.get_running_loop().time()
         self._blocked_since_s, self._refused_s = now_s - self.waited_s(now_s), now_s
+        self.downloads.has_refused = True
 
     def waited_s(self, now_s: float) -> float:
         """Return for how long readers have waited for a turn, in the queue or by retrying."""

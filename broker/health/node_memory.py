@@ -43,7 +43,7 @@ class NodeMemory:
         return None if (memory_bytes := own_bytes(self._node.config)) == MAX_INT64 else memory_bytes
 
     def used_bytes(self) -> int | None:
-        return None if self.limit_bytes is None else anonymous_bytes()
+        return None if self._node.config.memory_bytes == MAX_INT64 else anonymous_bytes()
 
     def findings(self) -> Iterator[Finding]:
         """Yield the warnings. This also samples the memory, which needs no timer because each heartbeat calls it."""
@@ -62,7 +62,9 @@ class NodeMemory:
                 f"node {self._node.broker_id} uses {used_bytes >> 20:,} of its {limit_bytes >> 20:,} MiB of memory, "
                 f"and the kernel may kill it: {advice}",
             )
-        if any(queue.waited_s(now_s) > READERS_WAIT_S for queue in self.downloads.queues):
+        if self.downloads.has_refused and any(
+            queue.waited_s(now_s) > READERS_WAIT_S for queue in self.downloads.queues
+        ):
             yield self._readers_finding()
 
     def _readers_finding(self) -> Finding:
