@@ -141,7 +141,7 @@ async def test_a_queue_shows_its_jobs_by_state(tab, cluster):
     wanted = {"topics": ["mails"], "max_records": 2, "lock_ms": 600_000, "timeout": 20_000}
     ask(cluster, "POST", "/share-groups/senders/records:acquire", wanted)
     await tab.goto(address(cluster, "/console/groups?group=senders"))
-    await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Running2Delayed0Dead letters0")
+    await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Running2Delayed0Scheduled0Dead letters0")
     await expect(tab.locator(".tiles").last).to_contain_text(re.compile(r"Longest run\d"))
     await expect(tab.get_by_role("table", name="Workers")).to_contain_text("HTTP2")
     (job,) = ask(cluster, "POST", "/share-groups/senders/records:acquire", {"topics": ["mails"]})["records"]
@@ -151,7 +151,7 @@ async def test_a_queue_shows_its_jobs_by_state(tab, cluster):
     await expect(tab.get_by_role("grid", name="Dead letters")).to_contain_text("<b>x</b>")
     await button(tab, "Retry all").click()
     await button(tab.get_by_role("dialog"), "Retry").click()
-    await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Running2Delayed0Dead letters0")
+    await expect(tab.locator(".tiles").last).to_contain_text("Waiting3Running2Delayed0Scheduled0Dead letters0")
     ask(cluster, "PUT", "/groups/senders/configs/share.paused", {"value": "true"})
     await expect(tab.get_by_role("heading", level=1)).to_contain_text("paused")
     await tab.goto(address(cluster, "/console/"))

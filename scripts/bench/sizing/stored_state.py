@@ -95,6 +95,7 @@ def restored_groups(made: LimitedCluster) -> Iterator[Figure]:
     assert advised, first.stderr
     yield f"characters in the message of a restore of {count:,} groups that do not fit", len(first.stderr)
     made.restart_with({"node.memory.bytes": f"{advised[1].replace(',', '')}MiB"})
+    _wait(made, lambda: _responds(made, "consumer-groups?limit=1"))
     subprocess.run(words, cwd=made.directory, stdout=subprocess.DEVNULL, timeout=WAIT_S, check=True)
 
 
