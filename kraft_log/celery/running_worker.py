@@ -1,11 +1,12 @@
 """Accompanies one of Celery's workers, from the moment at which it is ready until its shutdown begins.
 
 Invariant (Q7): a task either goes to the pool or is given back, never both. Whoever removes its tag from the channel's
-`unstarted` decides.
+`unstarted` decides. Only the pool `threads` can return a task, if its future is cancelled before it runs.
 """
 
 import time
 import weakref
+from concurrent.futures import Future
 from typing import Any, Final
 
 from celery import Task, bootsteps
@@ -36,6 +37,8 @@ class RunningWorker:
         self._consumer, self._state = consumer, state
         self._sends_verdicts, self._checks_starts = is_available(PROMPT_VERDICTS), is_available(START_CHECK)
         self._unreleased_count = 0
+        self._futures: dict[Future[object], Job] = {}
+        """The tasks in the pool `threads`, which takes all prefetched tasks at once."""
         modules = {each.__module__ for each in type(consumer.pool).__mro__}
         shares_gil = not modules.isdisjoint({"celery.concurrency.solo", "celery.concurrency.thread"})
         self.pool = Pool(
@@ -65,11 +68,17 @@ class RunningWorker:
         """Give back the prefetched tasks at once, because a kill after the grace period would cost each a delivery.
 
         This needs a thread of its own. Celery's thread may be running a task, or waiting for a free greenlet.
+        Until then, this thread cancels the futures of tasks that have lost their locks.
         """
         while not self._is_stopping():
             time.sleep(WATCH_S)
+            for future, job in self._futures.copy().items():
+                if not job.has_lock:
+                    future.cancel()
         if (channel := self.channel) is not None:
             channel.give_back_unstarted()
+        for future in self._futures.copy():
+            future.cancel()
         del running_workers[self._consumer]
 
     def _keep_routes(self) -> None:
@@ -101,26 +110,40 @@ class RunningWorker:
 
         def execute_using_pool(*arguments: object, **options: object) -> object:
             request: Any = find_request()
-            if self._is_stopping():
-                channel.give_back_unstarted()
-            is_own = channel.unstarted.pop(tag, False) and job.has_lock
-            if is_own or request.acknowledged:
-                return type(request).execute_using_pool(request, *arguments, **options)
-            if not job.has_lock:
-                text = "skipped task %s[%s], because it has lost its lock and is delivered again"
-                log.warning(text, request.name, request.id)
-            channel.give_back(tag)
-            self._skip(request)
-            return None
+            is_own = channel.unstarted.pop(tag, False) and job.has_lock and not self._is_stopping()
+            if not (is_own or request.acknowledged):
+                self._skip(request, job)
+                self._release_semaphore()
+                return None
+            result = type(request).execute_using_pool(request, *arguments, **options)
+            if isinstance(future := getattr(result, "f", None), Future):
+                self._futures[future] = job
+                future.add_done_callback(lambda future: self._on_future_done(future, request))
+            return result
 
         request.execute_using_pool = execute_using_pool
         channel.unstarted[tag] = True
 
-    def _skip(self, request: Any) -> None:
-        """Make Celery forget a task, and free its place in the pool. A revoke would also stop the next delivery."""
+    def _on_future_done(self, future: Future[object], request: Any) -> None:
+        job = self._futures.pop(future)
+        if future.cancelled():
+            self._skip(request, job)
+
+    def _skip(self, request: Any, job: Job) -> None:
+        """Give a task back, and make Celery forget it. A revoke would also stop the next delivery."""
+        channel = request.message.channel
+        if not job.has_lock:
+            text = "skipped task %s[%s], because it has lost its lock and is delivered again"
+            log.warning(text, request.name, request.id)
+        if self._is_stopping():
+            channel.give_back_unstarted()  # first, or this worker would acquire the task again
+        channel.give_back(request.message.delivery_tag)
         self._state.reserved_requests.discard(request)
         if self._state.requests.get(request.id) is request:  # this worker may have the next delivery too
             del self._state.requests[request.id]
+
+    def _release_semaphore(self) -> None:
+        """Free a skipped task's place in the pool `prefork`."""
         if (semaphore := self._consumer.controller.semaphore) is None:
             return
         # A release starts the next task, which may be skipped too. So only the outermost call releases, in a loop.

@@ -107,6 +107,7 @@ def test_full_disk_delays_tasks_and_new_workers_and_loses_nothing(shop, request)
     [
         pytest.param("prefork", (), marks=pytest.mark.regression),
         ("solo", ()),
+        ("threads", ()),
         ("gevent", ()),
         ("prefork", OLDEST_CELERY),
     ],

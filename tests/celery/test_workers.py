@@ -71,19 +71,27 @@ def test_new_worker_learns_what_was_revoked(shop):
 
 
 @pytest.mark.parametrize(
-    "packages", [pytest.param((), marks=pytest.mark.ci), pytest.param(OLDEST_CELERY, marks=pytest.mark.regression)]
+    ("pool", "packages"),
+    [
+        pytest.param("prefork", (), marks=pytest.mark.ci),
+        pytest.param("prefork", OLDEST_CELERY, marks=pytest.mark.regression),
+        ("threads", ()),
+    ],
 )
-def test_prefetched_task_that_has_lost_its_lock_is_skipped(shop, kraft, name, install, packages):
+def test_prefetched_task_that_has_lost_its_lock_is_skipped(shop, kraft, name, install, pool, packages):
     if packages:
         shop.environment["PYTHONPATH"] = install(*packages)
-    worker = shop.start("--without-mingle", "--prefetch-multiplier", "2", lock_s=2)
+    worker = shop.start("--pool", pool, "--without-mingle", "--prefetch-multiplier", "2", lock_s=2)
     shop.note("running", "gate")
     prefetched = shop.note("prefetched")
     wait_until(lambda: f"{prefetched.id}] received" in shop.log())
+    shop.wait_for("began-running")
     worker.send_signal(signal.SIGSTOP)
     assert 2 == kraft.work(f"{name}.celery", lambda _: None, group=name, drain=True).accepted
     worker.send_signal(signal.SIGCONT)
-    wait_until(lambda: 2 == shop.log().count("has lost its lock"))
+    shop.wait_for_log("has lost its lock", 2)
+    if pool == "threads":
+        shop.wait_for_log("skipped task")
     shop.open_gate()
     shop.note("later")
     shop.wait_for("later")
