@@ -63,6 +63,8 @@ class GapCause(StrEnum):
     """The topic's records are not uploaded, because it has `remote.log.copy.disable`."""
     LOST = "lost"
     """A file of the partition's copy is missing in the store, or is truncated."""
+    DAMAGED = "damaged"
+    """The copy lacks only the offsets in `Gap.damaged`."""
 
 
 class Gap(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -76,6 +78,8 @@ class Gap(Struct, frozen=True, kw_only=True, omit_defaults=True):
     producer_id: int = -1
     transactional_id: str | None = None
     """The transactional id of the open transaction, if known. `producer_id` is that transaction's producer, or -1."""
+    damaged: tuple[tuple[int, int], ...] = ()
+    """The copy's `Manifest.damaged`."""
 
 
 class TopicCopy(Struct, frozen=True, kw_only=True):

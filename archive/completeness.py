@@ -206,6 +206,10 @@ def _topic_lines(topic: TopicCopy) -> Iterator[str]:
         yield f"{topic.name} was being restored, so any part of it may be missing"
         return
     for gap in gaps_of(topic):
+        for offset, next_offset in gap.damaged:
+            yield f"{topic.name}-{gap.partition} lacks offsets {offset} to {next_offset - 1}: the log is damaged there"
+        if gap.cause == GapCause.DAMAGED:
+            continue
         lacking_count = gap.end_offset - topic.partitions[gap.partition].end_offset
         records = f"up to {lacking_count:,} record{'s' * (lacking_count > 1)}" if lacking_count > 0 else "records"
         yield f"{topic.name}-{gap.partition} {'lacks' if lacking_count > 0 else 'may lack'} {records}: {_reason(gap)}"

@@ -73,6 +73,8 @@ class Manifest(Struct, frozen=True, kw_only=True):
     objects: tuple[Entry, ...] = ()
     shortened_ms: int | UnsetType = UNSET
     """When a backup has last rewritten the first object. Nodes never set it, and releases before 0.8.0 ignore it."""
+    damaged: tuple[tuple[int, int], ...] | UnsetType = UNSET
+    """The (offset, next offset) of each range that was damaged in the log. A backup has placeholders there."""
 
     @property
     def size_bytes(self) -> int:

@@ -13,7 +13,8 @@ loop. A partition that a request needs is handled at once. The replicas of a lar
 - S25: a log from before a log loss is compared too if it is compacted, or if retention has emptied it.
 - S3, S19: a replica on a failed disk is reported as lost for as long as the image has it in sync or eligible.
 - R2: a new leader's log continues the records in the store, or is set aside.
-- S18: a damaged replica does not follow while the image has it in sync or eligible. After that it starts empty.
+- S18: a damaged replica that must be copied does not follow while the image has it in sync or eligible. After that it
+  starts empty. Any other keeps its role.
 - L1: a step that failed on a full disk is retried by a timer, because no event announces free space.
 """
 
@@ -21,7 +22,7 @@ import asyncio
 import contextlib
 import dataclasses
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import NamedTuple
+from typing import Literal, NamedTuple, Protocol
 from uuid import UUID
 
 from broker.disks.burst_pace import CREATION_S, PACED_PARTITIONS_MIN, BurstPace
@@ -43,7 +44,7 @@ from metadata.deciding.elections import next_leader
 from metadata.delta import Delta
 from metadata.directory_proofs import is_ended_by_recovery
 from metadata.directory_trust import DirectoryTrust
-from metadata.image import Image, Partition, Topic
+from metadata.image import METADATA_V12, Image, Partition, Topic
 from metadata.remote.topic_rules import CLEANUP_POLICY
 from metadata.topic_names import INTERNAL_TOPICS, is_internal
 from runtime.background.timer import Timer
@@ -55,6 +56,14 @@ DELETED_AT_ONCE = 20
 """How many replicas of a deleted topic are deleted in the first iteration of the loop. Each one renames a folder."""
 
 MakeReplica = Callable[[PartitionLog], Replica]
+
+
+class Damage(Protocol):
+    """What the reconciler needs of `broker/repair/repairs.py`, which explains the methods."""
+
+    def on_damage(self, replica: Replica) -> None: ...
+
+    def next_step(self, replica: Replica) -> Literal["follow", "wait", "copy"]: ...
 
 
 class _Kept(NamedTuple):
@@ -88,7 +97,7 @@ class KeptCopies:
         # If only the log's end is missing, as in a folder from a backup, no record is broken. The log may be the
         # operator's only copy, so it is kept even if space is short. That does not apply after the loss of the redo
         # log, which marks all logs of the directory: a disk that is half full would have no space for their copies.
-        may_be_a_backup = log.damaged_from == log.log_end_offset and not log.is_end_marked_missing
+        may_be_a_backup = log.stopped_from == log.log_end_offset and not log.is_end_marked_missing
         keeps = may_be_a_backup or self._has_space(log)
         if not keeps:
             logger().error("damaged replica deleted, its copy needs the space", log=log.name, size_bytes=size_bytes)
@@ -137,14 +146,13 @@ class Reconciler:
         topic_defaults: Mapping[str, str],
         loop: asyncio.AbstractEventLoop,
         on_failed_replica: Callable[[tuple[UUID, int]], None],
-        on_damage: Callable[[Replica], bool],
+        damage: Callable[[], Damage],
     ) -> None:
         """Create a reconciler, which does nothing until `on_registered`.
 
         `topic_defaults` has the broker's values of topic settings, by the name of the topic setting.
         `on_failed_replica` is called at each change of a partition whose replica here is on a failed disk and is still
-        in sync or eligible. `on_damage` reports a damaged replica, and returns whether the controller has processed
-        that report.
+        in sync or eligible.
         """
         self._broker_id = broker_id
         self._fetchers = fetchers
@@ -169,7 +177,7 @@ class Reconciler:
         self._make_replica = make_replica
         self._loop = loop
         self._on_failed_replica = on_failed_replica
-        self._on_damage = on_damage
+        self._damage = damage
         self._due: dict[tuple[UUID, int], None] = {}
         self._ending: dict[tuple[UUID, int], Replica] = {}
         """Replicas of deleted topics that have not been shut down yet.
@@ -214,10 +222,16 @@ class Reconciler:
         held = {log.key for log in self._directories.logs()}
         return [key for key in self._assigned_partitions() if key not in held]
 
-    def shortened_replicas(self) -> list[tuple[UUID, int]]:
-        """Return the partitions whose log loss must be reported before `on_registered` (G4)."""
-        shortened = self._directories.shortened_partitions(self.config_of)
-        return list(dict.fromkeys((*shortened, *self._torn_logs.choose(self._image))))
+    def shortened_replicas(self) -> list[tuple[Literal["SHORTENED", "HOLE"], Key]]:
+        """Return the log losses that must be reported before `on_registered` (G4)."""
+        shortened = dict.fromkeys(self._directories.shortened_partitions(self.config_of))
+        names_holes = self._image.cluster_metadata_version >= METADATA_V12
+        keys = shortened | dict.fromkeys(self._torn_logs.choose(self._image))
+        return [("HOLE" if names_holes and key not in shortened else "SHORTENED", key) for key in keys]
+
+    def is_doubted(self, key: Key) -> bool:
+        """Return whether the replica's log may be of another history, whose epochs name other batches (S22)."""
+        return self._proofs.verdict_on(key) is not DirectoryTrust.FITS or self.comparisons.is_pending(key)
 
     def unregistered(self) -> None:
         """Stop leading and following all partitions, because this process has no valid broker epoch."""
@@ -401,7 +415,7 @@ class Reconciler:
                 raise
             replica = self.replicas[topic_id, partition] = self._make_replica(log)
             if log.damaged_from is not None:
-                self._on_damage(replica)
+                self._damage().on_damage(replica)
         self._take_role(replica, topic, state)
 
     def _take_role(self, replica: Replica, topic: Topic, state: Partition) -> None:
@@ -423,7 +437,9 @@ class Reconciler:
                 replica.lead(state, min_in_sync_replicas=self._min_in_sync_replicas(topic))
             return
         replica.resign()
-        if replica.log.damaged_from is not None and not (state.in_sync_replicas or state.eligible_leader_replicas):
+        if replica.log.damaged_from is None:
+            self._irreplaceable.discard(replica.key)
+        elif not (state.in_sync_replicas or state.eligible_leader_replicas):
             self._irreplaceable.add(replica.key)
         if leader is not None and leader.broker_id != self._broker_id and self._may_follow(replica, topic, state):
             if topic.loss_epochs_of(replica.partition):
@@ -459,17 +475,17 @@ class Reconciler:
     def _may_follow(self, replica: Replica, topic: Topic, state: Partition) -> bool:
         """Return whether the replica may follow its leader now, and prepare its log for that if necessary.
 
-        A log of doubtful history must first be compared with the leader's log (S22). A damaged log is emptied, but only
+        A log of doubtful history must first be compared with the leader's log (S22). A damaged log is emptied only
         when the controller has processed the damage report and the replica is neither in sync nor eligible (S18). Until
         then, earlier fetches and changes of the in-sync replicas may still be on their way to the leader and the
         controller. The processed report makes them void (S3).
         """
         log = replica.log
         is_doubted = self._proofs.verdict_on(replica.key) is not DirectoryTrust.FITS
-        if log.damaged_from is None:
+        step = "follow" if log.damaged_from is None else self._damage().next_step(replica)
+        if step == "follow":
             return not (is_doubted or self._doubts_leader(replica, topic)) or self._is_compared(replica, state)
-        is_reported = self._on_damage(replica)
-        if not is_reported or replica.is_electable:
+        if step == "wait" or replica.is_electable:
             return False
         self._log.warning("damaged replica starts empty", log=log.name, damaged_from=log.damaged_from)
         self._fetchers.unfollow(replica.key)  # S11: a fetch in flight is not for the empty log

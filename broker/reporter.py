@@ -31,6 +31,7 @@ from metadata.broker_reports import (
     NAMED_MAX,
     NO_TROUBLES,
     BrokerReport,
+    DamageReport,
     RefusedWebhooks,
     ReportedFinding,
     SetAsideRecords,
@@ -68,6 +69,7 @@ class Reporter:
         port_probes: PortProbes,
         unfit: UnfitHandover,
         load: NodeLoad,
+        damage: Callable[[], DamageReport | None],
         refusal: Callable[[], str | None],
     ) -> None:
         """`refusal` returns why the controller does not register this broker, or None."""
@@ -84,6 +86,7 @@ class Reporter:
         self._port_probes = port_probes
         self._unfit = unfit
         self._load = load
+        self._damage = damage
         self._refusal = refusal
         self._sources: list[Callable[[], Iterable[Finding]]] = []
         self._survey: PartitionSurvey | None = None
@@ -129,6 +132,7 @@ class Reporter:
             pending_checks=self._reported_checks() or UNSET,
             findings=self._reported_findings() or UNSET,
             is_busy=(reports_core and self._load.is_core_full()) or UNSET,
+            damage=self._damage() or UNSET,
         )
 
     def _findings(self) -> list[Finding]:

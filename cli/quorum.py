@@ -145,7 +145,7 @@ def recover(*, lost_text: str | None, dry_run: bool) -> None:
     First start all nodes that you still have, and name all other nodes with --lost. The command shows its plan and asks
     before it changes anything.
 
-    In each partition, the replica with the longest log becomes the leader, unless it is damaged or another log has a
+    In each partition, the replica with the longest log becomes the leader, unless another log has a
     later leader epoch. Topics, settings, users and ACLs come from the newest metadata that is left. The folders of
     topics that this metadata does not know are set aside, and no record is deleted.
 

@@ -3018,6 +3018,48 @@ class RecoveryData(TypedDict):
     """The first of the topics that the metadata does not have. Their folders are set aside."""
 
 
+class LossAcceptance(TypedDict):
+    partition_epoch: int
+    offset: int
+    next_offset: int
+
+
+class PartitionRepair(TypedDict):
+    accept_loss: NotRequired[LossAcceptance | None]
+    """Gives up the `loss` of an earlier response for good. It is refused if the replicas have changed since."""
+
+
+class GuessedTransaction(TypedDict):
+    producer_id: int
+    first_offset: int
+    is_aborted: bool
+    """Whether its records up to the loss will count as aborted. Otherwise its producer's next marker decides."""
+
+
+class LostBatches(TypedDict):
+    partition_epoch: int
+    offset: int
+    next_offset: int
+    """The offset after the last lost one."""
+    may_revive_values: bool
+    """Whether the topic is compacted, so that older values of the lost records' keys may count again."""
+    transactions: list[GuessedTransaction]
+    """The transactions whose end may be among the lost batches."""
+
+
+class PartitionRepairData(TypedDict):
+    topic_name: str
+    partition_id: int
+    state: Literal["copying", "intact", "lost", "running"]
+    """`intact`: no replica knows of damage. `copying`: the leader is intact, and damaged followers will copy it.
+
+    `lost`: no replica can repair `loss`. Repeat the request while the state is `running`.
+    """
+    damaged_replica_ids: list[int]
+    loss: LostBatches | None
+    """The first damaged offsets that no replica can repair."""
+
+
 class NewOffset(TypedDict):
     topic_name: str
     partition_id: int

@@ -110,3 +110,13 @@ class DamagedRangeError(RefusedError):
         )
         self.offset = offset
         self.next_offset = next_offset
+
+
+class AwaitedRepairError(RefusedError):
+    """The retriable refusal of a read that needs the damaged batch at `offset`, which may still be repaired (S18)."""
+
+    def __init__(self, log_name: str, *, offset: int) -> None:
+        super().__init__(
+            ErrorCode.REPLICA_NOT_AVAILABLE,
+            f"offset {offset} of {log_name} is damaged, and waits for its repair: retry, and see `kraft status`",
+        )

@@ -369,6 +369,7 @@ class LogDirectory:
             tail_may_be_torn=tail_may_be_torn,
             redone_bytes=self.redo.redone_bytes,
             may_have_holes=may_have_holes,
+            high_watermark=high_watermark,
         )
         recovery, has_lost_end = self._recover(new_recovery, log_start_offset)
         if recovery.segments:
@@ -393,7 +394,7 @@ class LogDirectory:
                 clean_end_offset=min(clean_end_offset or 0, recovery.log_end_offset),
                 holes_are_written=clean_end_offset is not None,
             ),
-            damaged_from=recovery.damaged_from,
+            stopped_from=recovery.stopped_from,
         )
         log.sync_later(paths=[], directories=[folder])  # a killed process may have left unsynced names
         if recovery.leader_epochs is not None:
@@ -403,9 +404,9 @@ class LogDirectory:
         recover_indexes(log)
         if has_lost_end:
             log.mark_end_missing()
-        if recovery.torn_from is not None and recovery.torn_from == log.damaged_from:
+        if recovery.torn_from is not None and recovery.torn_from == log.stopped_from:
             self.torn_logs[log.key] = max(recovery.torn_from, log_start_offset)
-        if recovery.unsynced and log.damaged_from is None:
+        if recovery.unsynced and log.stopped_from is None:
             log.sync_segments(recovery.unsynced)
         return log
 
@@ -422,7 +423,7 @@ class LogDirectory:
         recovery.empty_folder(start_offset)
         emptied = new_recovery()
         emptied.run(start_offset)
-        return emptied, recovery.damaged_from is not None
+        return emptied, recovery.stopped_from is not None
 
     # ---- partitions
 

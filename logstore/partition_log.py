@@ -1,7 +1,8 @@
 """One partition's log as a broker uses it: append, read, truncate, delete.
 
-Appends are refused with KAFKA_STORAGE_ERROR while the disk is too full (S19), and if the log is damaged (S18). Reads
-continue in both cases. An OSError means that the directory is offline, and that the bytes may or may not be written.
+Appends are refused with KAFKA_STORAGE_ERROR while the disk is too full (S19), and if damage has stopped the log (S18).
+Reads continue in both cases. An OSError means that the directory is offline, and that the bytes may or may not be
+written.
 
 Invariants: an offset is assigned once (S12), and leader epochs never fall (S4).
 """
@@ -146,12 +147,26 @@ class PartitionLog(LogState):
 
     def _find_duplicate(self, batches: list[RecordBatch]) -> AppendResult | None:
         self.check_writable()
-        found = known_producers(self).check(batches)
+        state = known_producers(self)
+        if self.producers.hidden_gaps:
+            self.check_producers()
+        found = state.check(batches)
         if found is None:
             return None
         is_append_time = self.config.message_timestamp_type is TimestampType.LOG_APPEND_TIME
         timestamp_ms = found[-1].timestamp_ms if is_append_time else NO_TIMESTAMP
         return AppendResult(found[0].base_offset, found[-1].last_offset, 0, timestamp_ms, is_duplicate=True)
+
+    def check_producers(self) -> None:
+        """Raise a retriable error while the loaded producer state lacks a batch that may be repaired (S13)."""
+        if self.producers.hidden_gaps:
+            self.check_writable()  # forgets the gaps that are lost or trimmed
+        if self.producers.hidden_gaps:
+            raise RefusedError(
+                ErrorCode.NOT_ENOUGH_REPLICAS,
+                f"{self.name} waits for the repair of a damaged batch, which this write may repeat: nothing was "
+                "written; retry, and see `kraft status`",
+            )
 
     def _check_epoch(self, epochs: LeaderEpochs, leader_epoch: int) -> None:
         if epochs.latest is not None and leader_epoch < epochs.latest:
@@ -208,7 +223,7 @@ class PartitionLog(LogState):
             is_current = is_in_sync and checked.placed[0].base_offset >= leader_high_watermark
             is_young = is_current and not self.config.mirror_source
             self.producers.learn(self.segments, checked.batches, checked.placed, self.high_watermark, is_young=is_young)
-        self.producers.note_hole(checked.holes_end)
+        self.producers.note_hole(max(checked.holes_end, checked.lost_end))
         return AppendResult(checked.placed[0].base_offset, checked.next_offset - 1, checked.size_bytes, NO_TIMESTAMP)
 
     def write(self, buffer: bytearray | memoryview, placed: list[PlacedBatch], next_offset: int) -> None:
@@ -227,9 +242,9 @@ class PartitionLog(LogState):
         """Start a new active segment at `base_offset`, by default at the log's end. The next sync makes it durable."""
         return roll(self, self.log_end_offset if base_offset is None else base_offset)
 
-    def mark_damaged(self, offset: int) -> None:
+    def mark_damaged(self, offset: int, *, is_read_error: bool = False) -> None:
         """Make the log refuse appends and call `on_damaged`, because it lacks records from `offset` on (S18)."""
-        mark_damaged(self, offset)
+        mark_damaged(self, offset, is_read_error=is_read_error)
 
     def mark_end_missing(self) -> None:
         """Mark a log that was just opened as lacking records at its end. The next checkpoint makes that durable."""
@@ -239,7 +254,7 @@ class PartitionLog(LogState):
         )
         if self.recovery_point.offset <= self.log_end_offset:
             self.recovery_point = RecoveryPoint(self.log_end_offset + 1, base_offset, size_bytes + 1)
-        self.damaged_from = self.log_end_offset if self.damaged_from is None else self.damaged_from
+        self.stopped_from = self.log_end_offset if self.stopped_from is None else self.stopped_from
         self.durable_end_offset = self.log_end_offset
 
     @property
@@ -360,6 +375,10 @@ class PartitionLog(LogState):
         if not self.producers.has_transactions or offset >= end_offset:
             return []
         return [(one.producer_id, one.first_offset, one.marker_offset) for one in find_aborts(self, offset, end_offset)]
+
+    def may_have_guessed_abort(self, offset: int, end_offset: int) -> bool:
+        """Return whether some of these records count as aborted by a marker that awaits its repair (T1)."""
+        return any(self.awaits_repair(marker_offset) for _, _, marker_offset in self.aborted_ranges(offset, end_offset))
 
     def has_open_transaction(self, producer_id: int, epoch: int) -> bool:
         """Whether the producer has a transaction of this epoch without a marker; raises KAFKA_STORAGE_ERROR."""

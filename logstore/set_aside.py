@@ -29,7 +29,7 @@ UNPLACED: Final = "unplaced"
 TAILS_KEPT_MS: Final = 7 * 24 * 3600 * 1000
 COUNTED_AT_ONCE: Final = 1_000
 
-Reason = Literal["cut", "unknown", "duplicate", "redo", "hole"]
+Reason = Literal["cut", "unknown", "duplicate", "redo", "hole", "damaged"]
 """Why records are set aside, as the name of their folder shows it.
 
 - `cut`: the leader lacks these records.
@@ -37,6 +37,7 @@ Reason = Literal["cut", "unknown", "duplicate", "redo", "hole"]
 - `duplicate`: another log directory of this broker has the same partition.
 - `redo`: the redo log had these records, but the log that they continue is missing or too short.
 - `hole`: after a crash, the partition's only replica had unwritten sectors before these records.
+- `damaged`: an operator has given these batches up, because no replica could repair them.
 """
 
 

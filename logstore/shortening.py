@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from logstore.compaction.cleaned_file import CleanedFile
 from logstore.files.disk import METADATA_BYTES, read_refusal, storage_refusal
 from logstore.log.aborts import find_aborts
-from logstore.log.damage import note_damage
+from logstore.log.damage import forget_gaps, note_damage
 from logstore.log.record_age import first_record_ms, newest_record_ms
 from logstore.producers.replay import BrokenHeadersError
 from logstore.segments.batch_walk import BrokenBatchError, scan_batches
@@ -146,7 +146,10 @@ def _find_point(log: PartitionLog, offset_in: Callable[[Segment], int]) -> Short
 
 
 def _is_usable(log: PartitionLog) -> bool:
-    return not log.is_closed and log.damaged_from is None and log.disk.failure is None and not log.is_deleting
+    # A gap in a later segment, or among the trimmed batches, is not copied.
+    if any(gap.segment_base_offset == log.segments[0].base_offset for gap in log.retained_gaps):
+        return False
+    return not log.is_closed and log.stopped_from is None and log.disk.failure is None and not log.is_deleting
 
 
 def _point_at(segment: Segment, offset: int) -> ShorteningPoint | None:
@@ -343,6 +346,8 @@ class Shortening:
             may_have_holes=old.may_have_holes,
         )
         log.segments.replace_first(rest)
+        if old.gaps:
+            forget_gaps(log)
         log.forget_reads()
         rest.aborts.complete(abort for abort in aborts if abort.marker_offset < rest.next_offset)
         if log.producers.has_transactions:

@@ -79,6 +79,10 @@ class Storage(Protocol):
         """Read `size_bytes` from `position`. The result is shorter only if the file ends before."""
         ...
 
+    def read_uncached(self, path: str, size_bytes: int, position: int, /) -> bytes:
+        """Read as `pread` does, but from the disk itself, and without filling the page cache where that is possible."""
+        ...
+
     def read_ahead(self, handle: int, size_bytes: int, position: int, /) -> None:
         """Start reading these bytes into the page cache, without waiting."""
         ...
@@ -204,6 +208,24 @@ class PosixStorage:
         number = b"%d:%d" % (os.major(device), os.minor(device))
         kinds = {line.partition(b" - ")[2].partition(b" ")[0] for line in lines if line.split()[2] == number}
         return bool(kinds & {b"ext4", b"xfs"})
+
+    def read_uncached(self, path: str, size_bytes: int, position: int, /) -> bytes:
+        """Use direct I/O. Where the system refuses that, drop the cached pages of these bytes and read them."""
+        skipped = position % _PAGES_BYTES
+        start, whole_bytes = position - skipped, -(-max(1, skipped + size_bytes) // _PAGES_BYTES) * _PAGES_BYTES
+        with contextlib.ExitStack() as stack:
+            try:
+                if hasattr(os, "O_DIRECT"):
+                    stack.callback(os.close, handle := os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_DIRECT))
+                    blocks = aligned_buffer(whole_bytes)
+                    return bytes(blocks[: os.preadv(handle, (blocks,), start)][skipped : skipped + size_bytes])
+            except OSError as error:
+                if error.errno != errno.EINVAL:
+                    raise
+            stack.callback(os.close, handle := self.open_read_only(path))
+            if hasattr(os, "posix_fadvise"):
+                os.posix_fadvise(handle, start, whole_bytes, os.POSIX_FADV_DONTNEED)
+            return os.pread(handle, size_bytes, position)
 
     def read_ahead(self, handle: int, size_bytes: int, position: int, /) -> None:
         """Ask the kernel to load these bytes into the page cache, unless their last byte is cached already.

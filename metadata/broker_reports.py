@@ -9,6 +9,7 @@ Change these structs only by adding fields with defaults, because nodes of other
 from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum
 from typing import Annotated, Final
+from uuid import UUID
 
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
@@ -238,6 +239,15 @@ class ReportedFinding(Struct, frozen=True):
 ReportedFindings = Annotated[tuple[ReportedFinding, ...], Meta(max_length=NAMED_MAX)]
 
 
+class DamageReport(Struct, frozen=True, kw_only=True):
+    """A broker's replicas that have gaps, and its log directories that keep damaging records (S18)."""
+
+    broker_id: bounds.BrokerIdField
+    partitions: Annotated[tuple[tuple[UUID, bounds.PartitionIndexField], ...], Meta(max_length=NAMED_MAX)] = ()
+    """A full list stands for all partitions of the broker."""
+    failing_paths: Annotated[tuple[bounds.MessageField, ...], Meta(max_length=NAMED_MAX)] = ()
+
+
 class BrokerReport(Struct, frozen=True, kw_only=True):
     """One broker's report, sent with each heartbeat."""
 
@@ -276,6 +286,8 @@ class BrokerReport(Struct, frozen=True, kw_only=True):
     """Left out if there are none, and before metadata version 7."""
     is_busy: bool | UnsetType = UNSET
     """Whether the broker's core is full. Left out if not, and before metadata version 10."""
+    damage: DamageReport | UnsetType = UNSET
+    """Left out if there is none, and before metadata version 12."""
 
 
 NO_REPORT: Final = BrokerReport()
@@ -329,6 +341,7 @@ class ClusterTroubles(Struct, frozen=True, kw_only=True):
     findings: ReportedFindings | UnsetType = UNSET
     busy: Brokers | UnsetType = UNSET
     """The brokers whose core is full. Left out if there are none."""
+    damage: Annotated[tuple[DamageReport, ...], Meta(max_length=NAMED_MAX)] | UnsetType = UNSET
 
 
 NO_TROUBLES: Final = ClusterTroubles()
@@ -363,6 +376,7 @@ def impairments_of(reports: Mapping[int, BrokerReport]) -> ClusterTroubles:
         unreached_ports=tuple(port for report in ordered for port in report.unreached_ports or ())[:NAMED_MAX] or UNSET,
         nearly_full=tuple(by for by in sorted(reports) if reports[by].is_nearly_full)[:NAMED_MAX] or UNSET,
         reporting=tuple(sorted(reports)[:NAMED_MAX]) if full_disks else UNSET,
+        damage=tuple(report.damage for report in ordered if report.damage)[:NAMED_MAX] or UNSET,
     )
 
 

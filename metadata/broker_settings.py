@@ -18,6 +18,7 @@ from metadata.image import (
     METADATA_V4,
     METADATA_V5,
     METADATA_V8,
+    METADATA_V12,
 )
 from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.topic_configs import TOPIC_CONFIGS, ConfigType, TopicConfig
@@ -153,6 +154,10 @@ _ALL: Final = (
                    "Memory for the idempotent producers of each log directory. Above it, producers that have not "
                    "written for ten minutes are forgotten. If the others take twice as much, new producers must wait."),
             metadata_version=METADATA_V8),
+    replace(_limit("log.scrub.max.bytes.per.second", 1 << 20, (0, MAX_INT64),
+                   "Maximum bytes that the weekly scrub reads from each log directory in a second, to find damaged "
+                   "records while they can be repaired. 0 turns the scrub off."),
+            metadata_version=METADATA_V12),
     _of_keeping(WANTED_VOTERS, ConfigType.STRING, "",
                 "How many voters the cluster maintains automatically: 1, 3 or 5. With 0, the voters change only on "
                 "request.",

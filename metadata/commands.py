@@ -218,6 +218,8 @@ class ChangePartitions(_Command, frozen=True, kw_only=True):
     """Whether each new leader has the best of several logs (S29), or reaches its offline end (S30). From version 7."""
     offline_ends: SyncedEnds | UnsetType = UNSET
     """The entries that these changes add to `Topic.offline_ends`. From metadata version 7 on."""
+    loss_cause: Literal["hole", "damage"] | UnsetType = UNSET
+    """With `is_cut`, the cause of the loss if it is not a shorter log. From metadata version 12 on."""
 
 
 class MarkBroker(_Command, frozen=True, kw_only=True):

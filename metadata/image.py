@@ -295,7 +295,7 @@ class Timeline(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknow
 Timelines = Annotated[tuple[Timeline, ...], Meta(max_length=TIMELINES_MAX)]
 
 
-LossCause = Literal["recovery", "unclean election", "shorter log", "take-over"]
+LossCause = Literal["recovery", "unclean election", "shorter log", "take-over", "hole", "damage"]
 
 
 class Loss(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

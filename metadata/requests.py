@@ -218,11 +218,18 @@ class LostReplicasRequest(_Request, frozen=True, kw_only=True):
     - `MISSING`: the replica's directory is gone or offline. The replica stops being in sync or eligible.
     - `SHORTENED`, from metadata version 5 on: the log may end earlier than before the broker's start. The replica stays
       in sync or eligible, and a log loss is noted for the partition if this replica may lead next (G4).
+
+    From metadata version 12 on:
+
+    - `HOLE`: as `SHORTENED`, for a log that is about to be truncated at a hole in its unsynced end.
+    - `GAP`: an inner gap can't be repaired in place, so the replica wants to copy its leader. It stops being in sync or
+      eligible, unless the partition needs it (`can_spare`).
+    - `ACCEPTED`: an operator gives up damaged batches of a partition that this broker leads. A log loss is noted.
     """
 
     broker_id: bounds.BrokerIdField
     broker_epoch: bounds.EpochField
-    loss: Literal["DAMAGED", "MISSING", "SHORTENED"]
+    loss: Literal["DAMAGED", "MISSING", "SHORTENED", "HOLE", "GAP", "ACCEPTED"]
     replicas: Annotated[
         tuple[tuple[UUID, bounds.PartitionIndexField], ...],
         Meta(min_length=1, max_length=bounds.MAX_CHANGES_PER_COMMAND),

@@ -74,6 +74,7 @@ MODULES: Final = (
     "broker.replication.leader_connection",
     "broker.replication.replica",
     "broker.replication.replica_role",
+    "broker.replication.replica_writes",
     "broker.replication.round_size",
     "broker.replication.serving_epochs",
     "broker.replication.throttle",

@@ -17,6 +17,7 @@ from api.http.cluster import (
     clusters,
     elections,
     metadata_version,
+    partition_repair,
     quorum,
     reassignments,
     recovery,
@@ -36,7 +37,7 @@ def _state_routes() -> list[Route]:
     return routes_in(
         topics, topic_configs, partitions, partition_listing, clusters, cluster_health, quorum, recovery,
         metadata_version, users, scrape, brokers, broker_replicas, broker_configs, elections, reassignments,
-        replica_comparisons, replication_throttle, producer_ids,
+        replica_comparisons, partition_repair, replication_throttle, producer_ids,
     )  # fmt: skip
 
 

@@ -6,68 +6,28 @@ moment, so a difference counts only when two comparisons have found it.
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine, Hashable
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar
+from typing import Final, Literal, NamedTuple
 from uuid import UUID
 
 from msgspec import Struct
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
+from broker.calls.polled_work import PolledWork
 from broker.comparing.digests import Digest, OffsetRange, digest_of
 from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
+from broker.replication.replica import REPAIR_WAIT_S, Replica
 from broker.steps import gather
-from runtime.background.tasks import Tasks
+from logstore.log_answers import DamagedRangeError, LogSlice
 from wire.errors import ErrorCode, RefusedError
 
 ATTEMPTS_MAX: Final = 5
 PAUSE_S: Final = 0.5
 
 ComparisonResult = Literal["same", "different", "unknown"]
-WAIT_S: Final = 2.0
-ABANDONED_S: Final = 30.0
-"""Work is cancelled, and its result is dropped, when no caller has asked for it for this long."""
-
-Result = TypeVar("Result")
-
-
-class PolledWork(Generic[Result]):
-    """Runs work that may take longer than a request may wait. The caller repeats its request until the result is there.
-
-    The running pieces of one kind of work, by key. An exception in the work stops the node.
-    """
-
-    def __init__(self, tasks: Tasks, name: str) -> None:
-        self._tasks = tasks
-        self._name = name
-        self._running: dict[Hashable, tuple[asyncio.Task[Any], list[Result], asyncio.TimerHandle]] = {}
-
-    async def poll(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, Result]]) -> Result | None:
-        """Start `work` unless it runs for this key. Return its result, or None if it has not ended within `WAIT_S`."""
-        if (known := self._running.get(key)) is None:
-            results: list[Result] = []
-            task = self._tasks.start(_keep_result(work, results), self._name)
-        else:
-            task, results, timer = known
-            timer.cancel()
-        self._running[key] = task, results, asyncio.get_running_loop().call_later(ABANDONED_S, self._drop, key, task)
-        await asyncio.wait([task], timeout=WAIT_S)
-        if not results:
-            return None
-        self._drop(key, task)
-        return results[0]
-
-    def _drop(self, key: Hashable, task: asyncio.Task[Any]) -> None:
-        if (known := self._running.get(key)) is not None and known[0] is task:
-            del self._running[key]
-            known[2].cancel()
-            task.cancel()
-
-
-async def _keep_result(work: Callable[[], Coroutine[Any, Any, Result]], results: list[Result]) -> None:
-    results.append(await work())
 
 
 class LogExtent(Struct, frozen=True):
@@ -185,11 +145,21 @@ class ReplicaComparison:
         async with self._lock:
             try:
                 replica = self._node.replica(call.topic_id, call.partition)
-                return await digest_of(replica.log, call.offsets, replica.read_when_cached)
+                return await digest_of(replica.log, call.offsets, partial(_read_repaired, replica))
             except RefusedError as refused:
                 return refused
             except OSError as error:
                 return RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"the log can't be read: {error}")
+
+
+async def _read_repaired(replica: Replica, read: Callable[..., LogSlice]) -> LogSlice:
+    """Run a read of the log. If it finds damage, give the repair a chance before the comparison fails."""
+    try:
+        return await replica.read_when_cached(read)
+    except DamagedRangeError:
+        if replica.repair is not None:
+            await asyncio.wait([replica.repair], timeout=REPAIR_WAIT_S)
+        return await replica.read_when_cached(read)
 
 
 def _common_range(extents: list[LogExtent]) -> OffsetRange:

@@ -74,7 +74,7 @@ class AutomaticElections:
 
     async def _elect(self, names: list[PartitionName]) -> None:
         node = self._node
-        choices, now_ms = await choose_leaders(node, names, is_automatic=True), node.clock.monotonic_ms()
+        choices, now_ms = await choose_leaders(node, names), node.clock.monotonic_ms()
         since_ms = self._possible_since_ms = {name: self._possible_since_ms.get(name, now_ms) for name in choices}
         allowed = set(self._allowed_partitions())  # the setting may have changed while the replicas were asked
         due = [

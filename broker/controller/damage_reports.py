@@ -1,4 +1,4 @@
-"""Reports damaged replicas of this broker to the controller (S18).
+"""Reports the replicas of this broker that damage has stopped to the controller (S18).
 
 Invariants: A damaged replica stops fetching before it is reported. It starts again with an empty log only after the
 controller has processed the report, so that no earlier fetch or decision can count the damaged log (S3). The only
@@ -46,3 +46,7 @@ class DamageReports:
             self._fetchers.unfollow(replica.key)
             heartbeats.report_lost("DAMAGED", [replica.key])
         return heartbeats.has_reported("DAMAGED", replica.key)
+
+    def forget(self, key: tuple[UUID, int]) -> None:
+        """Note that a replica's damage has ended, so that new damage is reported again."""
+        self._reported.pop(key, None)

@@ -33,7 +33,7 @@ LOST_REPLICAS_PER_REQUEST: Final = 1_000
 UNKNOWN_HERE: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
 WORTH_NO_LOG: Final = frozenset({ErrorCode.BROKER_NOT_AVAILABLE, ErrorCode.NOT_CONTROLLER})
 
-Loss = Literal["DAMAGED", "MISSING", "SHORTENED"]
+Loss = Literal["DAMAGED", "MISSING", "SHORTENED", "HOLE"]
 Replicas = Iterable[tuple[UUID, int]]
 
 
@@ -54,14 +54,14 @@ class Heartbeats:
         on_reported: Callable[[Replicas], None],
         on_answer: Callable[[HeartbeatAnswer], None],
         on_silence: Callable[[], None],
-        shortened_replicas: Callable[[], Replicas] = tuple,
+        shortened_replicas: Callable[[], Iterable[tuple[Loss, tuple[UUID, int]]]] = tuple,
         synced_end: Callable[[tuple[UUID, int]], SyncedEnd | None] = lambda _: None,
     ) -> None:
         """Prepare the heartbeats, which begin with `run`. The callbacks are:
 
         - `missing_replicas` returns the replicas that are assigned to this broker but have no folder on its disks.
         - `shortened_replicas` returns the replicas whose logs may have lost committed records while this broker was
-          down (G4).
+          down, each after the kind of its loss (G4).
         - `synced_end` returns how far a replica on a failed disk was synced, if it was intact (S30).
         - `has_no_disk` returns whether all log directories have failed, so that the controller must fence this broker
           (S19).
@@ -178,7 +178,7 @@ class Heartbeats:
             if not mine.lost_everything:  # the controller knows that by itself
                 self._unreported += [("MISSING", replica) for replica in missing]
         if not proofs.has_registered and self._node.image.cluster_metadata_version >= METADATA_V5:
-            self._unreported += [("SHORTENED", replica) for replica in self._shortened_replicas()]
+            self._unreported += self._shortened_replicas()
         await self._report_losses(mine.epoch)
         proofs.on_registered(mine.epoch, self._node.image)
         self.broker_epoch = mine.epoch
@@ -211,7 +211,8 @@ class Heartbeats:
         """Return the ends of the replicas whose disk has failed. Those that the start has missed have none."""
         if not self._registration.proofs.has_registered:
             return ()
-        return tuple((*key, end) for loss, key in losses if loss != "SHORTENED" and (end := self._synced_end(key)))
+        failed = (key for loss, key in losses if loss in {"DAMAGED", "MISSING"})
+        return tuple((*key, end) for key in failed if (end := self._synced_end(key)))
 
     async def _send_heartbeat(self) -> None:
         assert self.broker_epoch is not None

@@ -48,11 +48,12 @@ class ReturningReplicas:
     def synced_end(self, key: Key) -> SyncedEnd | None:
         """Return how far a replica on a failed disk has acknowledged records, or None if it has real damage.
 
-        A replica whose reads have failed counts as intact, because an outage of the storage fails reads too.
+        A replica whose reads have failed counts as intact, because an outage of the storage fails reads too. So does
+        one with inner gaps, because it knows what it lacks (S3).
         """
         log, end_offset, last_epoch = self._directories.existing_log(key), 0, NO_EPOCH
         if log is not None:
-            if log.damaged_from is not None and not log.is_only_unreadable:
+            if log.stopped_from is not None and not log.is_only_unreadable:
                 return None
             end_offset = log.durable_end_offset
             with suppress(RefusedError):  # only a log that this process has not changed must read its epochs
@@ -110,15 +111,15 @@ class ReturningReplicas:
         is_current = self._directories.proofs.verdict_on(key) is DirectoryTrust.FITS
         if end.broker_id != self._node.broker_id or not is_current or not reaches(log, end):
             return False
-        if log.damaged_from is not None and log.damaged_from < log.log_end_offset:
-            replica.truncate_to(log.damaged_from)
+        if log.stopped_from is not None and log.stopped_from < log.log_end_offset:
+            replica.truncate_to(log.stopped_from)
             log.sync_again()
-        return log.damaged_from is None
+        return log.stopped_from is None
 
 
 def reaches(log: PartitionLog, end: SyncedEnd) -> bool:
     """Return whether the log is intact up to this end, and has the same record there. Raises KAFKA_STORAGE_ERROR."""
-    if (log.log_end_offset if log.damaged_from is None else log.damaged_from) < end.end_offset:
+    if (log.log_end_offset if log.stopped_from is None else log.stopped_from) < end.end_offset:
         return False
     return end.end_offset <= log.log_start_offset or end.last_epoch in (NO_EPOCH, _epoch_before(log, end.end_offset))
 

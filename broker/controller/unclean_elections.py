@@ -22,7 +22,7 @@ from kraft.errors import QuorumError
 from metadata.answers import AdminAnswer, PartitionRefusal, PartitionsChanged
 from metadata.bounds import MAX_CHANGES_PER_COMMAND
 from metadata.deciding.named_partitions import find_partition
-from metadata.deciding.recovery_plan import LogEnd, NodeLogs, log_rank
+from metadata.deciding.recovery_plan import LogEnd, NodeLogs, log_rank, without_unfinished_copies
 from metadata.image import Image, Partition, Topic
 from metadata.requests import AdminRequest, ElectLeadersRequest, PartitionName
 from wire.errors import ErrorCode, RefusedError
@@ -71,12 +71,11 @@ class Choice(NamedTuple):
 
 
 async def choose_leaders(
-    node: NodeContext, partitions: Iterable[PartitionName], *, leader: int | None = None, is_automatic: bool = False
+    node: NodeContext, partitions: Iterable[PartitionName], *, leader: int | None = None
 ) -> dict[PartitionName, Choice]:
     """Ask the replicas for their logs, and return the choice for each partition that has no leader but can get one.
 
-    `leader` is the broker that the operator has named, or None to choose the best log. An automatic election exists to
-    keep a partition writable, so it prefers even an empty log to a damaged one.
+    `leader` is the broker that the operator has named, or None to choose the best log.
     """
     image, states = node.image, dict[PartitionName, tuple[UUID, Partition]]()
     for name in partitions:
@@ -90,7 +89,7 @@ async def choose_leaders(
     for name, (topic_id, state) in states.items():
         running = _in_service(image, state)
         logs = {one: listed[one].get((topic_id, name.partition)) for one in running if one in listed}
-        ranked = logs if is_automatic else without_emptied(logs)
+        ranked = without_unfinished_copies(logs)
         # Among equal logs the last leader comes first, and then the order of the replicas decides.
         best = max(running, key=lambda one: (one in logs, log_rank(ranked.get(one)), one == state.last_known_leader))
         choices[name] = Choice(
@@ -100,16 +99,6 @@ async def choose_leaders(
             absent_ids=tuple(one for one in state.replicas if one not in running),
         )
     return choices
-
-
-def without_emptied(logs: Mapping[int, LogEnd | None]) -> dict[int, LogEnd]:
-    """Leave out the empty logs that end before the records of a damaged log do.
-
-    A damaged replica empties its log to copy the leader's. If that is damaged too, it has the only records left.
-    """
-    found = {one: log for one, log in logs.items() if log is not None}
-    end_offset = max((log.end_offset for log in found.values() if log.size_bytes and not log.is_intact), default=0)
-    return {one: log for one, log in found.items() if log.size_bytes or log.end_offset >= end_offset}
 
 
 def lacks_answers(choice: Choice) -> bool:

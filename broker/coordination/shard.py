@@ -26,7 +26,7 @@ from broker.producer import Producer
 from broker.purgatory import Completion, WaitEnd, Waiter
 from broker.replication.replica import ACKS_ALL, Replica
 from logstore.append_rules import CheckedBatches
-from logstore.log_answers import DamagedRangeError
+from logstore.log_answers import AwaitedRepairError, DamagedRangeError
 from runtime.background.timer import Timer
 from wire.codec import DecodeError
 from wire.errors import ErrorCode, RefusedError
@@ -99,6 +99,8 @@ class Shard(ABC, Generic[Core]):
         """Called once, when this shard stops."""
         self.has_lost_records = False
         """Whether loading has skipped records that were damaged or invalid."""
+        self._interrupted: tuple[int, dict[bytes, bytes]] | None = None
+        """The offset at which loading waits for a repair, and the last value of each key before it."""
         self._last_failure = ErrorCode.NONE
         self._node = node
         self._futures: dict[Call[Any], asyncio.Future[Any]] = {}
@@ -122,8 +124,13 @@ class Shard(ABC, Generic[Core]):
         """
         # A new leader's high watermark may lag behind what its predecessor has committed, so wait for it first.
         end_offset = await self.wait_until_written()
-        async with loading_lock:
-            await self._load_until(end_offset)
+        while True:
+            try:
+                async with loading_lock:
+                    await self._load_until(end_offset)
+                break
+            except AwaitedRepairError:  # it waits without the lock, so that other shards can load
+                await wait_for_loads([self.replica.repair])
         if self.leads:
             self._on_loaded()
             self.is_loaded = True
@@ -138,8 +145,8 @@ class Shard(ABC, Generic[Core]):
         """Called when the core has all records, before the first request."""
 
     async def _load_until(self, end_offset: int) -> None:
-        latest: dict[bytes, bytes] = {}
-        offset = self.replica.earliest_offset
+        offset, latest = self._interrupted or (self.replica.earliest_offset, {})
+        self._interrupted = None
         while offset < end_offset and self.leads:
             offset = await self._read_from(offset, latest)
             await asyncio.sleep(0)
@@ -160,9 +167,12 @@ class Shard(ABC, Generic[Core]):
             fetched = self.replica.fetch_now(offset, max_bytes=READ_BYTES, cached_only=True)
         except DamagedRangeError as damaged:
             logger().error(self.events.lost, log=self.replica.name, reason=str(damaged))
-            self.has_lost_records = True
+            self._on_gap()
             return damaged.next_offset
         if fetched.loading is not None:
+            if fetched.loading is self.replica.repair:
+                self._interrupted = offset, latest
+                raise AwaitedRepairError(self.replica.name, offset=offset)
             await wait_for_loads([fetched.loading])
             return offset
         for batch in self._batches_in(fetched.slice.data):
@@ -172,6 +182,10 @@ class Shard(ABC, Generic[Core]):
                 else:
                     latest[key] = value
         return fetched.slice.next_offset
+
+    def _on_gap(self) -> None:
+        """Note that loading skips damaged batches, which may have had later records of any key so far."""
+        self.has_lost_records = True
 
     def _batches_in(self, data: bytes | bytearray | memoryview) -> Iterator[RecordBatch]:
         """Yield the batches of a slice that may change something. Each is handled before the next is asked for."""

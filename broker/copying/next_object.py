@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from archive.objects import ArchiveObject, build_object
 from broker.steps import STEP_BYTES
+from logstore.log_answers import AwaitedRepairError, DamagedRangeError
 from runtime.background.client_threads import in_thread
 from wire.record_batch import Buffer, RecordBatch, iterate_batches
 
@@ -40,6 +41,8 @@ class NextObject(NamedTuple):
     high_watermark: int
     open_producer_id: int
     """The producer whose open transaction holds the last stable offset back, or -1 (`oldest_open_producer`)."""
+    is_damaged: bool = False
+    """Whether the object has only placeholders, because its offsets are damaged in the log (S18)."""
 
 
 def oldest_open_producer(replica: Replica) -> int:
@@ -53,7 +56,13 @@ def oldest_open_producer(replica: Replica) -> int:
 
 
 async def read_next_object(
-    replica: Replica, offset: int, last: LastBatch | None, *, max_bytes: int, make_room: MakeRoom | None = None
+    replica: Replica,
+    offset: int,
+    last: LastBatch | None,
+    *,
+    max_bytes: int,
+    make_room: MakeRoom | None = None,
+    skips_damage: bool = False,
 ) -> NextObject | None:
     """Return the object that continues a copy at `offset`, or at the partition's start if that is later.
 
@@ -61,6 +70,8 @@ async def read_next_object(
     Return None if the log does not have that batch just before `offset`, so that the copy can't be continued. Raise as
     `Replica.fetch` and `Replica.latest_offset` do. `make_room` gets the size of a batch above `max_bytes` before that
     batch is read.
+
+    An object ends before a gap. At the gap, `skips_damage` returns placeholders instead of the error.
     """
     log, start_offset, end_offset = replica.log, replica.earliest_offset, replica.latest_offset(committed_only=True)
     high_watermark, producer_id = replica.high_watermark, oldest_open_producer(replica)
@@ -69,7 +80,13 @@ async def read_next_object(
         return None
     if last is not None and offset > start_offset and not await _ends_with(replica, offset, last):
         return None
-    parts, aborts, position = await _read(replica, offset, end_offset, max_bytes, make_room)
+    is_damaged = False
+    try:
+        parts, aborts, position = await _read(replica, offset, end_offset, max_bytes, make_room)
+    except (DamagedRangeError, AwaitedRepairError):
+        if not skips_damage or (skipped := _skip_gap(replica, offset, end_offset)) is None:
+            raise
+        (parts, aborts, position), is_damaged = skipped, True
     was_compacted = log.config.compacts or log.compaction.clean_end_offset > 0
     later_end_offset = max(end_offset, log.readable_end_offset(committed_only=True)) if was_compacted else end_offset
 
@@ -83,11 +100,13 @@ async def read_next_object(
             end_offset=position if batch is None or position >= end_offset else batch.next_offset,
             aborts=[(*abort, marker_offset) for abort, marker_offset in aborts.items()],
         )
-        is_cleaned = was_compacted and records_count < position - offset
+        is_cleaned = was_compacted and not is_damaged and records_count < position - offset
         last_crc = -1 if batch is None else batch.crc
         # The cleaner may have run during the read, and replaced a record by one that came after `end_offset`.
         stable_offset = later_end_offset if is_cleaned else end_offset
-        return NextObject(built, start_offset, stable_offset, last_crc, is_cleaned, high_watermark, producer_id)
+        return NextObject(
+            built, start_offset, stable_offset, last_crc, is_cleaned, high_watermark, producer_id, is_damaged
+        )
 
     return await in_thread(build) if sum(map(len, parts)) > LOOP_BYTES_MAX else build()
 
@@ -96,8 +115,25 @@ async def _ends_with(replica: Replica, end_offset: int, last: LastBatch) -> bool
     # `kraft backup` and `kraft restore` import this module for its types, and would load all of `logstore` with it.
     from broker.replication.tiered_records import CopyEnd, is_same_batch  # noqa: PLC0415 - see above
 
-    batch = next(iterate_batches((await replica.fetch(end_offset - 1, max_bytes=1)).slice.data), None)
+    try:
+        batch = next(iterate_batches((await replica.fetch(end_offset - 1, max_bytes=1)).slice.data), None)
+    except (DamagedRangeError, AwaitedRepairError):
+        # The copy may have the only intact version of this batch, so it must not begin again.
+        return replica.log.leader_epochs.epoch_for(end_offset - 1) == last.leader_epoch
     return batch is not None and is_same_batch(batch, CopyEnd(end_offset, *last))
+
+
+def _skip_gap(
+    replica: Replica, offset: int, end_offset: int
+) -> tuple[list[Buffer], dict[tuple[int, int], int], int] | None:
+    """Return what `_read` would if the loss of the gap at `offset` were accepted, or None if no stable gap is there."""
+    from logstore.repair.loss import placeholders, plan_loss  # noqa: PLC0415 - as in `_ends_with`
+
+    log = replica.log
+    if (gap := next((one for one in log.gaps if one.offset <= offset < one.next_offset <= end_offset), None)) is None:
+        return None
+    parts: list[Buffer] = [*placeholders(log, plan_loss(log, gap), offset, gap.next_offset)]
+    return parts, dict.fromkeys(log.aborted_transactions(offset, gap.next_offset), gap.next_offset - 1), gap.next_offset
 
 
 async def _read(
@@ -112,9 +148,17 @@ async def _read(
     aborts: dict[tuple[int, int], int] = {}
     size_bytes, leader_epoch = 0, replica.leader_epoch
     while offset < end_offset and size_bytes < max_bytes and replica.leader_epoch == leader_epoch:
-        fetched = await replica.fetch(
-            offset, max_bytes=min(STEP_BYTES, max_bytes - size_bytes), committed_only=True, batch_bytes_max=max_bytes
-        )
+        try:
+            fetched = await replica.fetch(
+                offset,
+                max_bytes=min(STEP_BYTES, max_bytes - size_bytes),
+                committed_only=True,
+                batch_bytes_max=max_bytes,
+            )
+        except (DamagedRangeError, AwaitedRepairError):
+            if parts:
+                break
+            raise
         if fetched.slice.withheld_bytes and not parts:
             if make_room is not None:
                 await make_room(fetched.slice.withheld_bytes)

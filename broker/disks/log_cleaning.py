@@ -187,8 +187,7 @@ class LogCleaning:
         try:
             await self._run_steps(log, cleaning)
         except DamagedSegmentError as damaged:
-            if note_damage_found(log, plan, damaged):
-                self._stop(log, damaged)
+            note_damage_found(log, plan, damaged)
         except (RefusedError, OSError) as error:
             return not is_current(log, plan) or self._on_failure(log, error)
         return True

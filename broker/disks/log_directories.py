@@ -11,7 +11,7 @@ import contextlib
 import itertools
 import math
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -287,8 +287,8 @@ class LogDirectories:
         torn = self.torn_logs()
         for log in self.logs():
             if log.key in torn:
-                self._log.warning("hole found in the unsynced end of a log", log=log.name, offset=log.damaged_from)
-            elif log.damaged_from is not None:
+                self._log.warning("hole found in the unsynced end of a log", log=log.name, offset=log.stopped_from)
+            elif log.stopped_from is not None:
                 self._log.error(
                     "partition damaged: serving intact records, refusing writes",
                     topic=log.topic_name,
@@ -474,8 +474,8 @@ class LogDirectories:
         return [key for key in dict.fromkeys((*missing, *self._unplaced.partitions())) if key not in self._homes]
 
     def damaged_partitions(self) -> list[tuple[UUID, int]]:
-        """Partitions with unreadable records below the recovery point (S18)."""
-        return [log.key for log in self.logs() if log.damaged_from is not None]
+        """The partitions whose logs damage has stopped (S18)."""
+        return [log.key for log in self.logs() if log.stopped_from is not None]
 
     def log(self, topic_id: UUID, topic_name: str, partition: int, config: LogConfig) -> PartitionLog:
         """Return the partition's log, and create it if it is missing. Raise KAFKA_STORAGE_ERROR if that fails."""
@@ -626,13 +626,18 @@ class LogDirectories:
         return max(percents)
 
     def reasons(self) -> list[Finding]:
-        """Return a reason for each offline directory and each damaged log. Full disks are reported by `space`."""
-        offline = [directory for directory in self._directories if directory.is_offline]
-        damaged = [log for log in self.logs() if log.damaged_from is not None]
-        return [
-            *(Finding(Condition.DISK_OFFLINE, _offline_reason(directory)) for directory in offline),
-            *(Finding(Condition.LOG_DAMAGED, self._damage_reason(log)) for log in damaged),
-        ]
+        """Return a reason for each offline directory. Full disks are reported by `space`."""
+        return [Finding(Condition.DISK_OFFLINE, _offline_reason(one)) for one in self._directories if one.is_offline]
+
+    @property
+    def opened(self) -> Sequence[LogDirectory]:
+        return self._opened
+
+    def is_slow(self, directory: LogDirectory) -> bool:
+        return self._sync_times[directory].is_slow
+
+    def recovery_points_path(self, key: tuple[UUID, int]) -> str:
+        return self._homes[key].recovery_points_path
 
     def findings(self) -> Iterable[Finding]:
         """Yield the findings that heartbeats bring to all nodes."""
@@ -643,24 +648,6 @@ class LogDirectories:
                 f"log directory {reported_path(directory.path)} of node {self._config.node_id} was deleted, renamed or "
                 "unmounted while the node runs: put it back, or stop the node",
             )
-
-    def _damage_reason(self, log: PartitionLog) -> str:
-        if log.is_only_unreadable:
-            return (
-                f"the disk of broker {self._config.node_id} has failed a read of {log.name} from offset "
-                f"{log.damaged_from} on, so that replica refuses writes: repair the disk, then restart the node"
-            )
-        reason = (
-            f"{log.name} on broker {self._config.node_id} is damaged from offset {log.damaged_from} on: what is intact "
-            "is served, writes are refused; see `kraft log verify`"
-        )
-        if log.damaged_from != log.log_end_offset or any(segment.gaps for segment in log.segments):
-            return reason
-        return (
-            f"{reason}. Only its end is missing, as in a folder that is from a backup or was moved after a crash, or "
-            f"after damage to the redo log. If no other replica takes over, accept the loss: stop this node, delete "
-            f"{self._homes[log.key].recovery_points_path}, and start it"
-        )
 
     def _on_failure(self, path: str, error: OSError) -> None:
         self._log.error("log directory offline", path=path, error=str(error))

@@ -139,20 +139,24 @@ class LeadershipHandover:
         holder = object()
         for replica in held:
             replica.hold_writes(holder)
-        if awaits_followers:
-            await wait_until_replicated(held)
         try:
-            for successor, replicas in by_successor.items():
-                for start in range(0, len(replicas), MAX_CHANGES_PER_COMMAND):
-                    some = [replica.key for replica in replicas[start : start + MAX_CHANGES_PER_COMMAND]]
-                    names = tuple(PartitionName(topic_id=topic_id, partition=partition) for topic_id, partition in some)
-                    request = ElectLeadersRequest(partitions=names, election="DESIGNATED", leader=successor)
-                    await self._node.admin(request, timeout_s=ELECTION_TIMEOUT_S)
-        except (RefusedError, OutcomeUnknownError) as error:
-            self._log.warning("leaderships not handed over", reason=error.message)
-        await self._reconciler.wait_until_idle()  # else a replica about to resign would take writes again
-        for replica in held:
-            replica.resume_writes(holder)
+            if awaits_followers:
+                await wait_until_replicated(held)
+            try:
+                for successor, replicas in by_successor.items():
+                    for start in range(0, len(replicas), MAX_CHANGES_PER_COMMAND):
+                        some = [replica.key for replica in replicas[start : start + MAX_CHANGES_PER_COMMAND]]
+                        names = tuple(
+                            PartitionName(topic_id=topic_id, partition=partition) for topic_id, partition in some
+                        )
+                        request = ElectLeadersRequest(partitions=names, election="DESIGNATED", leader=successor)
+                        await self._node.admin(request, timeout_s=ELECTION_TIMEOUT_S)
+            except (RefusedError, OutcomeUnknownError) as error:
+                self._log.warning("leaderships not handed over", reason=error.message)
+            await self._reconciler.wait_until_idle()  # else a replica about to resign would take writes again
+        finally:
+            for replica in held:
+                replica.resume_writes(holder)
         return sum(not replica.is_leader for replica in held)
 
 

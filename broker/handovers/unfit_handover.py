@@ -11,7 +11,7 @@ pace.
 
 import asyncio
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from broker.disks.disk_space import reported_path
@@ -21,6 +21,7 @@ from broker.handovers.slow_disks import SlowDisks
 from broker.node_context import NodeContext
 from broker.replication.replica import Replica
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles, UnreachedPort, full_disks_of
+from metadata.deciding.elections import first_with_space
 from metadata.deciding.fitness import Fitness, Impairment
 from metadata.image import METADATA_V6, Partition
 from metadata.topic_configs import min_in_sync_replicas
@@ -44,6 +45,7 @@ EVENTS: Final = {
     Impairment.UNREACHED: "not reached by followers: leaderships handed over",
     Impairment.BLOCKED_LINKS: "links to other brokers fail: leaderships handed over",
     Impairment.SLOW_DISK: "disk slow: leaderships handed over",
+    Impairment.FAILING_DISK: "disk failing: leaderships handed over",
     Impairment.WRONG_CLOCK: "clock wrong: leaderships handed over",
 }
 """The log's event for each reason of a handover, the most urgent reason first."""
@@ -87,8 +89,19 @@ class UnfitHandover:
         if is_troubled and now_ms < self._rests_until_ms:
             self._rests_until_ms = now_ms + REST_MS
         is_full = troubles.full_disks and any(disk.broker_id == node.broker_id for disk in troubles.full_disks)
-        if is_troubled or is_full or self._slow_disks.speeds:
+        if is_troubled or is_full or self._slow_disks.speeds or (troubles.damage and self._failing_paths()):
             self._is_due.set()
+
+    def _failing_paths(self) -> set[str]:
+        own = (report for report in self._troubles.damage or () if report.broker_id == self._node.broker_id)
+        return {path for report in own for path in report.failing_paths}
+
+    async def leave_gap(self, replica: Replica, successor_ids: Collection[int]) -> None:
+        """Hand a partition with a gap that can't be repaired in place to the fittest of these replicas (S18)."""
+        fitness = self._fitness(self._troubles)
+        if able := [one for one in successor_ids if one not in fitness.gap_ids(*replica.key)]:
+            moved = await self._handover.transfer({first_with_space(able, fitness.passed_over): [replica]})
+            logger().warning("log damaged: leadership handed over", log=replica.name, partitions=moved)
 
     async def run(self) -> None:
         """Hand partitions over until cancelled."""
@@ -117,7 +130,7 @@ class UnfitHandover:
         """
         node, image, fitness = self._node, self._node.image, self._fitness(self._troubles)
         own_disks = {disk.path: disk for disk in full_disks_of(self._troubles) if disk.broker_id == node.broker_id}
-        unconfirmed = self._unconfirmed()
+        unconfirmed, failing_paths = self._unconfirmed(), self._failing_paths()
         ports = (self._troubles.unreached_ports or ()) if Impairment.UNREACHED not in unconfirmed else ()
         own_ports = {
             port.broker_id: port for port in ports if port.owner_id == node.broker_id and not port.spares_fetches
@@ -132,6 +145,8 @@ class UnfitHandover:
                 state,
                 state.in_sync_replicas_needed(minimum),
                 full_disk=own_disks.get(reported_path(replica.log.disk.path)),
+                is_disk_failing=reported_path(replica.log.disk.path) in failing_paths,
+                gap_ids=fitness.gap_ids(*replica.key),
                 is_coordinated=replica.topic in INTERNAL_TOPICS,
                 unconfirmed=unconfirmed,
             )

@@ -146,7 +146,8 @@ def health_of(
     ]
     if view.standstill is not None:
         # All other reasons follow from the standstill, and their advice would mislead.
-        findings = [view.standstill, *(one for one in findings if one in disk_reasons or not one.is_reason)]
+        disks = [*disk_reasons, *(one for one in view.findings if one.condition is Condition.LOG_DAMAGED)]
+        findings = [view.standstill, *(one for one in findings if one in disks or not one.is_reason)]
     return Health(
         findings,
         survey.leaderless,

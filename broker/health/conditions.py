@@ -163,13 +163,34 @@ class Condition(Enum):
         "A log directory has vanished while its node runs.",
         "operate/disk-failures.md#a-log-directory-has-vanished",
     )
-    LOG_DAMAGED = ("critical", "A partition's files are damaged.", "operate/disk-failures.md#data-corruption")
+    DISK_FAILING = ("warning", "A disk keeps damaging records.", "operate/disk-failures.md#data-corruption")
+    LOG_DAMAGED = (
+        "critical",
+        "A partition's files are damaged, and not repaired yet.",
+        "operate/disk-failures.md#data-corruption",
+    )
+    REPAIR_WAITS = (
+        "warning",
+        "The repair of a damaged batch waits for a node.",
+        "operate/disk-failures.md#data-corruption",
+    )
+    BATCH_LOST = (
+        "critical",
+        "No replica can repair a damaged batch.",
+        "operate/disk-failures.md#accept-the-loss-of-a-batch",
+    )
+    LOG_REPAIRED = ("notice", "Damaged records were repaired.", "operate/disk-failures.md#data-corruption")
     PRODUCERS_FORGOTTEN = (
         "notice",
         "Idempotent producers were forgotten early, so a late retry may be written twice.",
         "reference/durability.md#how-long-producers-are-remembered",
     )
     RECORDS_LOST = ("notice", "Acknowledged records may be lost.", "operate/monitoring.md#possible-data-loss")
+    HOLE_TRUNCATED = (
+        "notice",
+        "The only cause of `records_lost` is a hole after a power failure.",
+        "operate/disk-failures.md#a-hole-after-a-power-failure",
+    )
     RECORDS_SET_ASIDE = ("notice", "A node has set records aside.", "operate/set-aside-records.md")
 
     # Partitions.

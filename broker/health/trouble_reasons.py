@@ -34,6 +34,8 @@ _LOSS_TEXTS: Final[dict[LossCause, str]] = {
     "unclean election": "an unclean election has chosen a replica that was not in sync",
     "shorter log": "a leader's log was shorter after a restart than before, or was not synced when its node crashed",
     "take-over": "a take-over has restored the checkpoint in remote storage, which lacks the records written after it",
+    "hole": "a log was truncated at a hole in its last writes",
+    "damage": "an operator has given up damaged batches that no replica could repair",
 }
 
 
@@ -255,7 +257,7 @@ def _amount_of(aside: SetAsideRecords) -> str:
     return f"{aside.records_count:,} {'record' if aside.records_count == 1 else 'records'} ({size})"
 
 
-def loss_notices(losses: Iterable[Loss]) -> Iterator[Finding]:
+def loss_notices(losses: Sequence[Loss]) -> Iterator[Finding]:
     """One notice for each kind of event that may have given up acknowledged records within the last day (H1)."""
     for loss in losses:
         count = loss.partitions_count
@@ -267,6 +269,12 @@ def loss_notices(losses: Iterable[Loss]) -> Iterator[Finding]:
         yield Finding(
             Condition.RECORDS_LOST,
             f"acknowledged records of {named} may be lost: {_LOSS_TEXTS[loss.cause]}. This notice ends after a day",
+        )
+    if [loss.cause for loss in losses] == ["hole"]:
+        yield Finding(
+            Condition.HOLE_TRUNCATED,
+            "a power failure leaves such a hole only in writes that were never fsynced, which acks=all does not "
+            "acknowledge: if there was no power failure, check the disk",
         )
 
 

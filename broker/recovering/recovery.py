@@ -37,6 +37,7 @@ from kraft.errors import NotLeader, OutcomeUnknown, PeerUnavailable
 from logstore.partition_log import PartitionLog
 from metadata.answers import OutcomeUnknownAnswer, Refused
 from metadata.deciding.recovery_plan import LogEnd, NodeLogs, RecoveryReport, plan_recovery
+from metadata.image import METADATA_V12
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
 
@@ -149,10 +150,11 @@ class Recovery:
                 topic_id=log.topic_id,
                 topic_name=log.topic_name,
                 partition=log.partition,
-                is_intact=log.damaged_from is None,
+                is_intact=log.stopped_from is None,
                 last_epoch=_last_epoch(log),
                 end_offset=log.log_end_offset,
                 size_bytes=log.size_bytes,
+                has_gaps=bool(log.retained_gaps) and self._node.image.cluster_metadata_version >= METADATA_V12,
             )
             for log in self._directories.logs()
             if not self._directories.is_offline(*log.key)

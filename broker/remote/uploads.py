@@ -26,6 +26,7 @@ from broker.remote.context import RemoteContext
 from broker.remote.index_files import IndexFiles
 from broker.remote.led_partition import LedPartition
 from broker.replication.tiered_records import CopyEnd, continues, is_as_written, last_batch
+from logstore.log_answers import AwaitedRepairError
 from logstore.log_config import KEEP_ALL, LogConfig
 from logstore.partition_log import PartitionLog
 from logstore.tiered_log import bytes_from, position_of
@@ -392,6 +393,10 @@ class Uploads:
         if base_offset < log.log_start_offset:
             # A trim has passed these records during the reads, and may have deleted the index of their aborts.
             return None
+        aborts = log.aborted_ranges(base_offset, offset)
+        for gap in log.gaps:  # a marker in a gap may be a guess, which the store would keep for good (T1)
+            if any(gap.offset <= marker_offset < gap.next_offset for _, _, marker_offset in aborts):
+                raise AwaitedRepairError(log.name, offset=gap.offset)
         build = partial(
             build_object,
             parts,
@@ -399,6 +404,6 @@ class Uploads:
             partition=log.partition,
             base_offset=base_offset,
             end_offset=offset,
-            aborts=log.aborted_ranges(base_offset, offset),
+            aborts=aborts,
         )
         return await asyncio.get_running_loop().run_in_executor(self._thread, build)

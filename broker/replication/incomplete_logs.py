@@ -16,6 +16,8 @@ def lacks_records_after_truncation(log: PartitionLog, offset: int, *, leader_sta
     """
     if offset < log.basis.end_offset:
         return True
+    if any(gap.offset < offset < gap.next_offset for gap in log.gaps):
+        return True  # the whole gap would go, and the log would no longer know that it lacks the first batches (S3)
     if offset >= log.high_watermark or not 0 <= leader_start_offset < log.log_start_offset:
         return False
     # Each replica applies retention by itself, so a later start alone is normal and no reason to copy a large log.

@@ -67,6 +67,9 @@ class LogComparisons:
         self._wanted[replica.key] = replica, state
         self._has_work.set()
 
+    def is_pending(self, key: Key) -> bool:
+        return key in self._wanted
+
     def cancel(self, key: Key) -> None:
         """Drop the comparison of a replica whose role has changed, and leave its log as it is."""
         self._wanted.pop(key, None)

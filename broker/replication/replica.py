@@ -1,16 +1,12 @@
 """A partition's replica on this broker, with the appends and fetches of clients, coordinators and followers.
 
 Appends and fetches are refused unless this broker leads the partition. Only `fetch_from_follower` reads from a
-follower. An append is checked, stamped, written and synced, and is answered when the high watermark passes it.
-Invariants:
+follower. The appends are in `replica_writes.py`. Invariants:
 
 - S2, S12: clients read only below the high watermark.
 - T1: with `committed_only`, clients read only below the last stable offset.
-- S4, S7: a batch carries the leader epoch of its append. If the leadership ends before the batch is committed, the
-  append still succeeds if the next leader has the batch and commits it. Otherwise the append's outcome is unknown, and
-  is not reported as a failure (S15).
 - S23: before the coroutines give a refusal that depends on the log's end, they confirm that this broker still leads.
-  Callers of `append_now` and `fetch_now` must do that themselves.
+  Callers of `fetch_now` must do that themselves.
 - L6: an isolated leader serves its committed records, but refuses to say that there are no more. Callers of
   `fetch_now` must ask `refuses_reader_at` themselves.
 - R4: below the start of a tiered log, a read waits for the store or fails with a retriable error.
@@ -19,34 +15,26 @@ Invariants:
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
 
-from msgspec import structs
-
 from broker.errors import (
-    ExpectedOffsetError,
     IsolatedLeaderError,
-    MirrorStateError,
     OutcomeUnknownError,
     StoreUnavailableError,
-    read_only_error,
 )
 from broker.replication.divergence import EpochEnd
 from broker.replication.fetched import Fetched, Load
 from broker.replication.leader import Acknowledged, Diverging, FollowerFetch, OutOfRange
-from broker.replication.replica_context import rests_on_log_end
-from broker.replication.replica_role import ReplicaRole
+from broker.replication.replica_writes import ACKS_ALL, ACKS_LEADER, ACKS_NONE, ReplicaWrites
 from broker.replication.tiered_records import TieredRead, freed_newest_ms
-from broker.replication.write_admission import check_write
 from broker.steps import Pace
-from logstore.append_rules import CheckedBatches, check_append
 from logstore.log_answers import (
     ALL_OFFSETS,
     ANY_SIZE,
-    AppendResult,
+    AwaitedRepairError,
+    DamagedRangeError,
     LogSlice,
     NotCachedError,
     OffsetOutOfRangeError,
@@ -54,18 +42,14 @@ from logstore.log_answers import (
 )
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
-from wire.markers import Marker
-from wire.record_batch import TRANSACTIONAL_BIT, RecordBatch, check_batches, read_header, stamp
 from wire.records import TIMESTAMP_MAX
 
 __all__ = ["ACKS_ALL", "ACKS_LEADER", "ACKS_NONE", "Fetched", "Replica"]
 
-ACKS_NONE: Final = 0
-ACKS_LEADER: Final = 1
-ACKS_ALL: Final = -1
 STORE_WAIT_MS: Final = 8_000
 """How long a read waits for the store. The download goes on after that, so that the next read finds the records."""
 STORE_POLL_S: Final = 0.5
+REPAIR_WAIT_S: Final = 3.0
 LOAD_WAIT_S: Final = 5.0
 """How long a read waits for a thread that loads its records from the disk (L1)."""
 FOLLOWER_READ_MS: Final = 70_000
@@ -74,232 +58,10 @@ FOLLOWER_READ_MS: Final = 70_000
 Result = TypeVar("Result")
 
 
-class Replica(ReplicaRole):
+class Replica(ReplicaWrites):
     """A partition's log in its current role, with the appends and fetches of a leader."""
 
     __slots__ = ()
-
-    # ---- writing
-
-    async def append(
-        self,
-        buffer: bytearray | memoryview,
-        *,
-        acks: int,
-        timeout_ms: int,
-        expected_offset: int | None = None,
-        checked: CheckedBatches | None = None,
-        in_transaction: bool = False,
-        admits_any_producer: bool = False,
-    ) -> AppendResult:
-        """Append whole record batches. With `acks=-1`, return only when they are committed.
-
-        `in_transaction` says that the caller has verified the transaction. Without it, transactional batches are
-        refused. `checked` is the result of `check_append`, if the caller already has it. `admits_any_producer` exempts
-        the cluster's own producers from the limit of producer memory.
-
-        Raise RefusedError if nothing was written. Raise OutcomeUnknownError if the disk failed, or if the batches were
-        written with `acks=-1` but not committed in time.
-        """
-        try:
-            appended = self.append_now(
-                buffer,
-                acks=acks,
-                expected_offset=expected_offset,
-                checked=checked,
-                in_transaction=in_transaction,
-                admits_any_producer=admits_any_producer,
-            )
-        except RefusedError as refused:
-            if not rests_on_log_end(refused):
-                raise
-            final = [refused]  # a variable that kept it would be a cycle with its traceback, and hold the records
-        else:
-            if acks == ACKS_ALL and self.log.high_watermark <= appended.last_offset:
-                await self._wait_until_committed(appended, timeout_ms)
-            return appended
-        # The confirmation (S23) is awaited outside the `except` block, because compiled code shares the exception that
-        # is being handled with all other tasks.
-        await self.confirm()
-        raise final.pop()
-
-    def append_now(
-        self,
-        buffer: bytearray | memoryview,
-        *,
-        acks: int,
-        expected_offset: int | None = None,
-        checked: CheckedBatches | None = None,
-        in_transaction: bool = False,
-        admits_any_producer: bool = False,
-    ) -> AppendResult:
-        """Append as `append` does, but without waiting for the commit.
-
-        With `acks=-1` the caller must wait until the purgatory's `safe_key` passes the last offset. Raise RefusedError
-        if nothing was written, and OutcomeUnknownError if the disk fails during the write.
-        """
-        log = self.log
-        needs_all = acks == ACKS_ALL
-        try:
-            leader = self._require_leader()
-            if log.config.mirror_source:
-                raise read_only_error(log.topic_name)
-            if leader.electable_replicas or needs_all or self._holders:  # else there is nothing to refuse
-                check_write(leader, self._context, log, needs_all=needs_all, is_handing_over=bool(self._holders))
-        except RefusedError as refused:
-            self._note_refused(buffer, refused)
-            raise
-        now_ms = self._context.clock.wall_ms()
-        checked = checked or check_append(buffer, log.config, now_ms=now_ms)
-        batches, fault = checked.batches, checked.fault
-        if batches[0].attributes & TRANSACTIONAL_BIT and not in_transaction:
-            raise RefusedError(
-                ErrorCode.INVALID_RECORD,
-                "a transactional batch needs a transactional id: send it with one, or without the transactional bit",
-            )
-        if expected_offset is not None and expected_offset != log.log_end_offset:
-            fault = fault or ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log.log_end_offset)
-        try:
-            # A retry of a batch that is already in the log gets its first offsets, even if it has a fault by now.
-            if fault is not None and not log.duplicate_of(batches):
-                raise fault
-            appended = log.append(
-                buffer,
-                batches,
-                leader_epoch=leader.leader_epoch,
-                now_ms=now_ms,
-                admits_any_producer=admits_any_producer,
-            )
-        except RefusedError as refused:
-            if refused.code in (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_ENOUGH_REPLICAS):  # producers retry these
-                self._note_refused(buffer, refused)
-            raise self._context.as_client_error(refused, self.name) from None
-        except OSError as error:
-            raise self._disk_failure(error) from error
-        return self._announce(appended)
-
-    def _note_refused(self, buffer: bytearray | memoryview, refused: RefusedError) -> None:
-        """Note a refused write for health (H2) and for the state of the log's producers.
-
-        The log remembers the batch, so that its producer's next batches in flight can't overtake the retry (S1).
-        """
-        if self.is_leader and not isinstance(refused, MirrorStateError):
-            self._context.unserved.on_refusal(self.name, refused.message, now_ms=self._now_ms())
-        with suppress(RefusedError):
-            batch = read_header(buffer)
-            if batch is not None and batch.producer_id >= 0 and not self.log.is_closed:
-                self.log.known_producers().note_refused(batch)
-
-    def append_offsets(self, buffer: bytearray | memoryview) -> AppendResult:
-        """Append a group coordinator's transactional batches, which have no sequences.
-
-        It is `append_now` with acks=all.
-        """
-        batches = check_batches(buffer, max_batch_bytes=self.log.config.max_message_bytes, has_sequences=False)
-        assert all(batch.is_transactional and batch.base_sequence < 0 for batch in batches)
-        return self.append_now(buffer, acks=ACKS_ALL, checked=CheckedBatches(batches, None), in_transaction=True)
-
-    def append_marker(self, marker: Marker, *, bumps_epoch: bool = False) -> AppendResult:
-        """Append a transaction's marker, as `append_now` does with acks=all.
-
-        `bumps_epoch` says that the marker has a higher producer epoch than its transaction, so it must not end a
-        transaction of its own epoch. Raise as `append_now`, and also INVALID_PRODUCER_EPOCH or
-        TRANSACTION_COORDINATOR_FENCED.
-        """
-        leader = self._require_leader()
-        check_write(leader, self._context, self.log, needs_all=True, is_handing_over=bool(self._holders))
-        try:
-            appended = self.log.append_marker(
-                marker, leader_epoch=leader.leader_epoch, now_ms=self._context.clock.wall_ms(), bumps_epoch=bumps_epoch
-            )
-        except OSError as error:
-            raise self._disk_failure(error) from error
-        return self._announce(appended)
-
-    async def append_copied(
-        self, buffer: bytearray, batches: list[RecordBatch], *, expected_offset: int, timeout_ms: int
-    ) -> int:
-        """Append checked batches at the offsets that they already have, and return the log's end once it is committed.
-
-        A mirror or a restore writes this way, and `batches` may be empty. Raise as `append`, and MirrorStateError
-        unless the topic has `mirror.source`.
-        """
-        log, leader = self.log, self._require_leader()
-        if not log.config.mirror_source:
-            raise MirrorStateError(f"topic {self.topic!r} has no mirror.source, so its leader assigns the offsets")
-        check_write(leader, self._context, log, needs_all=True, is_handing_over=bool(self._holders))
-        if expected_offset != log.log_end_offset:
-            unexpected = ExpectedOffsetError(expected_offset=expected_offset, log_end_offset=log.log_end_offset)
-            await self.confirm()
-            raise self._context.as_client_error(unexpected, self.name)
-        for batch in batches:
-            stamp(buffer, batch.position, base_offset=batch.base_offset, leader_epoch=leader.leader_epoch)
-        try:
-            appended = log.append_replicated(buffer, now_ms=self._context.clock.wall_ms())
-        except RefusedError as refused:
-            raise self._context.as_client_error(refused, self.name) from None
-        except OSError as error:
-            raise self._disk_failure(error) from error
-        end_offset = log.log_end_offset
-        if appended is not None:
-            records_count = sum(batch.record_count for batch in batches)  # metrics must not count holes
-            self._announce(structs.replace(appended, base_offset=end_offset - records_count))
-        if log.high_watermark < end_offset:
-            awaited = appended or AppendResult(log.high_watermark, end_offset - 1, 0, -1)
-            await self._wait_until_committed(awaited, timeout_ms)
-        elif appended is None:  # no commit proves that the partition ends here
-            await self.confirm()
-        return end_offset
-
-    def _disk_failure(self, error: OSError) -> OutcomeUnknownError:
-        self.counts.failed_produces += 1
-        return OutcomeUnknownError(
-            ErrorCode.KAFKA_STORAGE_ERROR,
-            f"{self.name}: the disk failed while writing ({error}); it may or may not be kept",
-        )
-
-    def _announce(self, appended: AppendResult) -> AppendResult:
-        """Count an append, and wake the followers."""
-        log = self.log
-        self.counts.on_append(appended)
-        self.bytes_in += appended.size_bytes
-        self._context.purgatory.advance(self.log_end_key, log.log_end_offset)
-        if log.durable_end_offset == log.log_end_offset:  # else its sync reports it
-            self._on_synced()
-        return appended
-
-    async def _wait_until_committed(self, appended: AppendResult, timeout_ms: int) -> None:
-        threshold = appended.last_offset + 1
-        try:
-            reached = await self._context.purgatory.wait_for(self.safe_key, threshold, timeout_ms=timeout_ms)
-        except OutcomeUnknownError as lost:
-            # All waiters of the key get the same exception object, so each raises a copy.
-            raise OutcomeUnknownError(lost.code, lost.message) from None
-        if not reached:
-            raise self.commit_timeout_error(appended, timeout_ms=timeout_ms)
-
-    def commit_timeout_error(self, appended: AppendResult, *, timeout_ms: int) -> OutcomeUnknownError:
-        """Return the error for a write with acks=all that has timed out. Its records may or may not be kept (S15)."""
-        self.note_uncommitted(appended.last_offset, waited_ms=timeout_ms)
-        enough = self.has_enough_in_sync
-        return OutcomeUnknownError(
-            ErrorCode.REQUEST_TIMED_OUT if enough else ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-            f"{self.name}: offsets {appended.base_offset} to {appended.last_offset} were written but not yet safe "
-            f"after timeout={timeout_ms} ms{'' if enough else ' (too few replicas are in sync)'}: they may or may not "
-            "be kept",
-        )
-
-    def note_uncommitted(self, offset: int, *, waited_ms: float) -> None:
-        """Note that a writer timed out waiting for the commit of `offset`, so that health can report it (H2)."""
-        leader_epoch = self.leader_epoch
-
-        def is_ongoing() -> bool:
-            return self.is_leader and self.leader_epoch == leader_epoch and self.high_watermark <= offset
-
-        reason = f"writes to {self.name} are not committed: look at the disks and links of its in-sync replicas"
-        self._context.unserved.on_stall(self.name, reason, is_ongoing, since_ms=self._now_ms() - waited_ms)
-
-    # ---- reading
 
     async def fetch(
         self,
@@ -320,7 +82,7 @@ class Replica(ReplicaRole):
         above both `max_bytes` and `batch_bytes_max`, return only the size (`LogSlice.withheld_bytes`).
 
         Raise RefusedError: OFFSET_OUT_OF_RANGE (`OffsetOutOfRangeError`, with both bounds), NOT_LEADER_OR_FOLLOWER
-        (also as `IsolatedLeaderError`), KAFKA_STORAGE_ERROR, or `StoreUnavailableError`.
+        (also as `IsolatedLeaderError`), KAFKA_STORAGE_ERROR, `AwaitedRepairError` or `StoreUnavailableError`.
         """
         if offset > self.log.log_end_offset and self.is_leader:
             await self.confirm()
@@ -331,7 +93,7 @@ class Replica(ReplicaRole):
                 batch_bytes_max=batch_bytes_max,
             )  # fmt: skip
             if fetched.loading is not None:
-                await self._wait_for_load(fetched.loading)
+                await self._wait_for_records(fetched.loading, offset, began_ms)
             elif fetched.slice.next_offset <= offset < self.log.log_start_offset and not fetched.slice.withheld_bytes:
                 await self._wait_for_download(began_ms + STORE_WAIT_MS)
             else:
@@ -402,6 +164,13 @@ class Replica(ReplicaRole):
             else:
                 await asyncio.wait([loading])
             self._check_open()
+
+    async def _wait_for_records(self, loading: Load, offset: int, began_ms: float) -> None:
+        left_s = REPAIR_WAIT_S - (self._context.clock.monotonic_ms() - began_ms) / 1000
+        if self.repair is None or loading is not self.repair:
+            await self._wait_for_load(loading)
+        elif left_s <= 0 or not (await asyncio.wait([self.repair], timeout=left_s))[0]:
+            raise AwaitedRepairError(self.name, offset=offset)
 
     async def _wait_for_load(self, loading: Load) -> None:
         assert isinstance(loading, asyncio.Future)
@@ -660,7 +429,7 @@ class Replica(ReplicaRole):
         batch_bytes_max: int = ANY_SIZE,
         max_offsets: int = ALL_OFFSETS,
     ) -> Fetched:
-        log = self.log
+        log, can_wait = self.log, cached_only
         self.counts.fetches += 1
         if offset >= upper_offset:
             return self.offsets_only(offset)
@@ -686,17 +455,28 @@ class Replica(ReplicaRole):
                         return replace(self.offsets_only(offset), loading=loading)
                     cached_only = False
             aborted = log.aborted_transactions(offset, found.next_offset) if lists_aborted else ()
+            # A replay counts the transactions that were open at a gap as aborted. Another replica knows better (T1).
+            is_guess = bool(aborted and log.gaps) and log.may_have_guessed_abort(offset, found.next_offset)
         except RefusedError as refused:
+            if isinstance(refused, DamagedRangeError) and self.repair and log.awaits_repair(refused.next_offset - 1):
+                return self._await_repair(offset, can_wait=can_wait)
             self.counts.failed_fetches += 1
-            in_sync_replicas = () if self._leader is None else self._leader.in_sync_replicas
+            in_sync_replicas = () if self._leader is None or self.repair else self._leader.in_sync_replicas
             raise self._context.as_client_damage_error(refused, self.name, in_sync_replicas) from None
-        leader = self._leader
-        # A damaged log counts the transactions that were open at a gap as aborted. Another replica knows better (T1).
-        if aborted and log.damaged_from is not None and (leader is None or len(leader.in_sync_replicas) > 1):
+        if is_guess and self.repair is not None:
+            return self._await_repair(offset, can_wait=can_wait)
+        leader, is_doubted = self._leader, is_guess or log.stopped_from is not None
+        if aborted and is_doubted and (leader is None or len(leader.in_sync_replicas) > 1):
             raise self._context.handover_error(self.name)
         return Fetched(
             found, log.high_watermark, log.log_start_offset, log.log_end_offset, None, log.last_stable_offset, aborted
         )
+
+    def _await_repair(self, offset: int, *, can_wait: bool) -> Fetched:
+        """Make a reader wait, so that it skips nothing that a replica has. A follower's reader goes to the leader."""
+        if can_wait and self._leader is not None:
+            return replace(self.offsets_only(offset), loading=self.repair)
+        raise AwaitedRepairError(self.name, offset=offset)
 
     def offsets_only(self, offset: int, diverging: EpochEnd | None = None) -> Fetched:
         """Return the result of a fetch from `offset` that gets no records."""

@@ -80,6 +80,7 @@ class ReplicaRole:
         "on_durable",
         "rack_bytes_out",
         "read_until_ms",
+        "repair",
         "safe_key",
     )
 
@@ -110,6 +111,8 @@ class ReplicaRole:
         """The leader may lack committed records from before this epoch (S29). The reconciler keeps it up to date."""
         self.must_be_copied = False
         """Whether the log waits as damaged for `copy_again`, because the replica was still electable (S25)."""
+        self.repair: asyncio.Future[None] | None = None
+        """The end of the next attempt to repair the log's inner gaps, or None if no such repair is under way."""
         self._context = context
         self.counts = context.counts.topic(log.topic_name)
         self.bytes_in = 0

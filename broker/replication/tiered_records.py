@@ -156,6 +156,6 @@ def continues(log: PartitionLog, end: CopyEnd) -> bool:
 def is_overruled(log: PartitionLog, remote: RemoteState) -> bool:
     """Whether a new leader must give up its log and start at the store's end, because the two do not fit (R2).
 
-    A damaged log is never overruled.
+    A log that damage has stopped is never overruled.
     """
-    return log.config.is_tiered and log.damaged_from is None and not continues(log, uploaded_end(remote, log))
+    return log.config.is_tiered and log.stopped_from is None and not continues(log, uploaded_end(remote, log))

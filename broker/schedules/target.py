@@ -70,6 +70,7 @@ class Target:
         while self._tickets and self._tickets[oldest := next(iter(self._tickets))].issued_ms < now_ms - TICKET_MS:
             del self._tickets[oldest]
         known = log.known_producers().entries.get(producer_id)
+        log.check_producers()
         sequence = 0 if known is None else known.next_sequence
         ticket = Ticket(next(self._numbers), replica.leader_epoch, producer_id, sequence, log.log_end_offset)
         self._tickets[*replica.key, ticket.number] = _Issued(ticket, now_ms)
@@ -112,6 +113,7 @@ class Target:
             return TicketUse(is_written=False)
         end_offset = await self._wait_until_final(replica)
         producers = replica.log.known_producers()
+        replica.log.check_producers()
         if (known := producers.entries.get(ticket.producer_id)) is not None and known.batches:
             return TicketUse(is_written=known.batches[-1].last_offset >= ticket.end_offset)
         if ticket.producer_id > producers.forgotten_up_to:

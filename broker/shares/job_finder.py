@@ -234,6 +234,13 @@ class JobFinder:
             later = JobCount(*(min(bound, hole_count) for bound in census.count(whole_from, gap_end)))
         return JobCount(older_count + later.at_least, older_count + later.at_most)
 
+    def _given_up_count(self, gap_end: int) -> int:
+        """Return how many new offsets before `gap_end` have no record because an operator has accepted their loss."""
+        log, first = self._replica.log, self.core.next_offset
+        if log.may_have_holes or not log.log_start_offset <= first < gap_end:
+            return 0
+        return gap_end - first - self.log.hidden_count(first, gap_end)
+
     def find(self, first: int, end: int, wall_ms: int) -> Found | None:
         """Return the consecutive records that begin exactly at `first` and end at `end` at the latest.
 
@@ -265,6 +272,7 @@ class JobFinder:
         if gap_end <= first:
             self.failure = RefusedError(ErrorCode.OFFSET_NOT_AVAILABLE, f"offset {first} can't be read yet")
             return None
+        core.dropped_count += self._given_up_count(gap_end)
         core.pass_over(first, gap_end, self._compacted_jobs(gap_end), wall_ms)
         self.has_changed = True
         return None

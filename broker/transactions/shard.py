@@ -46,13 +46,17 @@ class TransactionShard(Shard[TransactionCoordinator]):
         self._counts = counts
         self._deliveries = node.tasks.child()
         self._current_keys: set[bytes] = set()
-        """While loading, the keys with a record after the partition's last log loss, if it has had any (T4)."""
+        """While loading, the keys with a record after the partition's last log loss or gap, if it has any (T4)."""
 
     def _changes_of(self, batch: RecordBatch) -> Mapping[bytes, bytes | None]:
         changes = super()._changes_of(batch)
         if batch.partition_leader_epoch >= self.replica.loss_epoch:
             self._current_keys.update(changes)
         return changes
+
+    def _on_gap(self) -> None:
+        super()._on_gap()
+        self._current_keys.clear()
 
     def _load_record(self, key: bytes, value: bytes, now: Now) -> None:  # noqa: ARG002 - timers start with `_on_loaded`
         self.core.load(read_transaction(key, value), is_before_loss=key not in self._current_keys)

@@ -171,6 +171,8 @@ async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | 
         hints = result.failures[:1]
         if any(gap.cause == GapCause.TRANSACTION for topic in checkpoint.topics for gap in topic.gaps):
             hints.append("--wait gives transactions more time, and `kraft transaction list --open` shows them")
+        if any(gap.damaged for topic in checkpoint.topics for gap in topic.gaps):
+            hints.append("`kraft partition repair` repairs damaged records, or accepts their loss")
         raise Failure("\nkraft: ".join([lines_text(heading, lacks), *hints]))
 
 

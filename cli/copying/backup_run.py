@@ -50,7 +50,7 @@ from cli.copying.schedule_copies import with_schedules
 from cli.copying.schema_restore import with_schemas
 from cli.copying.workers import CopyProgress, run_requests
 from cli.terminal.failure import ExitCode, Failure
-from metadata.image import LATEST_METADATA_VERSION
+from metadata.image import LATEST_METADATA_VERSION, METADATA_V12
 from metadata.remote.topic_rules import is_compacted
 from metadata.topic_configs import MAX_COMPACTION_LAG, in_force
 from wire.identifiers import uuid_to_text
@@ -308,6 +308,7 @@ class _Run:
             topic_id=uuid_to_text(topic.topic_id),
             partition=index,
             waits_for_leader=self._waits_for_leaders,
+            skips_damage=self._state.metadata_version >= METADATA_V12,
         )
         try:
             await self._partitions[topic.topic_id, index].run(routes, self.progress, wait_until_s=wait_until_s)
@@ -333,9 +334,12 @@ class _Run:
         """
 
         def gap_of(topic_id: UUID, index: int) -> Gap | None:
+            partition = self._partitions[topic_id, index]
+            gap = partition.gap
             if (topic_id, index) in self.failures:
-                return Gap(partition=index, cause=GapCause.UNANSWERED)
-            gap = self._partitions[topic_id, index].gap
+                gap = Gap(partition=index, cause=GapCause.UNANSWERED)
+            if partition.damaged:
+                gap = replace(gap or Gap(partition=index, cause=GapCause.DAMAGED), damaged=partition.damaged)
             return gap and replace(gap, transactional_id=transactional_ids.get(gap.producer_id))
 
         topics = []

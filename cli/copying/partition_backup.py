@@ -4,6 +4,9 @@ A copy is continued only if all its files can be read, the log still has its las
 record after that batch. A removed record may have been the tombstone for a key in the copy. So a manifest always
 describes one history without gaps (R2).
 
+Where the log is damaged, the copy has placeholders and names their offsets. It begins again once the log can be read
+there, whether the batches were repaired or given up.
+
 Deleted records must leave the backup too (E1). So the first object is written again after a trim, and the copy of a
 compacted topic begins again at its `renewal_age_ms`. The new copy reuses the objects whose bytes have not changed.
 
@@ -64,6 +67,8 @@ class PartitionBackup:
         """The latest copy whose files are all in the store. A checkpoint can use it even after `run` has failed."""
         self.has_lost_records = False
         """Whether the partition has lost records of the earlier copy, which retention or compaction can't explain."""
+        self.damaged: tuple[tuple[int, int], ...] = ()
+        """The `Manifest.damaged` of `copy`."""
         self._files = files
         self._writer = writer
         self._now_ms = now_ms
@@ -108,6 +113,7 @@ class PartitionBackup:
         clock reaches `wait_until_s`.
         """
         draft = await self._first_draft(progress)
+        await self._check_damaged(reader, draft)
         now_s = asyncio.get_running_loop().time
         goal: int | None = None
         replaces_copy, saved_s = False, now_s()
@@ -143,12 +149,26 @@ class PartitionBackup:
                 await self._save(draft)
             raise
         self._reusable.clear()
-        if is_refused and draft.start_offset < self.copy.end_offset:
+        if is_refused and not self._ends_in_damage() and draft.start_offset < self.copy.end_offset:
             # Compaction may have removed the copy's last batch, but it never makes a log end earlier.
             self.has_lost_records |= not is_cleaned or self._wanted_offset < self.copy.end_offset
         has_moved = (draft.start_offset, draft.end_offset) != (self.copy.start_offset, self.copy.end_offset)
         if replaces_copy or has_moved or draft.shortened_ms != shortened_ms:
             await self._save(draft)
+
+    async def _check_damaged(self, reader: PartitionReader, draft: Manifest) -> None:
+        """Let the copy begin again if the log now has batches where the copy has placeholders."""
+        self.damaged = draft.damaged or ()
+        for offset, next_offset in self.damaged:
+            found = await reader.read_object(offset, None)
+            if found is not None and found.log_start_offset < next_offset:
+                self._begins_again |= not found.is_damaged or found.archived.head.end_offset < next_offset
+        if self.damaged and self._begins_again:
+            entries = self._files.objects_from(draft, draft.start_offset)
+            self._reusable = {entry.base_offset: entry async for entry in entries}
+
+    def _ends_in_damage(self) -> bool:
+        return any(next_offset == self.copy.end_offset for _, next_offset in self.damaged)
 
     def _note_end(self, answer: NextObject) -> None:
         # A later high watermark is lower only after an unclean election, when the records above it are gone.
@@ -195,6 +215,9 @@ class PartitionBackup:
             self._is_continued = False
         draft = await self._files.trim(draft, found.log_start_offset)
         new = found.archived
+        if draft.damaged or found.is_damaged:
+            ranges = [*(draft.damaged or ()), *[(new.head.base_offset, new.head.end_offset)] * found.is_damaged]
+            draft = replace(draft, damaged=tuple(one for one in ranges if one[1] > draft.start_offset) or UNSET)
         if new.head.end_offset <= draft.end_offset:
             if draft.end_offset < goal:
                 self._count_setback("its leader returns no records")
@@ -272,4 +295,5 @@ class PartitionBackup:
             size_bytes=draft.size_bytes,
             last_crc=-1 if self._last_crc is None else self._last_crc,
         )
+        self.damaged = draft.damaged or ()
         return self._files.next_manifest(draft)

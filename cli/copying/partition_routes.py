@@ -61,8 +61,16 @@ class PartitionRoutes:
     """A `PartitionReader` and `PartitionWriter` over HTTP. It waits for a leader only with `waits_for_leader`."""
 
     def __init__(
-        self, client: HttpClient, *, topic_name: str, topic_id: str, partition: int, waits_for_leader: bool = True
+        self,
+        client: HttpClient,
+        *,
+        topic_name: str,
+        topic_id: str,
+        partition: int,
+        waits_for_leader: bool = True,
+        skips_damage: bool = False,
     ) -> None:
+        self._skips_damage = skips_damage
         self._client = client
         self._key = topic_name, partition
         self._topic_id = topic_id
@@ -72,7 +80,12 @@ class PartitionRoutes:
     async def read_object(self, offset: int, last: LastBatch | None) -> NextObject | None:
         last_crc, last_epoch = (None, None) if last is None else (last.crc, last.leader_epoch)
         call = CALLS.read_object(
-            *self._key, topic_id=self._topic_id, offset=offset, last_crc=last_crc, last_leader_epoch=last_epoch
+            *self._key,
+            topic_id=self._topic_id,
+            offset=offset,
+            last_crc=last_crc,
+            last_leader_epoch=last_epoch,
+            skip_damage=self._skips_damage or None,
         )
         try:
             answer = await self._request(call)
@@ -91,6 +104,7 @@ class PartitionRoutes:
             is_cleaned=headers["is-cleaned"] == "true",
             high_watermark=await asyncio.to_thread(self._ask_for_end) if end_text is None else int(end_text),
             open_producer_id=int(headers.get("open-producer-id", -1)),
+            is_damaged=headers.get("is-damaged") == "true",
         )
         if stored.head.end_offset < found.last_stable_offset:
             self._follow_leader(answer)

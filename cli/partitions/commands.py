@@ -28,6 +28,7 @@ COMMANDS: Final = {
     "balance": ("cli.partitions.partition_balance:balance", "Balance traffic and disk use across the brokers."),
     "keep": ("cli.partitions.partition_keep:keep", "Show or set automatic repair and balancing of replicas."),
     "transfer-leader": ("cli.partitions.partition_leaders:transfer_leader", "Make another in-sync replica the leader."),
+    "repair": ("cli.partitions.partition_repair:repair", "Repair damaged records, or accept their loss."),
 }
 COLUMNS: Final[Columns[PartitionData]] = (
     Column("TOPIC", lambda row: row["topic_name"]),
@@ -53,7 +54,7 @@ STATES: Final = {
 
 @click.group(cls=LazyGroup, lazy=COMMANDS)
 def partition() -> None:
-    """List and reassign partitions, and transfer their leaders."""
+    """List, reassign and repair partitions, and transfer their leaders."""
 
 
 @command("list", only_prints=True)

@@ -1861,11 +1861,18 @@ class Routes:
         offset: int | None = None,
         last_crc: int | None = None,
         last_leader_epoch: int | None = None,
+        skip_damage: bool | None = None,
     ) -> Call[bytes]:
         """Read the next object of a backup: up to 8 MiB of batches below the last stable offset."""
         return build(
             f"GET /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/batches",
-            {"topic_id": topic_id, "offset": offset, "last_crc": last_crc, "last_leader_epoch": last_leader_epoch},
+            {
+                "topic_id": topic_id,
+                "offset": offset,
+                "last_crc": last_crc,
+                "last_leader_epoch": last_leader_epoch,
+                "skip_damage": skip_damage,
+            },
             accept="application/vnd.kraft.archive",
             shapes=(),
         )
@@ -1921,6 +1928,17 @@ class Routes:
         This switches off the automatic choice of voters. The request is safe to retry.
         """
         return build(f"DELETE /v3/clusters/-/quorum/voters/{segment(broker_id)}", shapes=("kind cluster_id voter_ids",))
+
+    @route
+    def repair_replicas(
+        self, topic: str, partition: int, body: api_types.PartitionRepair | None = None
+    ) -> Call[api_types.PartitionRepairData]:
+        """Repair the known damage of a partition now, and show or accept what is lost."""
+        return build(
+            f"POST /v3/clusters/-/topics/{segment(topic)}/partitions/{segment(partition)}/replicas:repair",
+            body=body,
+            shapes=("topic_name partition_id state",),
+        )
 
     @route
     def reset_consumer_group_offsets(

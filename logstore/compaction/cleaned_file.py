@@ -28,8 +28,8 @@ class CleanedSegment(NamedTuple):
 
     replaced: tuple[Segment, ...]
     size_bytes: int
-    aborts: tuple[Abort, ...]
-    """The entries for the new segment's index of aborted transactions."""
+    aborts: tuple[Abort, ...] | None
+    """The entries for the new segment's index of aborted transactions, or None if it must be rebuilt."""
 
     @property
     def base_offset(self) -> int:
@@ -77,6 +77,12 @@ class CleanedFile:
             self._indexed_position = position
         if len(self._pending) >= WRITE_BYTES:
             self._write()
+
+    def append_damaged(self, data: Bytes) -> None:
+        """Append bytes that are no batch, and so get no index entry."""
+        self._pending += data
+        self.size_bytes += len(data)
+        self._write()
 
     def _note_timestamp(self) -> None:
         if self._max_timestamp_ms > self._timed_ms:

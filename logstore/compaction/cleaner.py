@@ -19,7 +19,7 @@ from logstore.compaction.cleaning import CleaningPlan, SegmentFile
 from logstore.log.aborts import find_aborts
 from logstore.log.compaction_basis import extend_basis
 from logstore.log.compaction_state import Basis
-from logstore.log.damage import add_gaps, mark_damaged
+from logstore.log.damage import note_gap
 from logstore.log.record_age import first_record_ms, newest_record_ms
 from logstore.log_config import FOREVER_MS
 from logstore.producers.producer_state import NO_PRODUCERS
@@ -76,9 +76,9 @@ def find_cleanable(
     what could be cleaned once the whole log is synced and its recovery point is checkpointed.
     """
     compaction = log.compaction
-    if not log.config.compacts or log.is_closed or log.damaged_from is not None or log.disk.failure is not None:
+    if not log.config.compacts or log.is_closed or log.stopped_from is not None or log.disk.failure is not None:
         return None
-    if log.is_deleting:
+    if log.is_deleting or log.gaps:
         return None
     # Cleaning makes holes, so a checkpoint must say first that the log may have holes.
     if compaction.stopped_by is not None or not (compaction.holes_are_written or after_checkpoint):
@@ -199,7 +199,8 @@ def is_current(log: PartitionLog, plan: CleaningPlan) -> bool:
     """
     return (
         not log.is_closed
-        and log.damaged_from is None
+        and log.stopped_from is None
+        and not log.gaps
         and log.disk.failure is None
         and log.generation == plan.generation
         and log.config.compacts
@@ -224,11 +225,11 @@ def replace_segments(log: PartitionLog, plan: CleaningPlan, cleaned: CleanedSegm
     log.compaction.may_have_holes = True
     for segment in log.segments:
         segment.may_have_holes = True
-    log.disk.attempt(partial(_swap_files, log, cleaned))
+    log.disk.attempt(partial(swap_files, log, cleaned))
     return True
 
 
-def _swap_files(log: PartitionLog, cleaned: CleanedSegment) -> None:
+def swap_files(log: PartitionLog, cleaned: CleanedSegment) -> None:
     """Rename the files as `segment_swap.py` describes, and update the log's segments. The folder is synced later."""
     storage, folder, base_offset = log.disk.storage, log.folder, cleaned.base_offset
     log.compaction.has_unsynced_names = True
@@ -243,10 +244,12 @@ def _swap_files(log: PartitionLog, cleaned: CleanedSegment) -> None:
         size_bytes=cleaned.size_bytes,
         next_offset=cleaned.next_offset,
         config=log.config,
-        may_have_holes=True,
+        may_have_holes=cleaned.replaced[0].may_have_holes,
     )
     log.segments.replace(cleaned.replaced, cleaned_segment)
     log.forget_reads()
+    if cleaned.aborts is None:
+        return
     cleaned_segment.aborts.complete(cleaned.aborts)
     if log.producers.has_transactions:
         cleaned_segment.aborts.flush(cleaned.next_offset, stable_offset=cleaned.replaced[-1].aborts.stable_offset)
@@ -270,14 +273,10 @@ def complete(log: PartitionLog, cleaning: Cleaning) -> None:
         compaction.cleaned_start_offset = plan.log_start_offset
 
 
-def note_damage_found(log: PartitionLog, plan: CleaningPlan, damaged: DamagedSegmentError) -> bool:
-    """Record damage that a cleaning has found as a gap, and mark the log as damaged (S18).
+def note_damage_found(log: PartitionLog, plan: CleaningPlan, damaged: DamagedSegmentError) -> None:
+    """Record damage that a cleaning has found as a gap, which keeps the cleaner away until it is repaired (S18).
 
-    Return False and record nothing if the log has changed or the segment was deleted during the cleaning.
+    Record nothing if the log has changed or the segment was deleted during the cleaning.
     """
-    if not is_current(log, plan) or not log.segments.holds((damaged.segment,)):
-        return False
-    log.forget_reads()
-    add_gaps([damaged.segment], [damaged.gap])
-    mark_damaged(log, damaged.gap.offset)
-    return True
+    if is_current(log, plan) and log.segments.holds((damaged.segment,)):
+        note_gap(log, damaged.segment, damaged.gap)

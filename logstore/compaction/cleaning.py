@@ -36,7 +36,7 @@ from logstore.files.disk import storage_refusal
 from logstore.log_config import DAY_MS
 from logstore.segments.aborted_transactions import Abort
 from logstore.segments.batch_walk import OFFSET_SPAN, BrokenBatchError, scan_batches
-from logstore.segments.gaps import Gap, next_intact
+from logstore.segments.gaps import Gap, Stretch, gap_at
 from wire.compression import TooLargeError
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import RecordBatch
@@ -286,11 +286,10 @@ class Cleaning:
                 self._count_bytes(batch.size_bytes)
                 self.totals.read_bytes += batch.size_bytes
         except BrokenBatchError as broken:
-            position = broken.position
-            found = next_intact(read_at, position, file.size_bytes, offset)
-            end_position, next_offset = found or (file.size_bytes, file.next_offset)
-            gap = Gap(file.base_offset, position, end_position, offset, max(next_offset, offset))
-            raise DamagedSegmentError(self.plan.segments[index], gap, broken.reason) from broken
+            segment = self.plan.segments[index]
+            holes = segment.may_have_holes
+            rest = Stretch(file.base_offset, broken.position, file.size_bytes, offset, file.next_offset, holes)
+            raise DamagedSegmentError(segment, gap_at(read_at, rest), broken.reason) from broken
         finally:
             self._storage.close(handle)
 

@@ -1,18 +1,22 @@
 """Find and record damage, which is bytes of a log that are neither an intact batch nor a torn write (S18).
 
 Each damaged range becomes a `Gap` of its segment. The gaps are stored in a file, so that a restart does not mistake
-damage for a torn write. A damaged log refuses appends, but serves the records before and after its gaps.
+damage for a torn write. A damaged log serves the records before and after its gaps.
+
+An *inner gap* lies among the durable or committed records of a log whose end is intact. Such a log knows exactly what
+it lacks, so it continues to append (S3). Any other damage *stops* the log, which then refuses appends.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
 from logstore.files.disk import storage_refusal
 from logstore.producers.replay import BrokenHeadersError
 from logstore.segments.batch_walk import BrokenBatchError
-from logstore.segments.gaps import Gap, next_intact, save_gaps
+from logstore.segments.gaps import Gap, Stretch, gap_at, replace_gaps, save_gaps
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -24,65 +28,85 @@ if TYPE_CHECKING:
 
 
 def note_damage(log: LogState, segment: Segment, broken: BrokenBatchError) -> None:
-    """Record the damage that a read has met as a gap of the segment, and make the log refuse appends.
+    """Record the damage that a read has met as a gap of the segment.
 
-    The segment is read again to find the extent of the damage. Raise KAFKA_STORAGE_ERROR if that read finds no damage.
+    The bytes around it are read again to find its extent. Raise KAFKA_STORAGE_ERROR if that read finds no damage.
     """
     log.forget_reads()
     gap = find_gap(segment, broken, end_offset=segment.next_offset, max_message_bytes=log.config.max_message_bytes)
+    note_gap(log, segment, gap)
+    with suppress(OSError):  # the next use loads it
+        segment.load_state()  # its greatest timestamp may come from a damaged header
+
+
+def note_gap(log: LogState, segment: Segment, gap: Gap) -> None:
+    """Add a gap to the segment, store it, and call `on_damaged`. Stop the log unless it is an inner gap."""
+    log.forget_reads()
     add_gaps([segment], [gap])
-    segment.rebuild_indexes()
-    mark_damaged(log, gap.offset)
+    log.gaps = log.segments.gaps()
+    if _is_inner(log, gap):
+        _store_and_report(log)
+    else:
+        mark_damaged(log, gap.offset)
+
+
+def _is_inner(log: LogState, gap: Gap) -> bool:
+    return gap.is_inner(max(log.safe_point.offset, log.high_watermark))
 
 
 def note_missing_end(log: LogState, segment: Segment) -> None:
-    """Record the offsets that are missing at the end of a segment as a gap, and make the log refuse appends.
+    """Record the offsets that are missing at the end of a segment as a gap.
 
     In a log without holes, a segment that ends before the next segment begins has lost synced batches.
     """
     offset, size_bytes = segment.base_offset, segment.size_bytes
     for head in segment.heads(0, offset):
         offset = head.next_offset
-    log.forget_reads()
-    add_gaps([segment], [Gap(segment.base_offset, size_bytes, size_bytes, offset, segment.next_offset)])
-    mark_damaged(log, offset)
+    note_gap(log, segment, Gap(segment.base_offset, size_bytes, size_bytes, offset, segment.next_offset))
 
 
 def find_gap(segment: Segment, broken: BrokenBatchError, *, end_offset: int | None, max_message_bytes: int) -> Gap:
     """Return the gap for the damage that `broken` reports: from the first broken batch to the next intact batch.
 
-    The function checks every CRC from the previous gap or the segment's start on, because a walk over headers often
-    notices damage only one batch later. If no intact batch follows, the gap reaches to `end_offset`. That is None if
-    the segment's end is unknown, and then no offsets count as lost. Raise KAFKA_STORAGE_ERROR if no batch is broken.
+    The function checks every CRC from a nearby index entry on, because a walk over headers often notices damage only
+    one batch later. If that finds nothing, it begins at the previous gap or the segment's start. If no intact batch
+    follows, the gap reaches to `end_offset`. That is None if the segment's end is unknown, and then no offsets count as
+    lost. Raise KAFKA_STORAGE_ERROR if no batch is broken.
     """
-    position, offset, end = 0, segment.base_offset, segment.size_bytes
+    first, end = (0, segment.base_offset), segment.size_bytes
     for gap in segment.gaps:
-        if gap.end_position <= broken.position:
-            position, offset = gap.end_position, gap.next_offset
+        if gap.end_position <= broken.earliest_position:
+            first = gap.end_position, gap.next_offset
         elif gap.position < end:
             end, end_offset = gap.position, gap.offset
-    try:
-        for at, batch in segment.batches(position, end, offset, end_offset):
-            position, offset = at + batch.size_bytes, batch.next_offset
-            if position > broken.position + max_message_bytes:
-                break
-    except BrokenBatchError:
-        found = next_intact(segment.read_at, position, end, offset)
-        end_position, next_offset = found or (end, offset if end_offset is None else end_offset)
-        return Gap(segment.base_offset, position, end_position, offset, max(next_offset, offset))
+    near = segment.indexed_before(segment.offset_index.offset_before(broken.earliest_position - 1) + 1)
+    for start in (near, first) if near is not None and first[0] < near[0] < broken.earliest_position else (first,):
+        position, offset = start
+        try:
+            for at, batch in segment.batches(position, end, offset, end_offset):
+                position, offset = at + batch.size_bytes, batch.next_offset
+                if position > broken.position + max_message_bytes:
+                    break
+        except BrokenBatchError:
+            rest = Stretch(segment.base_offset, position, end, offset, end_offset, segment.may_have_holes)
+            return gap_at(segment.read_at, rest)
     raise storage_refusal(f"{segment.file.path} reads differently each time ({broken}): check the disk")
 
 
 def mark_damaged(log: LogState, offset: int, *, is_read_error: bool = False) -> None:
-    """Make the log refuse appends, store its gaps, and call `on_damaged`. `offset` is where the damage begins.
+    """Stop the log, store its gaps, and call `on_damaged`. `offset` is where the damage begins.
 
     `is_read_error` says that the disk has refused a read, so that no wrong byte was seen.
     """
-    log.is_only_unreadable = is_read_error and (log.damaged_from is None or log.is_only_unreadable)
-    log.damaged_from = offset if log.damaged_from is None else min(log.damaged_from, offset)
+    log.is_only_unreadable = is_read_error and (log.stopped_from is None or log.is_only_unreadable)
+    log.stopped_from = offset if log.stopped_from is None else min(log.stopped_from, offset)
+    _store_and_report(log)
+
+
+def _store_and_report(log: LogState) -> None:
     if log.disk.failure is None:
         try:
-            save_gaps(log.disk.storage, log.folder, [gap for segment in log.segments for gap in segment.gaps])
+            save_gaps(log.disk.storage, log.folder, list(log.gaps))
         except OSError as error:
             log.disk.fail(error)
     if log.on_damaged is not None:
@@ -90,17 +114,22 @@ def mark_damaged(log: LogState, offset: int, *, is_read_error: bool = False) -> 
 
 
 def forget_gaps(log: LogState) -> None:
-    """Update `damaged_from` and the file of gaps after damaged parts of the log were removed. Raises OSError.
+    """Update the log's state and the file of gaps after damaged parts were repaired or removed. Raises OSError.
 
     The change is durable, because new batches may be written where the gaps were. A log that ends before its recovery
-    point stays damaged, because it still lacks synced records.
+    point stays stopped, because it still lacks synced records.
     """
-    if log.damaged_from is None or log.recovery_point.offset > log.log_end_offset:
+    if log.stopped_from is None and not log.gaps:
         return
-    gaps = [gap for segment in log.segments for gap in segment.gaps]
-    log.damaged_from = gaps[0].offset if gaps else None
-    log.disk.attempt(partial(save_gaps, log.disk.storage, log.folder, gaps))
-    log.disk.attempt(partial(log.disk.storage.fsync_directory, log.folder))
+    log.gaps = log.segments.gaps()
+    log.lost_gaps = tuple([gap for gap in log.lost_gaps if gap in log.gaps])
+    if not log.gaps:
+        log.producers.forget_doubts()
+    if log.recovery_point.offset > log.log_end_offset:
+        return
+    if log.stopped_from is not None:
+        log.stopped_from = min([gap.offset for gap in log.gaps if not _is_inner(log, gap)], default=None)
+    log.disk.attempt(partial(replace_gaps, log.disk.storage, log.folder, list(log.gaps)))
 
 
 def add_gaps(segments: Iterable[Segment], gaps: Iterable[Gap]) -> None:

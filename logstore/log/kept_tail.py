@@ -42,13 +42,16 @@ def make_tail_folder(log: LogState, destination: str) -> str:
     return folder
 
 
-def copy_tail(log: LogState, destination: str, segment: Segment, *, position: int, offset: int) -> str:
-    """Copy the segment from `position` on into a new folder in `destination`, and return the folder's path.
+def copy_tail(
+    log: LogState, destination: str, segment: Segment, *, position: int, offset: int, end: int | None = None
+) -> str:
+    """Copy the segment from `position` to `end` or its own end into a new folder in `destination`; return that folder.
 
     `offset` is the first offset of the copy. Raise KAFKA_STORAGE_ERROR if space or descriptors are lacking, and OSError
     for any other failure. The log itself is never changed.
     """
-    storage, size_bytes = log.disk.storage, segment.size_bytes - position
+    end = segment.size_bytes if end is None else end
+    storage, size_bytes = log.disk.storage, end - position
     if size_bytes and storage.free_bytes(log.disk.path) < size_bytes + min(LEFT_FREE_BYTES, log.disk.reserved_bytes):
         raise storage_refusal(
             f"log directory {log.disk.path} has no space to keep the {size_bytes} bytes that must be cut from "
@@ -58,19 +61,19 @@ def copy_tail(log: LogState, destination: str, segment: Segment, *, position: in
     path = f"{folder}/{offset:020d}{LOG_SUFFIX}"
     try:
         if size_bytes:
-            _copy(log, segment, position, path)
+            _copy(log, segment, position, end, path)
     except OSError as error:
         unlink_all(storage, [path])
         log.disk.refuse_or_fail(error, f"no space to keep the end of {log.name}")
     return folder
 
 
-def _copy(log: LogState, segment: Segment, position: int, path: str) -> None:
+def _copy(log: LogState, segment: Segment, position: int, end: int, path: str) -> None:
     storage = log.disk.storage
     handle = storage.open(path, create=True)
     try:
-        for start in range(position, segment.size_bytes, COPY_BYTES):
-            data = segment.read_at(min(COPY_BYTES, segment.size_bytes - start), start)
+        for start in range(position, end, COPY_BYTES):
+            data = segment.read_at(min(COPY_BYTES, end - start), start)
             write_fully(storage, handle, data, start - position)
         storage.fsync(handle)
     finally:

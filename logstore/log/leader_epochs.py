@@ -77,6 +77,9 @@ class LeaderEpochs:
         index = bisect_right(self._entries, offset, key=lambda entry: entry.start_offset)
         return self._entries[index - 1].epoch if index else None
 
+    def starts(self) -> list[EpochStart]:
+        return list(self._entries)
+
     def covers(self, epoch: int, offset: int, end_offset: int) -> bool:
         """Whether all offsets from `offset` to before `end_offset` belong to `epoch`."""
         # This is the usual case: every read calls this method, and most reads are in the latest epoch.

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from logstore.log.leader_epochs import LeaderEpochs
     from logstore.log_config import LogConfig
     from logstore.producers.log_producers import LogProducers
+    from logstore.segments.gaps import Gap
     from logstore.segments.segments import Segments
     from logstore.storage import Bytes
 
@@ -70,16 +71,17 @@ class LogState:
         "checkpointed_point",
         "compaction",
         "config",
-        "damaged_from",
         "disk",
         "durable_end_offset",
         "folder",
+        "gaps",
         "generation",
         "high_watermark",
         "is_closed",
         "is_only_unreadable",
         "log_end_offset",
         "log_start_offset",
+        "lost_gaps",
         "on_damaged",
         "on_durable",
         "on_repaired",
@@ -89,6 +91,7 @@ class LogState:
         "recovery_point",
         "redone_point",
         "segments",
+        "stopped_from",
         "topic_id",
         "topic_name",
         "waiting_starts",
@@ -111,7 +114,7 @@ class LogState:
         recovery_point: RecoveryPoint,
         producers: LogProducers,
         compaction: CompactionState,
-        damaged_from: int | None = None,
+        stopped_from: int | None = None,
     ) -> None:
         assert 0 <= log_start_offset <= log_end_offset
         self.topic_id = topic_id
@@ -125,7 +128,7 @@ class LogState:
         self.waiting_starts: tuple[int, ...] = ()
         """The starts that retention and trims have asked for and that wait for a checkpoint, oldest first (S28)."""
         self.log_end_offset = log_end_offset
-        counts_unsynced = damaged_from is not None or not config.syncs_every_append
+        counts_unsynced = stopped_from is not None or not config.syncs_every_append
         synced_end_offset = max(min(recovery_point.offset, log_end_offset), log_start_offset)
         self.durable_end_offset = log_end_offset if counts_unsynced else synced_end_offset
         """The offset up to which this replica acknowledges records.
@@ -141,10 +144,14 @@ class LogState:
         """The end of the log's last entry in a written frame of the redo log."""
         self.producers = producers
         self.compaction = compaction
-        self.damaged_from = damaged_from
-        """The first offset that is known to be damaged or missing, or None if the log is intact (S18)."""
+        self.stopped_from = stopped_from
+        """The first offset of damage that stops appends and syncs, which is any but an inner gap, or None (S18)."""
+        self.gaps = segments.gaps()
+        """The gaps of all segments, in order, including those below the log's start."""
+        self.lost_gaps: tuple[Gap, ...] = ()
+        """The gaps whose batches all replicas lack, as the log's owner has found."""
         self.is_only_unreadable = False
-        """Whether `damaged_from` rests only on failed reads (EIO), so that a restart may find all records intact."""
+        """Whether `stopped_from` rests only on failed reads (EIO), so that a restart may find all records intact."""
         self.generation = 0
         """A counter of truncations, by which a sync, cleaning or shortening notices that its result is out of date."""
         self.is_closed = False
@@ -219,11 +226,27 @@ class LogState:
     def leader_epochs_are_dirty(self) -> bool:
         return self._leader_epochs is not None and self._leader_epochs.is_dirty
 
+    @property
+    def retained_gaps(self) -> list[Gap]:
+        """The gaps that reach beyond the log's start. No reader misses the others."""
+        return [gap for gap in self.gaps if gap.next_offset > self.log_start_offset]
+
+    @property
+    def damaged_from(self) -> int | None:
+        """The first offset that is known to be damaged or missing, or None if the log is intact (S18)."""
+        if not self.gaps or not (gaps := self.retained_gaps):
+            return self.stopped_from
+        return gaps[0].offset if self.stopped_from is None else min(gaps[0].offset, self.stopped_from)
+
+    def awaits_repair(self, offset: int) -> bool:
+        """Return whether the offset lies in a gap that another replica may still fill."""
+        return any(gap.offset <= offset < gap.next_offset and gap not in self.lost_gaps for gap in self.retained_gaps)
+
     # ---- appending
 
     def admit_append(self, size_bytes: int, now_ms: int) -> None:
         """Raise KAFKA_STORAGE_ERROR if the log is closed or damaged, or if the disk can't take `size_bytes` more."""
-        if self.is_closed or self.damaged_from is not None:
+        if self.is_closed or self.stopped_from is not None or self.producers.hidden_gaps:
             self.check_writable()
         self.disk.admit(size_bytes, now_ms, self.topic_name)
 
@@ -241,10 +264,15 @@ class LogState:
     def check_writable(self) -> None:
         if self.is_closed:
             raise storage_refusal(f"the log of {self.name} is closed")
-        if self.damaged_from is not None:
+        if self.stopped_from is not None:
             raise storage_refusal(
-                f"the log of {self.name} is damaged from offset {self.damaged_from} on (see `kraft log verify`):"
+                f"the log of {self.name} is damaged from offset {self.stopped_from} on (see `kraft log verify`):"
                 " intact records can be read, nothing can be appended"
+            )
+        if self.producers.hidden_gaps and self.producers.review_gaps(self.log_start_offset, self.lost_gaps):
+            raise storage_refusal(
+                f"damage in {self.name} may hide the end of a transaction, so nothing can be appended until it is"
+                f" repaired: see `kraft partition repair {self.name}`"
             )
 
     def allow_holes(self) -> None:
@@ -422,7 +450,7 @@ class LogState:
 
     def _count_as_synced(self, sync: LogSync) -> None:
         """Move the offsets after a sync, and report its end to the redo log and then to the log's owner."""
-        counts = sync.is_done and self.damaged_from is None
+        counts = sync.is_done and self.stopped_from is None
         # If the log was truncated during the sync, `sync.point` may describe records that are gone.
         is_current = sync.generation == self.generation
         if counts and is_current:
@@ -440,7 +468,7 @@ class LogState:
 
     def finish_redo(self) -> None:
         """Acknowledge the records up to the safe point, after the redo log has written a frame."""
-        if self.is_closed or self.damaged_from is not None or self.disk.failure is not None:
+        if self.is_closed or self.stopped_from is not None or self.disk.failure is not None:
             return
         self.durable_end_offset = max(self.durable_end_offset, self.safe_point.offset)
         if self.on_durable is not None:
@@ -463,7 +491,7 @@ class LogState:
             except OSError as error:
                 disk.refuse_or_fail(error, f"no space to open {active.file.path}")
             disk.attempt(partial(disk.storage.fdatasync, handle))
-        if self.damaged_from is None:
+        if self.stopped_from is None:
             self.recovery_point = self.safe_point
 
     def _sync_at_next_tick(self, sync: LogSync) -> None:

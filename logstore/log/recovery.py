@@ -59,6 +59,7 @@ class Recovery:
         tail_may_be_torn: bool,
         redone_bytes: Mapping[str, int],
         may_have_holes: bool = False,
+        high_watermark: int = 0,
     ) -> None:
         """Take what the checkpoints say about the log.
 
@@ -76,6 +77,7 @@ class Recovery:
         self._config = config
         self._may_have_holes = may_have_holes
         self._point = point
+        self._high_watermark = high_watermark
         self._tail_may_be_torn = tail_may_be_torn
         self._redone_bytes = redone_bytes
         self._producers_end_offset = producers_end_offset
@@ -87,9 +89,10 @@ class Recovery:
         self._epoch_scan = EpochScan(LeaderEpochs())
         self.log_end_offset = 0
         self.recovery_point = point or RecoveryPoint(0, 0, 0)
-        self.damaged_from: int | None = None
+        self.stopped_from: int | None = None
+        """The first offset of any damage but an inner gap (`damage.py`)."""
         self.torn_from: int | None = None
-        """Equal to `damaged_from` if unsynced sectors that were never written can explain all damage."""
+        """Equal to `stopped_from` if unsynced sectors that were never written can explain all that damage."""
         self.basis: Basis | None = None
         self.scanned_bytes = 0
 
@@ -113,7 +116,12 @@ class Recovery:
         gaps = self._gaps()
         self.producers.end_scan(self.log_end_offset, has_gaps=bool(gaps), may_have_holes=self._may_have_holes)
         if gaps:
-            self.damaged_from = min(gap.offset for gap in gaps)
+            self.producers.inherit_gaps(self.segments, scanned_from=self.recovery_point.offset)
+        offsets = [self.stopped_from, self.torn_from, *(gap.offset for gap in gaps if not self._is_inner(gap))]
+        self.stopped_from = min((offset for offset in offsets if offset is not None), default=None)
+
+    def _is_inner(self, gap: Gap) -> bool:
+        return gap.is_inner(max(self.recovery_point.offset, self._high_watermark))
 
     def empty_folder(self, start_offset: int) -> None:
         """Leave only an empty segment at `start_offset` in the folder of a log that ends before that offset (S28).
@@ -193,7 +201,7 @@ class Recovery:
         """Recover a log without segments: it was never written, or its synced records are lost."""
         self.log_end_offset = log_start_offset
         if self.recovery_point.offset > log_start_offset:
-            self.damaged_from = log_start_offset
+            self.stopped_from = log_start_offset
         elif self._point is None:
             self.recovery_point = RecoveryPoint(log_start_offset, log_start_offset, 0)
 
@@ -209,7 +217,7 @@ class Recovery:
         return True
 
     def _scan(self) -> None:
-        had_gaps = bool(self._gaps())
+        stored = self._gaps()
         first, position, offset = self._scan_start()
         self.leader_epochs = known_leader_epochs(self._disk.storage, self._folder, self.segments[: first + 1], offset)
         self.leader_epochs.truncate_from_end(offset)
@@ -239,8 +247,9 @@ class Recovery:
         if not (gaps := self._gaps()):
             return
         # Stored gaps are damage for good. Those of a torn log are not stored, so that each start finds them anew.
-        if not had_gaps and all(map(self._may_be_unwritten, gaps)):
-            self.torn_from = gaps[0].offset
+        holes = [gap for gap in gaps if gap not in stored and self._may_be_unwritten(gap)]
+        if holes and all(gap in holes or self._is_inner(gap) for gap in gaps):
+            self.torn_from = holes[0].offset
         else:
             save_gaps(self._disk.storage, self._folder, gaps)
 
@@ -357,7 +366,7 @@ class Recovery:
     def _check_reaches_recovery_point(self) -> None:
         """Mark the log as damaged if it ends before the recovery point: synced records are missing (S18)."""
         if self._point is not None and self.log_end_offset < self._point.offset:
-            self.damaged_from = self.log_end_offset
+            self.stopped_from = self.log_end_offset
 
     def _gaps(self) -> list[Gap]:
         return [gap for segment in self.segments for gap in segment.gaps]

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from logstore.segments.segment import PlacedBatch
 from wire.errors import ErrorCode, RefusedError
 from wire.identifiers import NO_EPOCH
+from wire.placeholders import is_placeholder
 from wire.record_batch import iterate_batches
 
 if TYPE_CHECKING:
@@ -42,6 +43,8 @@ class ReplicatedBatches:
     next_offset: int
     holes_end: int
     """The base offset of the last batch that follows a hole, or 0 if none does."""
+    lost_end: int
+    """The end of the last empty placeholder, which may stand for a batch of any producer, or 0 (S13)."""
 
     @property
     def is_after_hole(self) -> bool:
@@ -68,7 +71,7 @@ def check_replicated(log: LogState, buffer: bytearray | bytes | memoryview) -> R
     placed: list[PlacedBatch] = []
     batches: list[RecordBatch] = []
     starts: list[tuple[int, int]] = []
-    position, offset, holes_end = 0, log.log_end_offset, 0
+    position, offset, holes_end, lost_end = 0, log.log_end_offset, 0, 0
     for batch in iterate_batches(buffer):
         if batch.base_offset < offset or batch.partition_leader_epoch < epoch or not batch.crc_is_valid():
             raise _refusal(log, batch, offset, epoch)
@@ -84,7 +87,9 @@ def check_replicated(log: LogState, buffer: bytearray | bytes | memoryview) -> R
         batches.append(batch)
         position += batch.size_bytes
         offset = batch.next_offset
-    return ReplicatedBatches(placed, batches, starts, position, offset, holes_end)
+        if not batch.record_count and is_placeholder(batch):
+            lost_end = offset
+    return ReplicatedBatches(placed, batches, starts, position, offset, holes_end, lost_end)
 
 
 def _check_hole(log: LogState, batch: RecordBatch, offset: int, epoch: int) -> None:

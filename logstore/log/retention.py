@@ -95,7 +95,7 @@ def roll_if_old(log: LogState, now_ms: int) -> bool:
     active, roll_ms = log.segments.active, log.config.roll_ms
     if not log.config.compacts or active is None or not active.size_bytes:
         return False
-    is_usable = not log.is_closed and log.damaged_from is None and log.disk.failure is None
+    is_usable = not log.is_closed and log.stopped_from is None and log.disk.failure is None
     if not is_usable or abs(now_ms - log.compaction.rolled_ms) <= roll_ms:
         return False
     try:

@@ -8,6 +8,8 @@ start. `has_transactions` is checkpointed too, so that reading a log without tra
 The state always equals what the log's batches say, which is why S13 holds across restarts, leader changes and
 truncation. A snapshot is taken at the start of each segment, so retention deletes no information about producers, and
 no truncation goes below the first segment's snapshot (S5).
+
+The exception is a state whose replay has skipped a gap. It is not stored as long as a repair may correct it.
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ if TYPE_CHECKING:
     from logstore.producers.producer_state import ProducerSnapshot
     from logstore.producers.transactions import Transactions
     from logstore.segments.aborted_transactions import Abort
+    from logstore.segments.gaps import Gap
     from logstore.segments.segment import PlacedBatch, Segment
     from logstore.segments.segments import Segments
     from wire.record_batch import RecordBatch
@@ -58,8 +61,11 @@ class LogProducers:
 
     __slots__ = (
         "_disk",
+        "_doubted_aborts_end",
+        "_doubted_from",
         "_due",
         "_folder",
+        "_guessed_end_offset",
         "_known_from",
         "_saving",
         "_snapshots",
@@ -67,6 +73,7 @@ class LogProducers:
         "_unsaved_batches",
         "end_offset",
         "has_transactions",
+        "hidden_gaps",
     )
 
     def __init__(
@@ -77,6 +84,13 @@ class LogProducers:
         """The offset from which on no batch of the log has a producer id."""
         self.has_transactions = has_transactions
         """Whether the log may have a transactional batch."""
+        self.hidden_gaps: tuple[Gap, ...] = ()
+        """The gaps whose batches the state in memory lacks and waits for. It would not recognize their retries."""
+        self._guessed_end_offset = 0
+        self._doubted_from: int | None = None
+        """The offset from which the state or its snapshots may lack the batches of a gap."""
+        self._doubted_aborts_end = 0
+        """The offset up to which abort indexes may have been built without the batches of a gap."""
         self._disk = disk
         self._folder = folder
         self._snapshots = tuple(snapshots)
@@ -126,6 +140,9 @@ class LogProducers:
         replay = self._replay_to(self.end_offset, segments, self._snapshots, end_position)
         self._known_from, self._state, self._unsaved_batches = replay.start_offset, replay.state, replay.batches
         self.has_transactions = self.has_transactions or replay.state.transactions is not None
+        self.hidden_gaps, self._guessed_end_offset = tuple(replay.skipped_gaps), replay.guessed_end_offset
+        if self.hidden_gaps:
+            self._doubt(self.hidden_gaps[0].offset)
 
     def _replay_to(
         self,
@@ -141,6 +158,7 @@ class LogProducers:
         known_from = segments[0].base_offset if segments else 0
         is_whole = not known_from or self.is_unused
         may_have_holes = any(segment.may_have_holes for segment in segments)
+        has_gaps = any(segment.gaps for segment in segments)
         if self.is_unused and may_have_holes:
             is_whole = False  # compaction may have removed all batches of a producer, here or at the leader
         state = ProducerState(forgotten_up_to=NOTHING_FORGOTTEN if is_whole else ANYTHING_FORGOTTEN)
@@ -149,13 +167,17 @@ class LogProducers:
             if found is not None:
                 if offset < min(known_from, end_offset):
                     found.accept_unknown_producers()  # the batches between were deleted
-                if may_have_holes and found.forgotten_up_to == ANYTHING_FORGOTTEN:
+                if found.forgotten_up_to == ANYTHING_FORGOTTEN and (may_have_holes or has_gaps):
                     found.note_hole(min(offset, end_offset))  # a snapshot does not say where its last hole was
                 state, known_from = found, offset
                 break
         replay = Replay(state, known_from, segments, now_ms=self._disk.uptime_ms)
         replay.run(end_offset, end_position)
         return replay
+
+    def state_at(self, segments: Segments, offset: int) -> ProducerState:
+        """Rebuild the state as it was at `offset`. Raises OSError, and BrokenHeadersError at new damage."""
+        return self._replay_to(offset, list(segments), [known for known in self._snapshots if known <= offset]).state
 
     def replay_aborts(self, segments: Segments, offset: int, end_offset: int) -> tuple[list[Abort], int]:
         """Read from the log the aborted transactions whose marker is in [offset, end_offset).
@@ -164,6 +186,8 @@ class LogProducers:
         none is open. Raises OSError, and BrokenHeadersError at new damage.
         """
         replay = self._replay_to(end_offset, list(segments), [known for known in self._snapshots if known <= offset])
+        if replay.skipped_gaps:
+            self._doubted_aborts_end = max(self._doubted_aborts_end, end_offset)
         transactions = replay.state.transactions
         stable_offset = end_offset if transactions is None else transactions.first_open_offset(end_offset)
         return [abort for abort in replay.aborts if abort.marker_offset >= offset], stable_offset
@@ -290,7 +314,7 @@ class LogProducers:
         """
         if self.has_transactions and (has_gaps or may_have_holes):
             # A marker may be missing. Only a `Replay` handles that case, so the next use must rebuild the state.
-            self._state = None
+            self._drop_state()
             if has_gaps:
                 self.end_offset = log_end_offset
         if self._snapshots and self._snapshots[-1] > log_end_offset:
@@ -298,6 +322,54 @@ class LogProducers:
             self._snapshots = tuple(known for known in self._snapshots if known <= log_end_offset)
         # The checkpointed `end_offset` may include batches that were lost in a power failure.
         self.truncate_to(log_end_offset)
+
+    # ---- gaps
+
+    def inherit_gaps(self, segments: Sequence[Segment], *, scanned_from: int) -> None:
+        """Note the gaps with which the log was opened, since an earlier process may have stored what it guessed."""
+        last = [segment for segment in segments if segment.gaps][-1]
+        self._doubted_aborts_end = last.next_offset
+        if last is segments[-1]:
+            self._doubt(last.gaps[0].offset)
+        if last.gaps[-1].next_offset > scanned_from and not self.is_unused:
+            # Recovery's scan has skipped the gap without a note. A replay makes one.
+            self.end_offset = max(self.end_offset, last.gaps[-1].next_offset)
+            self._drop_state()
+
+    def _doubt(self, offset: int) -> None:
+        self._doubted_from = offset if self._doubted_from is None else min(self._doubted_from, offset)
+
+    def forget_doubts(self) -> None:
+        """Note that the log has no gaps any more."""
+        self._doubted_from, self._doubted_aborts_end = None, 0
+
+    def review_gaps(self, log_start_offset: int, lost: Sequence[Gap]) -> bool:
+        """Stop waiting for the gaps that are trimmed or `lost` (S13). Return whether the log must not append (T1).
+
+        It must not while it has guessed an abort. The true marker may yet come, and would end the next transaction.
+        """
+        if self._guessed_end_offset > log_start_offset:
+            return True
+        gaps = self.hidden_gaps
+        self.hidden_gaps = tuple([gap for gap in gaps if gap.next_offset > log_start_offset and gap not in lost])
+        return False
+
+    def relearn(self, segments: Segments, gap: Gap, *, has_new_markers: bool = False) -> None:
+        """Durably drop all that was derived without the gap's batches. Call it just before they become readable.
+
+        The next use rebuilds the state and the abort indexes. Raises OSError.
+        """
+        is_state_wrong = has_new_markers or (self._doubted_from is not None and self._doubted_from < gap.next_offset)
+        if is_state_wrong and not self.is_unused:
+            self.discard_snapshots(gap.offset)
+            self._drop_state()
+        for segment in segments.from_offset(gap.offset) if self.has_transactions else ():
+            if is_state_wrong or segment.base_offset < self._doubted_aborts_end:
+                self._disk.attempt(partial(segment.aborts.truncate_to, max(gap.offset, segment.base_offset)))
+                segment.aborts.is_complete = False
+
+    def _drop_state(self) -> None:
+        self._state, self.hidden_gaps = None, ()
 
     # ---- truncation
 
@@ -315,7 +387,7 @@ class LogProducers:
         """Drop the state if it covers offsets beyond the log's new end; the next use rebuilds it."""
         if self.end_offset > end_offset or self._known_from > end_offset:
             self.end_offset = min(self.end_offset, end_offset)
-            self._state = None
+            self._drop_state()
 
     def restart_at(self, offset: int) -> None:
         """Reset the state for a log that was emptied and continues at `offset`.
@@ -324,7 +396,7 @@ class LogProducers:
         """
         self._state = ProducerState(forgotten_up_to=ANYTHING_FORGOTTEN if offset else NOTHING_FORGOTTEN)
         self._known_from = self.end_offset = offset
-        self.has_transactions = False
+        self.has_transactions, self.hidden_gaps = False, ()
         self._unsaved_batches = 0
 
     def adopt(self, state: ProducerState, offset: int) -> None:
@@ -344,7 +416,9 @@ class LogProducers:
 
         Raises KAFKA_STORAGE_ERROR if the disk cannot read the state.
         """
-        self._due = {**self._due, offset: self.state(segments).snapshot()}
+        state = self.state(segments)
+        if not self.hidden_gaps:
+            self.add_snapshot(offset, state)
 
     def keep_snapshot(self, segments: Segments, base_offset: int) -> None:
         """Make sure that a snapshot covers the segments below `base_offset`, which are about to be deleted.
@@ -358,7 +432,7 @@ class LogProducers:
         # else would prove that, and the log would have to accept any sequence from unknown producers.
         if newest < base_offset and not self.is_unused:
             try:
-                state = self._replay_to(base_offset, list(segments), snapshots).state
+                state = self.state_at(segments, base_offset)
             except OSError as error:
                 raise read_refusal(self._folder, error) from error
             if state.transactions is not None:

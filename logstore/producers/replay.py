@@ -16,7 +16,7 @@ from logstore.producers.producer_table import PRODUCERS_MAX
 from logstore.segments.batch_walk import BrokenBatchError
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import read_marker
-from wire.record_batch import CONTROL_BIT, SEQUENCE_MAX, TRANSACTIONAL_BIT, RecordBatch
+from wire.record_batch import CONTROL_BIT, HEADER_BYTES, SEQUENCE_MAX, TRANSACTIONAL_BIT, RecordBatch
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from logstore.producers.producer_state import ProducerState
     from logstore.segments.aborted_transactions import Abort
     from logstore.segments.batch_walk import BatchHead
+    from logstore.segments.gaps import Gap
     from logstore.segments.segment import Segment
 
 
@@ -81,6 +82,9 @@ class Replay:
         self.batches = 0
         """The number of batches with a producer id that the pass has read."""
         self.aborts: list[Abort] = []
+        self.skipped_gaps: list[Gap] = []
+        self.guessed_end_offset = 0
+        """The end of the last gap at which the pass has aborted transactions, or 0."""
         self._segments = segments
         self._now_ms = now_ms
         self._gaps = [gap for segment in segments for gap in segment.gaps if gap.offset < gap.next_offset]
@@ -101,11 +105,12 @@ class Replay:
                 state.accept_unknown_producers()
                 self._pass_missing(due_offset, head.base_offset)
             due_offset = head.next_offset
-            batch: RecordBatch | BatchHead = head
-            if head.attributes & CONTROL_BIT:
-                # A marker's outcome is in its record, so the header is not enough.
-                batch = _intact_batch(segment, head)
-            elif not self._is_expected(head):
+            if head.size_bytes == HEADER_BYTES and head.producer_id < 0:
+                state.note_hole(due_offset)  # it may be the placeholder of a producer's lost batch
+            # A marker's outcome is in its record, so the header is not enough.
+            is_marker = head.attributes & CONTROL_BIT
+            batch: RecordBatch | BatchHead = _intact_batch(segment, head) if is_marker else head
+            if not is_marker and not self._is_expected(head):
                 _intact_batch(segment, head)
                 # The flipped bit may also be in the producer's previous header, which set the expectation.
                 if head.producer_id in before:
@@ -124,9 +129,11 @@ class Replay:
             self._pass_missing(due_offset, end_offset)
 
     def _pass_missing(self, offset: int, next_offset: int) -> None:
-        if self._may_have_holes:
+        gaps = [gap for gap in self._gaps if gap.offset < next_offset and offset < gap.next_offset]
+        self.skipped_gaps += gaps
+        if gaps or self._may_have_holes:
             self.state.note_hole(next_offset)
-        self._abort_at_loss(offset, next_offset)
+        self._abort_at_loss(offset, gaps)
 
     def _is_expected(self, head: BatchHead) -> bool:
         state, producer_id = self.state, head.producer_id
@@ -141,18 +148,24 @@ class Replay:
         if abort is not None:
             self.aborts.append(abort)
 
-    def _abort_at_loss(self, offset: int, next_offset: int) -> None:
-        """Abort all open transactions if the missing offsets [offset, next_offset) were lost and not compacted away.
+    def _abort_at_loss(self, offset: int, gaps: list[Gap]) -> None:
+        """Abort all open transactions if the missing offsets from `offset` on were lost and not compacted away.
 
         The lost batches may have included the markers of these transactions (T1).
         """
         transactions = self.state.transactions
-        if transactions is None:
+        if transactions is None or (gaps and not any(self._may_hide_marker(gap) for gap in gaps)):
             return
-        lost = [max(gap.offset, offset) for gap in self._gaps if gap.offset < next_offset and offset < gap.next_offset]
+        lost = [max(gap.offset, offset) for gap in gaps]
+        if gaps and transactions.open:
+            self.guessed_end_offset = gaps[-1].next_offset
         if lost or not self._may_have_holes:
             for producer_id in list(transactions.open):
                 self._keep(transactions.end(producer_id, min(lost, default=offset), commits=False))
+
+    def _may_hide_marker(self, gap: Gap) -> bool:
+        segment = next(one for one in self._segments if one.base_offset == gap.segment_base_offset)
+        return gap.markers_max(segment.read_at(HEADER_BYTES, gap.position)) > 0
 
     def _forget_removed_transactions(self, end_position: int | None) -> None:
         """Drop the transactions that are open in the snapshot, but have no batch left in the log before `start_offset`.

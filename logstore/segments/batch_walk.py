@@ -9,8 +9,10 @@ import struct
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from crc32c import crc32c
+
 from wire.errors import RefusedError
-from wire.record_batch import HEADER_BYTES, RecordBatch, read_header
+from wire.record_batch import ATTRIBUTES_AT, HEADER_BYTES, RecordBatch, read_header
 
 ReadAt = Callable[[int, int], bytes]
 """A function that reads from a file. It takes (size_bytes, position), and returns at most that many bytes."""
@@ -27,6 +29,8 @@ LENGTH_END: Final = 12
 BATCH_LENGTH_MIN: Final = HEADER_BYTES - LENGTH_END
 WINDOW_BYTES: Final = 8 << 10
 SCAN_BYTES: Final = 1 << 20
+TRUSTED_BYTES_MAX: Final = 16 << 20
+"""The largest batch that a scan reads whole before it has checked its CRC."""
 OFFSET_SPAN: Final = 2**31
 """The limit on the offsets of one segment, because the indexes store relative offsets as signed 32-bit numbers."""
 BASE_OFFSET_BYTES: Final = 8
@@ -39,6 +43,8 @@ class BrokenBatchError(Exception):
         super().__init__(f"byte {position}: {reason}")
         self.position = position
         self.reason = reason
+        self.earliest_position = position
+        """Where the damage may begin. A wrong length in an unchecked batch shows only at the next header."""
 
 
 class BatchHead(NamedTuple):
@@ -61,18 +67,22 @@ def walk_heads(
 ) -> Iterator[BatchHead]:
     """Yield the batch headers from `position` to `end`; BrokenBatchError if a length or an offset is impossible."""
     window = b""
-    window_start = position
+    window_start = previous = position
     while position < end:
         at = position - window_start
         if at + HEADER_BYTES > len(window):
             window = read_at(min(WINDOW_BYTES, end - position), position)
             window_start, at = position, 0
-        head = head_at(window, at, position, end)
-        check_offset(position, head.base_offset, expected_offset, may_have_holes=may_have_holes)
+        try:
+            head = head_at(window, at, position, end)
+            check_offset(position, head.base_offset, expected_offset, may_have_holes=may_have_holes)
+        except BrokenBatchError as broken:
+            broken.earliest_position = previous
+            raise
         if head.next_offset > end_offset:
             raise BrokenBatchError(position, f"offsets up to {head.next_offset - 1} where all end below {end_offset}")
         yield head
-        expected_offset = head.next_offset
+        expected_offset, previous = head.next_offset, position
         position += head.size_bytes
 
 
@@ -140,6 +150,7 @@ def scan_batches(
     *,
     end_offset: int | None = None,
     may_have_holes: bool,
+    window_bytes: int = SCAN_BYTES,
 ) -> Iterator[tuple[int, RecordBatch]]:
     """Yield (position, batch) from `position` to `end`. Raise BrokenBatchError at a wrong CRC or offset.
 
@@ -153,7 +164,7 @@ def scan_batches(
         batch = _whole_batch(window, at)
         if batch is None:
             size_bytes = _announced_size(read_at, position, end)
-            window = read_at(min(max(SCAN_BYTES, size_bytes), end - position), position)
+            window = read_at(min(max(window_bytes, size_bytes), end - position), position)
             window_start = position
             batch = _whole_batch(window, 0)
         if batch is None:
@@ -196,7 +207,15 @@ def _whole_batch(window: bytes, at: int) -> RecordBatch | None:
 def _announced_size(read_at: ReadAt, position: int, end: int) -> int:
     """Return the size that the header at `position` gives for its batch. Raise BrokenBatchError if it exceeds `end`."""
     header = read_at(min(HEADER_BYTES, end - position), position)
-    return head_at(header, 0, position, end).size_bytes
+    size_bytes = head_at(header, 0, position, end).size_bytes
+    # A flipped bit can announce most of a segment, which may not fit into the memory.
+    if size_bytes > TRUSTED_BYTES_MAX:
+        crc = 0
+        for at in range(position + ATTRIBUTES_AT, position + size_bytes, SCAN_BYTES):
+            crc = crc32c(read_at(min(SCAN_BYTES, position + size_bytes - at), at), crc)
+        if crc != RecordBatch(header, 0).crc:
+            raise BrokenBatchError(position, "the CRC does not match the bytes")
+    return size_bytes
 
 
 def intact_batch_at(read_at: ReadAt, position: int, end: int, expected_offset: int) -> int | None:

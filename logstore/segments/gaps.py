@@ -4,11 +4,13 @@ A gap differs from the holes of `may_have_holes`, which are offsets without reco
 compaction. `log/damage.py` finds gaps and marks the log as damaged.
 """
 
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from logstore.files.checkpoints import CheckpointError, parse_checkpoint, render_checkpoint
 from logstore.segments.batch_walk import (
     BASE_OFFSET_BYTES,
+    BatchHead,
     BrokenBatchError,
     ReadAt,
     find_intact_batch,
@@ -19,6 +21,7 @@ from logstore.storage import TRANSIENT_ERRORS, Storage, read_whole_file, replace
 from wire.record_batch import HEADER_BYTES
 
 FILE_NAME: Final = "damaged-ranges"
+MARKER_BYTES: Final = 78
 SECTOR_BYTES: Final = 512
 """The smallest unit that a disk writes or loses. Larger sectors and pages are multiples of it."""
 
@@ -32,6 +35,59 @@ class Gap(NamedTuple):
     offset: int
     next_offset: int
 
+    @property
+    def size_bytes(self) -> int:
+        return self.end_position - self.position
+
+    def is_inner(self, safe_offset: int) -> bool:
+        """Return whether the gap's offsets are known, and were durable or committed, as those below `safe_offset`."""
+        return self.offset < self.next_offset <= safe_offset
+
+    def markers_max(self, header: bytes) -> int:
+        """Return how many transaction markers the gap can have held, given its first bytes."""
+        with suppress(BrokenBatchError):
+            if head_at(header, 0, 0, self.size_bytes).size_bytes == self.size_bytes:  # it is a single batch
+                return int(self.size_bytes == MARKER_BYTES)
+        return self.next_offset - self.offset
+
+
+class Stretch(NamedTuple):
+    """The bytes [position, end_position) of a segment that have no known gap, and the offsets at both ends.
+
+    `next_offset` is None if the segment's end is unknown.
+    """
+
+    segment_base_offset: int
+    position: int
+    end_position: int
+    offset: int
+    next_offset: int | None
+    may_have_holes: bool
+
+
+def gap_at(read_at: ReadAt, rest: Stretch) -> Gap:
+    """Return the gap from the broken batch with which `rest` begins to the next intact batch, or to the end of `rest`.
+
+    No CRC covers the base offset of that intact batch. So it belongs to the gap if its successor contradicts it.
+    """
+    end, end_offset = rest.end_position, rest.next_offset
+    found = next_intact(read_at, rest.position, end, rest.offset)
+    if found is not None and (head := _head_or_none(read_at, found[0], end)) is not None:
+        after = head.position + head.size_bytes
+        following = end_offset if after == end else intact_batch_at(read_at, after, end, rest.offset)
+        is_exact = after < end and not rest.may_have_holes
+        if following is not None and (following != head.next_offset if is_exact else following < head.next_offset):
+            found = after, following
+    end_position, next_offset = found or (end, end_offset or rest.offset)
+    return Gap(rest.segment_base_offset, rest.position, end_position, rest.offset, max(next_offset, rest.offset))
+
+
+def _head_or_none(read_at: ReadAt, position: int, end: int) -> BatchHead | None:
+    try:
+        return head_at(read_at(min(HEADER_BYTES, end - position), position), 0, position, end)
+    except BrokenBatchError:
+        return None
+
 
 def next_intact(read_at: ReadAt, position: int, end: int, expected_offset: int) -> tuple[int, int] | None:
     """Return (position, base offset) of the next intact batch after the broken batch at `position`, or None.
@@ -39,11 +95,8 @@ def next_intact(read_at: ReadAt, position: int, end: int, expected_offset: int) 
     The first position to try is where the broken batch ends according to its header, because its records may contain
     bytes that look like a batch. Only if no intact batch begins there, every byte is tried.
     """
-    try:
-        header = read_at(min(HEADER_BYTES, end - position), position)
-        after = position + head_at(header, 0, position, end).size_bytes
-    except BrokenBatchError:
-        after = end
+    head = _head_or_none(read_at, position, end)
+    after = end if head is None else position + head.size_bytes
     base_offset = intact_batch_at(read_at, after, end, expected_offset)
     if base_offset is not None:
         return after, base_offset
@@ -65,10 +118,10 @@ def has_unwritten_sector(read_at: ReadAt, gap: Gap) -> bool:
     return any(read_at(SECTOR_BYTES, start) == bytes(SECTOR_BYTES) for start in sectors)
 
 
-def save_gaps(storage: Storage, folder: str, gaps: list[Gap]) -> None:
+def save_gaps(storage: Storage, folder: str, gaps: list[Gap]) -> bool:
     """Replace the folder's file of gaps, or delete the file if `gaps` is empty. Raises OSError.
 
-    If space or descriptors are lacking, nothing is written. Readers then find the gaps again after a restart.
+    If space or descriptors are lacking, write nothing and return False. Readers find the gaps again after a restart.
     """
     try:
         if gaps:
@@ -78,6 +131,15 @@ def save_gaps(storage: Storage, folder: str, gaps: list[Gap]) -> None:
     except OSError as error:
         if error.errno not in TRANSIENT_ERRORS:
             raise
+        return False
+    return True
+
+
+def replace_gaps(storage: Storage, folder: str, gaps: list[Gap]) -> None:
+    """Make sure, durably, that the folder's file names no other gaps than these. Raises OSError."""
+    if not save_gaps(storage, folder, gaps):
+        save_gaps(storage, folder, [])
+    storage.fsync_directory(folder)
 
 
 def load_gaps(storage: Storage, folder: str) -> list[Gap]:

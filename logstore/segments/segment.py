@@ -21,7 +21,7 @@ from logstore.segments.batch_walk import BrokenBatchError, find_head, head_at, s
 from logstore.segments.offset_index import OffsetIndex
 from logstore.segments.time_index import TimeIndex
 from logstore.storage import OUT_OF_SPACE
-from wire.record_batch import HEADER_BYTES
+from wire.record_batch import HEADER_BYTES, RecordBatch
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from logstore.segments.batch_walk import BatchHead
     from logstore.segments.gaps import Gap
     from logstore.storage import Bytes
-    from wire.record_batch import RecordBatch
 
 LOG_SUFFIX: Final = ".log"
 NO_TIMESTAMP: Final = -1
@@ -42,6 +41,8 @@ INDEX_SLACK: Final = 8
 
 The number is above 1 because one batch may span several intervals.
 """
+NEARBY_ENTRIES: Final = 256
+"""How many index entries a search for the start of damage goes back. They span at least 1 MiB by default."""
 FRESH_MS: Final = 2000
 """For how long written bytes are taken to be in the page cache, which saves the readers at a log's end the test."""
 
@@ -318,6 +319,15 @@ class Segment:
             self._forget_state()
             raise
 
+    def index_repaired(self, position: int, max_timestamp_ms: int) -> None:
+        """Rebuild the indexes if a search by time would miss the repaired batch at `position`.
+
+        That is so only if they were built while the batch was damaged. A lookup by offset notices missing entries.
+        """
+        self._first_timestamp_ms = UNKNOWN
+        if max_timestamp_ms > self.max_timestamp_ms or self.start_for_timestamp(max_timestamp_ms)[0] > position:
+            self.rebuild_indexes()
+
     def truncate_at(self, position: int, next_offset: int) -> None:
         """Truncate the segment at `position`, durably.
 
@@ -442,8 +452,32 @@ class Segment:
             try:
                 return self._walk_to(offset, entry, cached_only=cached_only)
             except _IndexError:
+                self._check_up_to(entry[0])
                 self.rebuild_indexes()
         return self._walk_to(offset, None)
+
+    def _check_up_to(self, relative_offset: int) -> None:
+        """Raise BrokenBatchError if an index entry seems wrong because the log is damaged there.
+
+        A rebuild of the indexes would find that too, but only after it has read all headers before.
+        """
+        if (start := self.indexed_before(relative_offset)) is not None:
+            for head in self.heads(*start):
+                if not RecordBatch(self.read_at(head.size_bytes, head.position), 0).crc_is_valid():
+                    raise BrokenBatchError(head.position, "the CRC does not match the bytes")
+                if head.next_offset > self.base_offset + relative_offset:
+                    break
+
+    def indexed_before(self, relative_offset: int) -> tuple[int, int] | None:
+        """Return (position, base offset) of a nearby batch whose index entry is right and below this key, or None."""
+        for _ in range(NEARBY_ENTRIES):
+            if (entry := self.offset_index.floor(relative_offset - 1)) is None:
+                break
+            if 0 < entry[1] < self.size_bytes:
+                with contextlib.suppress(_IndexError):
+                    return entry[1], self._base_offset_at(entry)
+            relative_offset = entry[0]
+        return None
 
     def _walk_to(self, offset: int, entry: tuple[int, int] | None, *, cached_only: bool = False) -> BatchHead | None:
         """Find the batch for `locate`, walking from an index entry. Raise _IndexError if the index is wrong."""
@@ -475,6 +509,9 @@ class Segment:
 
     def _heads_from(self, entry: tuple[int, int], *, cached_only: bool) -> Iterator[BatchHead]:
         """Return the batch headers from an entry of the offset index on. Raise _IndexError if the entry is wrong."""
+        for gap in self.gaps:
+            if gap.position <= entry[1] < gap.end_position and self.base_offset + entry[0] >= gap.offset:
+                return self.heads(gap.end_position, gap.next_offset, cached_only=cached_only)
         if cached_only and any(entry):
             self.require_cached(HEADER_BYTES, entry[1])
         return self.heads(entry[1], self._base_offset_at(entry), cached_only=cached_only)

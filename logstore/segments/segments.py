@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from logstore.files.deletion import hide_files
 from logstore.files.disk import Disk
+from logstore.segments.gaps import Gap
 from logstore.segments.segment import Segment
 
 
@@ -34,6 +35,9 @@ class Segments:
     @property
     def size_bytes(self) -> int:
         return sum(segment.size_bytes for segment in self._segments)
+
+    def gaps(self) -> tuple[Gap, ...]:
+        return tuple([gap for segment in self._segments for gap in segment.gaps])
 
     def add(self, segment: Segment) -> None:
         assert not self._segments or segment.base_offset >= self._segments[-1].next_offset

@@ -21,7 +21,7 @@ from metadata.applying.keeping_entries import with_moves
 from metadata.applying.log_loss_entries import with_log_losses, with_loss
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.delta import NOTHING, Delta
-from metadata.image import EPOCH_STEP, METADATA_V4, Broker, Image, Partition, Topic
+from metadata.image import EPOCH_STEP, METADATA_V4, Broker, Image, LossCause, Partition, Topic
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -63,7 +63,8 @@ def change_partitions(image: Image, index: int, command: ChangePartitions) -> Ap
     topics |= {topic_id: with_log_losses(image, topics[topic_id], indexes) for topic_id, indexes in lost.items()}
     topics = {topic_id: with_failures(image, topic, changed[topic_id], command) for topic_id, topic in topics.items()}
     after = structs.replace(image, topics={**image.topics, **topics}, replication_throttle_bytes_per_s=throttle)
-    after = with_loss(without_past_crashes(after), index, "shorter log" if command.is_cut else "unclean election", lost)
+    cause: LossCause = command.loss_cause or ("shorter log" if command.is_cut else "unclean election")
+    after = with_loss(without_past_crashes(after), index, cause, lost)
     if moves:
         after = with_moves(image, after, command, moves)
     return ApplyResult(

@@ -319,6 +319,9 @@ class Controller:
                 f"broker_epoch {heartbeat.broker_epoch} of broker {broker.broker_id} has ended; its current one is "
                 f"{broker.epoch}",
             )
+        known = self._sessions.get(broker.broker_id)
+        if known is None or (known.report or NO_REPORT).damage != (heartbeat.report or NO_REPORT).damage:
+            self._elected_for = None  # a reassignment may have waited for this report
         self._sessions[broker.broker_id] = Session(
             broker_epoch=heartbeat.broker_epoch,
             heartbeat_ms=now_ms,
@@ -426,8 +429,9 @@ class Controller:
     def _fitness(self, image: Image) -> Fitness:
         """Return the brokers' impairments, by their last reports and the last comparison of their clocks."""
         reports = {b: one.report for b, one in self._sessions.items() if one.report is not None}
-        in_service = (broker.broker_id for broker in image.brokers.values() if broker.in_service)
-        return Fitness(structs.replace(impairments_of(reports), wrong_clocks=self.wrong_clocks), in_service)
+        in_service = {broker.broker_id for broker in image.brokers.values() if broker.in_service}
+        troubles = structs.replace(impairments_of(reports), wrong_clocks=self.wrong_clocks)
+        return Fitness(troubles, in_service, unheard_ids=in_service - self._sessions.keys())
 
     def upgrade_new_cluster(self, image: Image, now_ms: int, new_id: Callable[[], UUID]) -> Proposal | None:
         """Return the proposal that raises a new cluster to the latest metadata version, or None if none is due.
@@ -491,12 +495,14 @@ class Controller:
         if not settings.rebalances_leaders or not (is_periodic or is_cold):
             return
         self._cold_start_checked_ms = now_ms
-        usable = set(self.usable_brokers(image, now_ms)) - self._fitness(image).left_out_of_balance
+        fitness = self._fitness(image)
+        usable = set(self.usable_brokers(image, now_ms)) - fitness.left_out_of_balance
         reports = {b: self._sessions[b].report or NO_REPORT for b in usable}
         rested = (b for b, report in reports.items() if not report.is_resting)
         able = [b for b in rested if self._overload_handover.may_lead_more(b, reports[b], now_ms=now_ms)]
         choose = preferred_elections if is_periodic else self._cold_start.elections
         changes = choose(image, able, percentage=settings.leader_imbalance_per_broker_percentage)
+        changes = [one for one in changes if one.leader not in fitness.gap_ids(one.topic_id, one.partition)]
         # After a full command more elections may be due, so the next tick goes on without waiting for the interval.
         if is_periodic and len(changes) < MAX_CHANGES_PER_COMMAND:
             self._balanced_ms = now_ms
@@ -568,7 +574,8 @@ class Controller:
         self, image: Image, brokers: Mapping[int, Broker], settled: SettledTopics | None = None
     ) -> Election:
         defaults = topic_defaults(self._settings.topics.broker_defaults, image.broker_configs)
-        return elect(image, brokers, defaults, settled, full=self._fitness(image).passed_over)
+        fitness = self._fitness(image)
+        return elect(image, brokers, defaults, settled, full=fitness.passed_over, gap_ids=fitness.gap_ids)
 
     def _is_due(self, command: Command, now_ms: int) -> bool:
         """Return True and note the time, unless the same command was proposed within `proposal_retry_ms`."""

@@ -15,9 +15,10 @@ Invariants:
 - Among several eligible replicas, one whose broker has crashed is elected only by `crash_elections.py` (S29).
 - A restart ends the leaderships of the old broker epoch.
 - A reassignment (KIP-455) completes only under a leader that is one of the target's replicas.
+- While a replica that stays has a gap, a reassignment removes no running replica, which may be the only donor (S18).
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -87,11 +88,12 @@ def elect(
     settled: SettledTopics | None = None,
     *,
     full: Collection[int] = (),
+    gap_ids: Callable[[UUID, int], Collection[int]] = lambda _topic_id, _partition: (),
 ) -> Election:
     """Return the partition changes that the state of `brokers` requires.
 
     Topics in `settled` are skipped, and topics that turn out to be settled are added to it. `full` are the brokers with
-    a full or slow disk.
+    a full or slow disk, and `gap_ids` returns those whose replica of a partition has a gap.
     """
     known = SettledTopics() if settled is None else settled
     election = Election()
@@ -103,7 +105,9 @@ def elect(
             continue
         rules = TopicRules.of(topic, broker_defaults)
         for index, partition in unsettled:
-            change = next_state(topic.topic_id, index, partition, brokers, rules, full=full)
+            change = next_state(
+                topic.topic_id, index, partition, brokers, rules, full=full, gap_ids=gap_ids(topic.topic_id, index)
+            )
             if change is not None:
                 election.changes.append(change)
                 election.demoted |= _demoted_brokers(partition, change)
@@ -167,6 +171,7 @@ def next_state(
     lost: LostReplicas = NO_REPLICAS,
     placement: Placement | None = None,
     full: Collection[int] = (),
+    gap_ids: Collection[int] = (),
 ) -> PartitionChange | None:
     """Return the change that one partition needs for the state of `brokers`, or None if it needs no change.
 
@@ -177,6 +182,8 @@ def next_state(
     state = partition if placement is None else with_placement(partition, placement)
     in_sync = _in_sync(state, brokers, lost)
     target = final_placement(state, [r for r in in_sync if _in_service(brokers, r)], rules.min_in_sync_replicas)
+    if target is not None and removes_donor(state.replicas, target, brokers, gap_ids):
+        target = None
     leaving = -1
     # If the reassignment can complete but would remove the leader, this change only hands the leadership over, and the
     # next change completes the reassignment. So no entry elects a replica that the previous image did not count.
@@ -195,6 +202,14 @@ def next_state(
         change, eligible_leader_replicas=eligible, last_known_leader=_last_known(state, leader, lost)
     )
     return change if _differs(partition, change) else None
+
+
+def removes_donor(
+    replicas: Collection[int], target: Placement, brokers: Mapping[int, Broker], gap_ids: Collection[int]
+) -> bool:
+    """Return whether `target` keeps a replica with a gap, and removes a running one of `replicas` (S18)."""
+    keeps_gap = any(r in gap_ids for r in target.replicas)
+    return keeps_gap and any(r not in target.replicas and _in_service(brokers, r) for r in replicas)
 
 
 def change_leader(

@@ -12,8 +12,9 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from enum import IntEnum
 from typing import NamedTuple
+from uuid import UUID
 
-from metadata.broker_reports import ClusterTroubles, FullDisk, full_disks_of
+from metadata.broker_reports import NAMED_MAX, ClusterTroubles, FullDisk, full_disks_of
 from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.image import Partition
 
@@ -27,13 +28,15 @@ class Impairment(IntEnum):
     NONE = 0
     WRONG_CLOCK = 1
     """The broker works by the majority's time, but can't apply retention, and loses that time when it restarts."""
-    SLOW_DISK = 2
+    FAILING_DISK = 2
+    """The broker's disk keeps damaging records, so its readers often wait for a repair (S18)."""
+    SLOW_DISK = 3
     """Writes wait for the broker's disk."""
-    BLOCKED_LINKS = 3
+    BLOCKED_LINKS = 4
     """The broker and some other leaders can't call each other, so transactions and queues that span them stop."""
-    UNREACHED = 4
+    UNREACHED = 5
     """Too few followers can fetch from the broker, so its records are not replicated."""
-    FULL_DISK = 5
+    FULL_DISK = 6
 
 
 class Handover(NamedTuple):
@@ -44,10 +47,18 @@ class Handover(NamedTuple):
 class Fitness:
     """The impairments of the brokers `in_service`, according to the controller's summary of their reports.
 
-    `speeds` replaces the summary's sync times, for a caller that remembers them for longer.
+    `speeds` replaces the summary's sync times, for a caller that remembers them for longer. `unheard_ids` are the
+    brokers in service whose report is missing.
     """
 
-    def __init__(self, troubles: ClusterTroubles, in_service: Iterable[int], speeds: DiskSpeeds | None = None) -> None:
+    def __init__(
+        self,
+        troubles: ClusterTroubles,
+        in_service: Iterable[int],
+        speeds: DiskSpeeds | None = None,
+        *,
+        unheard_ids: Iterable[int] = (),
+    ) -> None:
         self._in_service = in_service = frozenset(in_service)
         self._speeds = DiskSpeeds(troubles.disk_speeds or ()) if speeds is None else speeds
         full_disks = full_disks_of(troubles)
@@ -67,12 +78,19 @@ class Fitness:
         """The brokers whose replication port some other broker does not reach."""
         self.blocked_ids = _blame(self._links, len(in_service))
         """The brokers with the impairment `BLOCKED_LINKS`. If there are any, all others reach each other."""
+        self._failing_ids = {one.broker_id for one in troubles.damage or () if one.failing_paths}
+        self._gaps = {one.broker_id: frozenset(one.partitions) for one in troubles.damage or ()}
+        self._unlisted_ids = {*unheard_ids, *(one for one, keys in self._gaps.items() if len(keys) >= NAMED_MAX)}
+
+    def gap_ids(self, topic_id: UUID, partition: int) -> set[int]:
+        """Return the brokers whose replica of the partition has a gap, or may have one (S18)."""
+        return self._unlisted_ids.union(one for one, keys in self._gaps.items() if (topic_id, partition) in keys)
 
     @property
     def passed_over(self) -> set[int]:
         """The brokers that are elected only if no other broker can lead."""
         badly_linked = self.blocked_ids or self.unreached_ids
-        return {*self.full_ids, *badly_linked, *self._speeds.passed_over(), *self._wrong_clock_ids}
+        return {*self.full_ids, *badly_linked, *self._speeds.passed_over(), *self._wrong_clock_ids, *self._failing_ids}
 
     @property
     def left_out_of_balance(self) -> set[int]:
@@ -115,6 +133,8 @@ class Fitness:
         needed_count: int,
         *,
         full_disk: FullDisk | None = None,
+        is_disk_failing: bool = False,
+        gap_ids: Collection[int] = (),
         is_coordinated: bool = False,
         unconfirmed: Collection[Impairment] = (),
     ) -> Handover | None:
@@ -123,13 +143,17 @@ class Fitness:
         `full_disk` is the disk of the leader's replica, if that is full. A broker with one full log directory counts as
         full to others, because they do not know in which directory a partition lies. `is_coordinated` says that the
         partition belongs to a coordinator, which may write into a disk's reserve. `unconfirmed` are impairments of
-        links or the clock on which the leader must not act yet.
+        links or the clock on which the leader must not act yet. `is_disk_failing` concerns the disk of the leader's
+        replica too. A replica among `gap_ids` is no better than one on such a disk.
         """
         leader, candidates = partition.leader, self.candidates(partition, needed_count)
         own = max(self._links_and_clock(leader, partition, needed_count).difference(unconfirmed))
+        if is_disk_failing:
+            own = max(own, Impairment.FAILING_DISK)
         if full_disk is not None:
             own = Impairment.FULL_DISK
         impairments = {one: self._impairment(one, partition, needed_count, beside=leader) for one in candidates}
+        impairments |= {one: max(impairments[one], Impairment.FAILING_DISK) for one in candidates if one in gap_ids}
         if Impairment.UNREACHED in unconfirmed:
             candidates = [one for one in candidates if one in partition.in_sync_replicas]
         for successor in sorted(candidates, key=impairments.__getitem__):
@@ -154,6 +178,8 @@ class Fitness:
     def _impairment(self, broker_id: int, partition: Partition, needed_count: int, *, beside: int) -> Impairment:
         """Return the broker's greatest impairment. A disk is slow only compared with that of the broker `beside`."""
         impairments = self._links_and_clock(broker_id, partition, needed_count)
+        if broker_id in self._failing_ids:
+            impairments.add(Impairment.FAILING_DISK)
         if broker_id in self.full_ids:
             impairments.add(Impairment.FULL_DISK)
         if self._speeds.must_wait(broker_id, behind=beside):

@@ -33,6 +33,7 @@ OBJECTIONS: Final = {
         "has failing links to other brokers and would hand the partition back: see `kraft status`"
     ),
     Impairment.SLOW_DISK: "has a slow disk and would delay clients: see `kraft status`",
+    Impairment.FAILING_DISK: "has a disk that keeps damaging records: replace it first, see `kraft status`",
     Impairment.WRONG_CLOCK: "has a wrong clock and would hand the partition back: set its clock first",
 }
 
@@ -125,7 +126,7 @@ def _choose_leader(
         case "PREFERRED":
             return _preferred_leader(topic, partition, context)
         case "DESIGNATED":
-            return _designated_leader(topic, partition, request.leader, context)
+            return _designated_leader(topic, index, request.leader, context)
         case "UNCLEAN":
             if context.image.leader_of(topic, index) is not None:
                 raise RefusedError(ErrorCode.ELECTION_NOT_NEEDED, f"broker {partition.leader} leads already")
@@ -155,7 +156,8 @@ def _needed_count(topic: Topic, partition: Partition, context: DecisionContext) 
     return partition.in_sync_replicas_needed(context.rules_of(topic).min_in_sync_replicas)
 
 
-def _designated_leader(topic: Topic, partition: Partition, leader: int | None, context: DecisionContext) -> int:
+def _designated_leader(topic: Topic, index: int, leader: int | None, context: DecisionContext) -> int:
+    partition = topic.partitions[index]
     candidates = context.fitness.candidates(partition, _needed_count(topic, partition, context))
     able = [r for r in partition.replicas if r in context.usable_brokers and r in candidates and partition.leader != -1]
     if leader is None:
@@ -176,7 +178,11 @@ def _designated_leader(topic: Topic, partition: Partition, leader: int | None, c
             ErrorCode.INELIGIBLE_REPLICA,
             f"broker {leader} is not online and in sync: it could lack acknowledged records; choose one of {able}",
         )
-    _check_fitness(topic, partition, leader, context, ErrorCode.INELIGIBLE_REPLICA)
+    # Readers wait at a leader's gap, so it is as bad as a failing disk.
+    has_gap = partition.leader in context.fitness.gap_ids(topic.topic_id, index)
+    objection = context.fitness.objection(leader, partition, _needed_count(topic, partition, context))
+    if not (has_gap and objection <= Impairment.FAILING_DISK):
+        _check_fitness(topic, partition, leader, context, ErrorCode.INELIGIBLE_REPLICA)
     return leader
 
 

@@ -1,6 +1,8 @@
 """Turns a broker's reports of lost, shortened and returned replicas into commands (pure, S3, S18, S19, S30)."""
 
-from msgspec import UNSET, structs
+from typing import Final, Literal
+
+from msgspec import UNSET, UnsetType, structs
 
 from metadata.answers import AdminAnswer, Done
 from metadata.applying.broker_entries import registered_broker
@@ -8,9 +10,15 @@ from metadata.applying.failure_entries import with_returned_replica
 from metadata.commands import ChangePartitions, Command, PartitionChange
 from metadata.deciding.decision_context import DecisionContext
 from metadata.deciding.elections import next_state, raise_partition_epoch
-from metadata.image import METADATA_V5, METADATA_V7, Image, SyncedEnds
+from metadata.image import METADATA_V5, METADATA_V7, Image, Partition, SyncedEnds
 from metadata.requests import LostReplicasRequest, ReturnedReplicasRequest
 from wire.errors import ErrorCode, RefusedError
+
+_CAUSES: Final[dict[str, Literal["hole", "damage"] | UnsetType]] = {
+    "SHORTENED": UNSET,
+    "HOLE": "hole",
+    "ACCEPTED": "damage",
+}
 
 
 def lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Command | AdminAnswer:
@@ -21,8 +29,8 @@ def lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Com
             ErrorCode.STALE_BROKER_EPOCH,
             f"broker_epoch {request.broker_epoch} of broker {request.broker_id} is not its current one",
         )
-    if request.loss == "SHORTENED":
-        return _shortened_logs(request, context.image)
+    if request.loss in _CAUSES:
+        return _log_losses(request, context.image)
     changes = []
     for topic_id, index in dict.fromkeys(request.replicas):
         partition = context.image.partition(topic_id, index)
@@ -31,9 +39,19 @@ def lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Com
         if request.loss == "DAMAGED" and len(partition.replicas) == 1:
             continue  # S18: the only replica goes on serving its intact records
         rules = context.rules_of(context.image.topics[topic_id])
+        if request.loss == "GAP" and not can_spare(partition, broker.broker_id, rules.min_in_sync_replicas):
+            continue
         lost = frozenset((broker.broker_id,))
+        gap_ids = context.fitness.gap_ids(topic_id, index)
         change = next_state(
-            topic_id, index, partition, context.image.brokers, rules, lost=lost, full=context.passed_over
+            topic_id,
+            index,
+            partition,
+            context.image.brokers,
+            rules,
+            lost=lost,
+            full=context.passed_over,
+            gap_ids=gap_ids,
         )
         # The epochs rise even if nothing else changes, so that a leader with an old state can't add the replica to the
         # in-sync replicas.
@@ -46,6 +64,18 @@ def lost_replicas(request: LostReplicasRequest, context: DecisionContext) -> Com
         changes=tuple(changes),
         offline_ends=_ends_of_last_replicas(request, context.image, changes) or UNSET,
     )
+
+
+def can_spare(partition: Partition, broker_id: int, min_in_sync_replicas: int) -> bool:
+    """Return whether a replica with an inner gap may be emptied now.
+
+    A leader never may, so the last complete replica keeps leading. If writes would stop, replicas go one at a time.
+    """
+    in_sync = partition.in_sync_replicas
+    if partition.leader in (-1, broker_id):
+        return False
+    has_spare = len(in_sync) > partition.in_sync_replicas_needed(min_in_sync_replicas)
+    return broker_id not in in_sync or has_spare or len(in_sync) == len(partition.replicas)
 
 
 def _ends_of_last_replicas(request: LostReplicasRequest, image: Image, changes: list[PartitionChange]) -> SyncedEnds:
@@ -84,18 +114,22 @@ def returned_replicas(request: ReturnedReplicasRequest, context: DecisionContext
     )
 
 
-def _shortened_logs(request: LostReplicasRequest, image: Image) -> Command | AdminAnswer:
+def _log_losses(request: LostReplicasRequest, image: Image) -> Command | AdminAnswer:
     """Return the command that notes a log loss in each partition that the broker with the shorter log may lead next.
 
     The note lets groups move their commits back (G4). A partition that has a leader loses nothing, because the shorter
-    log only catches up with that leader. Return `Done` if no partition needs the note.
+    log only catches up with that leader. An accepted loss is the leader's own. Return `Done` if no partition needs
+    the note.
     """
     if image.cluster_metadata_version < METADATA_V5:
         return Done(index=image.applied_index)
     changes = []
     for topic_id, index in dict.fromkeys(request.replicas):
         partition = image.partition(topic_id, index)
-        if partition is None or image.leader_of(image.topics[topic_id], index) is not None:
+        if partition is None:
+            continue
+        has_leader = image.leader_of(image.topics[topic_id], index) is not None
+        if (partition.leader != request.broker_id) if request.loss == "ACCEPTED" else has_leader:
             continue
         # A last leader that has crashed is not eligible now, but it will be again if the others have crashed too.
         candidates = (*partition.in_sync_replicas, *partition.eligible_leader_replicas, partition.last_known_leader)
@@ -105,5 +139,8 @@ def _shortened_logs(request: LostReplicasRequest, image: Image) -> Command | Adm
     if not changes:
         return Done(index=image.applied_index)
     return ChangePartitions(
-        cause=f"logs of broker {request.broker_id} are shorter", changes=tuple(changes), is_cut=True
+        cause=f"logs of broker {request.broker_id} are shorter",
+        changes=tuple(changes),
+        is_cut=True,
+        loss_cause=_CAUSES[request.loss],
     )

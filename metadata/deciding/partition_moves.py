@@ -7,7 +7,7 @@ change that would leave the partition without a leader is refused too.
 from metadata.answers import PartitionsChanged
 from metadata.commands import ChangePartitions, PartitionChange, Placement
 from metadata.deciding.decision_context import DecisionContext
-from metadata.deciding.elections import next_state
+from metadata.deciding.elections import next_state, removes_donor
 from metadata.deciding.named_partitions import collect_changes, find_partition
 from metadata.image import Partition
 from metadata.reassignments import original_placement, placement_of, placement_towards, with_placement
@@ -46,6 +46,13 @@ def _change(requested: PartitionReassignment, context: DecisionContext, *, may_r
     if placement == placement_of(partition):
         return None
     _check_keeps_all_records(partition, placement)
+    gap_ids = context.fitness.gap_ids(topic.topic_id, requested.partition)
+    if removes_donor(partition.in_sync_replicas, placement, context.image.brokers, gap_ids):
+        raise RefusedError(
+            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+            "a replica that would stay is damaged, and one that would go may have the only intact copy: run "
+            f"`kraft partition repair {topic.name}-{requested.partition}` first",
+        )
     change = next_state(
         topic.topic_id,
         requested.partition,
@@ -54,6 +61,7 @@ def _change(requested: PartitionReassignment, context: DecisionContext, *, may_r
         context.rules_of(topic),
         placement=placement,
         full=context.passed_over,
+        gap_ids=gap_ids,
     )
     if change is not None and change.leader == -1 and partition.leader != -1:
         raise RefusedError(

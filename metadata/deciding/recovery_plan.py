@@ -50,7 +50,7 @@ PARTITIONS_PER_COMMAND: Final = 10_000
 NAMED_TOPICS_MAX: Final = 100
 
 
-class LogEnd(Struct, frozen=True, kw_only=True, array_like=True):
+class LogEnd(Struct, frozen=True, kw_only=True, array_like=True, omit_defaults=True):
     """Where one partition log of a node ends, how large it is, and whether it is intact."""
 
     topic_id: UUID
@@ -60,15 +60,28 @@ class LogEnd(Struct, frozen=True, kw_only=True, array_like=True):
     last_epoch: bounds.EpochField
     end_offset: bounds.LogIndexField
     size_bytes: bounds.BytesField
+    has_gaps: bool = False
+    """Whether the log has inner gaps, with which it still counts as intact. False before metadata version 12."""
 
 
-def log_rank(log: LogEnd | None) -> tuple[bool, int, int]:
+def log_rank(log: LogEnd | None) -> tuple[bool, int, int, bool]:
     """Return a key that is highest for the log that loses the fewest records as the leader. None means no log.
 
     An intact log comes first, because a damaged log takes no writes. Then the later leader epoch counts, because the
-    end of a longer log of an earlier epoch has been replaced.
+    end of a longer log of an earlier epoch has been replaced. A gap only breaks ties, because it can be repaired.
     """
-    return (False, -2, 0) if log is None else (log.is_intact, log.last_epoch, log.end_offset)
+    return (False, -2, 0, False) if log is None else (log.is_intact, log.last_epoch, log.end_offset, not log.has_gaps)
+
+
+def without_unfinished_copies(logs: Mapping[int, LogEnd | None]) -> dict[int, LogEnd]:
+    """Leave out the logs that are empty or only the beginning of a damaged log, which has the only other records."""
+    found = {one: log for one, log in logs.items() if log is not None}
+    sources = [log for log in found.values() if log.size_bytes and not log.is_intact]
+
+    def is_copy(log: LogEnd, source: LogEnd) -> bool:
+        return log.end_offset < source.end_offset and (not log.size_bytes or log.last_epoch <= source.last_epoch)
+
+    return {one: log for one, log in found.items() if not any(is_copy(log, source) for source in sources)}
 
 
 class NodeLogs(Struct, frozen=True, kw_only=True, tag="node_logs"):
@@ -218,9 +231,10 @@ def _replicas_and_eligible(
     if not logs:
         complete = {*state.in_sync_replicas, *state.eligible_leader_replicas}
         return replicas, tuple(one for one in replicas if one in complete and one not in running)
+    ranked = without_unfinished_copies(logs)
 
-    def length(broker_id: int) -> tuple[bool, int, int]:
-        return log_rank(logs.get(broker_id))
+    def length(broker_id: int) -> tuple[bool, int, int, bool]:
+        return log_rank(ranked.get(broker_id))
 
     longest = max((one for one in (*replicas, *sorted(logs)) if one in logs), key=length)
     if longest not in replicas:

@@ -25,7 +25,7 @@ ANSWERED_UP_TO_A_LIMIT = """
     /topics/{topic}/partitions/{partition}/records /topics/{topic}/partitions/{partition}/records:consume
     /topics/{topic}/partitions/{partition}/records:stream /topics/{topic}/schemas/{schema_id} /topics/-/rates
     /topics/-/partitions/-/reassignment /topics/{topic}/partitions/-/reassignment /partitions:elect-leaders
-    /topics/{topic}/partitions/{partition}/replicas:compare
+    /topics/{topic}/partitions/{partition}/replicas:compare /topics/{topic}/partitions/{partition}/replicas:repair
     /partitions:reassign /brokers/{broker_id}/partition-replicas /health /transactions /hanging-transactions
     /transactions/{transactional_id} /transactions/{transactional_id}/abort /access-control /quorum:recover
     /topics/{topic}/schedules /topics/{topic}/schedules:batch /topics/{topic}/schedules/{schedule_id}

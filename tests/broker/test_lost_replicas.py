@@ -32,22 +32,20 @@ def read_to_the_end(replica: Replica) -> None:
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_s18_a_damaged_leader_hands_over_and_copies_the_new_leader(tmp_path: Path) -> None:
+async def test_s18_a_damaged_leader_repairs_its_file_and_keeps_leading(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, *LONG_TIMEOUTS) as three:
         topic_id = await create(three.nodes[1], "pay", replication_factor=3, min_insync_replicas="2")
         for n in range(10):
             await three.send(topic_id, b"%d" % n * 100)
-        damaged = three.state(topic_id).leader
-        replica = await three.replica(damaged, topic_id)
+        state = three.state(topic_id)
+        replica = await three.replica(state.leader, topic_id)
         flip_a_bit(replica, at=500)
         with pytest.raises(RefusedError) as refused:
             read_to_the_end(replica)
-        assert refused.value.code in (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR)
-        await until(lambda: three.state(topic_id).leader != damaged)
+        assert ErrorCode.REPLICA_NOT_AVAILABLE is refused.value.code
         assert 10 == await three.send(topic_id, b"x")
-        await three.all_in_sync(topic_id)
-        expected = [b"%d" % n * 100 for n in range(10)] + [b"x"]
-        await until(lambda: expected == values_of(three.nodes[damaged].replica(topic_id, 0)))
+        await until(lambda: replica.log.damaged_from is None)
+        assert ([b"%d" % n * 100 for n in range(10)] + [b"x"], state) == (values_of(replica), three.state(topic_id))
 
 
 @pytest.mark.long

@@ -271,6 +271,17 @@ class SimulatedStorage:
             size_bytes = min(size_bytes, file.unreadable_position - position)
         return bytes(file.live[position : position + size_bytes])
 
+    def read_uncached(self, path: str, size_bytes: int, position: int, /) -> bytes:
+        self.close(self.open(path))
+        self._enter("pread", path)
+        file = self.file(path)
+        if position <= file.unreadable_position < position + size_bytes:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        image = bytearray(file.durable)
+        for change in file.pending:
+            file.apply(change, image)
+        return bytes(image[position : position + size_bytes])
+
     def start_writeback(self, handle: int, /) -> None:
         """Without effect: a crash may keep or lose any unsynced page anyway."""
 

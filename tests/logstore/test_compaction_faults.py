@@ -101,7 +101,7 @@ def test_a_broken_batch_stops_the_cleaning_and_nothing_is_removed(position):
     cleaning = begin(log)
     with pytest.raises(DamagedSegmentError) as caught:
         list(iter(cleaning.step, None))
-    assert note_damage_found(log, cleaning.plan, caught.value)
+    note_damage_found(log, cleaning.plan, caught.value)
     assert log.segments[1].base_offset == log.damaged_from
     assert size_bytes == log.size_bytes
     assert find_cleanable(log, 0, drops_tombstones=True) is None

@@ -123,7 +123,8 @@ class CompactedLogAgainstList(RuleBasedStateMachine):
             try:
                 done = self.cleaning.step()
             except DamagedSegmentError as damaged:  # it was truncated meanwhile
-                self.is_damaged = note_damage_found(self.log, self.cleaning.plan, damaged)
+                note_damage_found(self.log, self.cleaning.plan, damaged)
+                self.is_damaged = bool(self.log.gaps)
                 self.cleaning = None
                 return
             except FileNotFoundError:  # a truncation has deleted a segment, so the node's cleaner ignores this too

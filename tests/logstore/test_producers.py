@@ -117,9 +117,9 @@ def test_duplicates_can_be_found_before_any_other_check(log):
 def test_a_damaged_log_refuses_retries(log):
     """S18: a retry may be of records that were lost."""
     send(log, idempotent(0))
-    log.damaged_from = 0
+    log.stopped_from = 0
     assert ErrorCode.KAFKA_STORAGE_ERROR == code_of(log, idempotent(0))
-    log.damaged_from = None
+    log.stopped_from = None
     log.is_closed = True
     assert ErrorCode.KAFKA_STORAGE_ERROR == code_of(log, idempotent(0))
 
@@ -144,7 +144,8 @@ def test_a_header_that_rotted_hides_no_retry_behind_it(is_in_tail):
         image[ONE_BATCH] ^= 1  # the second batch's base offset, which no checksum covers
     _, log = reopened(storage, LogConfig())
     assert ErrorCode.KAFKA_STORAGE_ERROR == code_of(log, idempotent(4))
-    assert ErrorCode.KAFKA_STORAGE_ERROR == code_of(log, idempotent(3))
+    expected = ErrorCode.KAFKA_STORAGE_ERROR if is_in_tail else ErrorCode.NOT_ENOUGH_REPLICAS
+    assert expected == code_of(log, idempotent(3))
     assert (1, 4) == (log.damaged_from, log.log_end_offset)
 
 

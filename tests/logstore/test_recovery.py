@@ -119,12 +119,11 @@ def test_a_bit_flipped_below_the_recovery_point_is_found_by_the_reader_and_remem
     assert 0 == owner.directory.scanned_bytes
     assert [offset for offset in range(6) if offset != number] == records_around_damage(log)
     assert number == log.damaged_from
-    with pytest.raises(RefusedError, match="damaged"):
-        append(log, [b"x"], epoch=9)
+    append(log, [b"x"], epoch=9)
     owner.close()
     _, log = reopen(storage)
     assert number == log.damaged_from
-    assert [offset for offset in range(6) if offset != number] == records_around_damage(log)
+    assert [offset for offset in range(7) if offset != number] == records_around_damage(log)
 
 
 def test_damage_right_before_known_damage_hides_nothing_that_lies_behind():

@@ -52,6 +52,7 @@ def expected(first: int):
 @pytest.mark.parametrize("start", [0, 3, RECORDS])
 def test_a_damaged_log_that_is_truncated_fully_accepts_the_leaders_copy(start):
     _, owner, log = a_damaged_log()
+    log.mark_damaged(0)
     with pytest.raises(RefusedError, match="damaged"):
         log.append_replicated(fetched(0), now_ms=0)
     log.truncate_fully_and_start_at(start)

@@ -1,12 +1,13 @@
 """Elections after crashes of all eligible replicas (S29), and after an error of the last replica's disk (S30)."""
 
 import pytest
+from msgspec import structs
 
 from metadata.codec import encode_snapshot
 from metadata.commands import SetMetadataVersion
 from metadata.deciding.crash_elections import CrashElections, best_replica
 from metadata.deciding.recovery_plan import LogEnd
-from metadata.image import METADATA_V6, METADATA_V7, SyncedEnd
+from metadata.image import METADATA_V6, METADATA_V7, METADATA_V12, SyncedEnd
 from metadata.requests import ElectLeadersRequest, LostReplicasRequest, ReturnedReplicasRequest
 from tests.metadata.world import SESSION_MS, World, an_id
 
@@ -135,3 +136,21 @@ def test_an_older_cluster_elects_as_before_and_stores_nothing_new():
     fail_disks(world, 1, 2, 3)
     stored = b"".join(encode_snapshot(image) for image, _ in world.history)
     assert [] == [word for word in (b"crash", b"doubtful", b"offline_ends") if word in stored]
+
+
+def test_s29_a_gap_only_breaks_ties_between_logs():
+    with_gap = structs.replace(log(10), has_gaps=True)
+    assert [1, 2] == [best_replica([1, 2], {1: with_gap, 2: log(end_offset)}) for end_offset in (9, 10)]
+
+
+@pytest.mark.parametrize(("minimum", "in_sync"), [(1, (1,)), (2, (1, 3))])
+def test_s18_replicas_with_gaps_that_report_together_leave_the_partition_writable(minimum, in_sync):
+    world = world_at(METADATA_V12, minimum)
+    replicas = ((world.image.topic_ids["pay"], 0),)
+    for one in (2, 3, 1):
+        world.ask(
+            LostReplicasRequest(
+                broker_id=one, broker_epoch=world.image.brokers[one].epoch, loss="GAP", replicas=replicas
+            )
+        )
+    assert (1, in_sync) == (world.partition("pay").leader, world.partition("pay").in_sync_replicas)

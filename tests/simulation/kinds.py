@@ -6,6 +6,7 @@ from tests.simulation.backups.course import BackupCourse, BackupNemesis
 from tests.simulation.clock_faults import ClockCourse, OnlyClocks
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.course import Course, ReplicationCourse
+from tests.simulation.damage.course import DamageCourse, DivergedDonorCourse
 from tests.simulation.distance.course import DistanceCourse
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.course import EverythingCourse
@@ -54,6 +55,8 @@ LATE_JOINS: Final = "late-joins"
 FEW_PRODUCERS: Final = "few-producers"
 OUTAGES: Final = "outages"
 SOLE_REPLICAS: Final = "sole-replicas"
+DAMAGE: Final = "damage"
+DIVERGED_DONOR: Final = "diverged-donor"
 FLAPPING: Final = "flapping"
 TRANSACTIONS: Final = "transactions"
 ONE_FAILURE: Final = "one-failure"
@@ -109,6 +112,8 @@ KINDS: Final = {
     TIERING: Kind(TieredCourse, TieredNemesis, ((3, 3), (4, 3), (4, 3), (5, 3)), TieredCluster),
     TIERED_TRANSACTIONS: Kind(TieredTransactionsCourse, TieredTransactionNemesis, ((3, 3), (4, 3)), TieredCluster),
     EVERYTHING: Kind(EverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), WholeCluster),
+    DAMAGE: Kind(DamageCourse, MachineFaults, ((3, 3), (4, 3)), WholeCluster),
+    DIVERGED_DONOR: Kind(DivergedDonorCourse, MachineFaults, ((3, 3),), WholeCluster),
     PROGRESS: Kind(ProgressCourse, LastingPartition, ((3, 3),), WholeCluster),
     RACKS: Kind(RacksCourse, Nemesis, cluster=RackedCluster),
     RACK_TRANSACTIONS: Kind(RackTransactionsCourse, TransactionNemesis, ((3, 3), (3, 3), (4, 3)), RackedCluster),

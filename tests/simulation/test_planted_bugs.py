@@ -21,7 +21,7 @@ QUICKLY_FOUND = (
     "timers_by_the_wall_clock", "encrypted_answers_are_not_counted", "overtaken_call_accepted",
     "a_successor_does_not_fence", "pending_offsets_visible", "partitions_move_unconfirmed",
     "a_coordinator_trusts_its_session", "queued_work_delays_heartbeats", "lost_epoch_reused",
-    "holes_are_truncated_silently",
+    "holes_are_truncated_silently", "a_repair_ignores_epochs",
 )  # fmt: skip
 """Most seeds find these, so they stay cheap when the nodes' timing changes."""
 PAGE = Path(__file__).with_name("README.md").read_text(encoding="utf-8")

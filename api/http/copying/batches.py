@@ -55,6 +55,7 @@ objects at once.
 """
 LAST_BATCH_CRC: Final = "Last-Batch-Crc"
 IS_CLEANED: Final = "Is-Cleaned"
+IS_DAMAGED: Final = "Is-Damaged"
 OPEN_PRODUCER_ID: Final = "Open-Producer-Id"
 _ABOUT_OBJECT: Final = {
     LOG_START_OFFSET: "The first offset of the partition.",
@@ -63,6 +64,7 @@ _ABOUT_OBJECT: Final = {
     OPEN_PRODUCER_ID: "The producer of the oldest open transaction; -1 without one.",
     LAST_BATCH_CRC: "The CRC of the object's last batch; -1 without one.",
     IS_CLEANED: "`true` if compaction has removed a record from the object's offsets, else `false`.",
+    IS_DAMAGED: "`true` if the object has no records because its offsets are damaged, else `false`.",
 }
 ABOUT_OBJECT: Final = {**ABOUT_LEADER, **_ABOUT_OBJECT}
 
@@ -86,6 +88,8 @@ class ObjectQuery(PartitionQuery, kw_only=True):
     The response is 409 unless the log has that batch just before `offset`.
     """
     last_leader_epoch: Annotated[int, Meta(ge=-1, le=MAX_INT32)] = -1
+    skip_damage: bool = False
+    """Whether damaged batches at `offset` give an object without records, instead of an error."""
 
 
 class CopyQuery(PartitionQuery, kw_only=True):
@@ -159,7 +163,12 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
     held.reserve_answer(2 * max_bytes)  # what is read, and the object made of it
     try:
         found = await read_next_object(
-            replica, query.offset, last, max_bytes=max_bytes, make_room=partial(take_turn, context)
+            replica,
+            query.offset,
+            last,
+            max_bytes=max_bytes,
+            make_room=partial(take_turn, context),
+            skips_damage=query.skip_damage,
         )
     finally:
         held.release()
@@ -173,6 +182,7 @@ async def _read_object(context: Context, replica: Replica, query: ObjectQuery) -
         OPEN_PRODUCER_ID: str(found.open_producer_id),
         LAST_BATCH_CRC: str(found.last_crc),
         IS_CLEANED: "true" if found.is_cleaned else "false",
+        IS_DAMAGED: "true" if found.is_damaged else "false",
     }
 
 

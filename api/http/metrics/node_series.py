@@ -59,6 +59,7 @@ async def node_families(context: Context) -> list[Family]:
         Family("kraft_log_directory_size_bytes"),
     )
     set_aside = Family("kraft_log_directory_set_aside_bytes")
+    repairs, scrub_age = Family("kraft_log_directory_repairs_total"), Family("kraft_log_directory_scrub_age_seconds")
     slow = Family("kraft_log_directory_slow")
     redo_used, redo_size = (
         Family("kraft_redo_log_used_bytes"),
@@ -75,6 +76,8 @@ async def node_families(context: Context) -> list[Family]:
             free.add(directory.usable_bytes, labels)
             total.add(directory.total_bytes, labels)
             set_aside.add(directory.set_aside_bytes, labels)
+            repairs.add(node.repairs.history.repair_counts[directory.path], labels)
+            scrub_age.add(node.repairs.scrubber.age_s(directory.path), labels)
             slow.add(int(directory.is_slow), labels)
             redo_used.add(directory.redo_used_bytes, labels)
             redo_size.add(directory.redo_capacity_bytes, labels)
@@ -85,6 +88,8 @@ async def node_families(context: Context) -> list[Family]:
         free,
         total,
         set_aside,
+        repairs,
+        scrub_age,
         slow,
         redo_used,
         redo_size,

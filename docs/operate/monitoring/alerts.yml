@@ -90,7 +90,7 @@ groups:
           summary: "The condition {{ $labels.condition }} has come and gone {{ $value }} times in an hour"
       - alert: KraftNotice
         # A bulk load is no incident. An overload that clients suffer from becomes a warning.
-        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!~"records_lost|node_overloaded"}[5m]) > 0
+        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!~"records_lost|hole_truncated|node_overloaded"}[5m]) > 0
         annotations:
           summary: "`kraft status` has a notice: {{ $labels.condition }}"
 
@@ -127,10 +127,18 @@ groups:
         expr: |
           increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0
           or on (job, namespace, app_kubernetes_io_instance)
-          max by (job, namespace, app_kubernetes_io_instance) (max_over_time(job:kraft_condition:max{condition="records_lost"}[5m])) > 0
+          max by (job, namespace, app_kubernetes_io_instance) (max_over_time((
+            job:kraft_condition:max{condition="records_lost"}
+            unless on (job, namespace, app_kubernetes_io_instance) job:kraft_condition:max{condition="hole_truncated"} > 0
+          )[5m:15s])) > 0
         labels: {severity: critical}
         annotations:
           summary: "Partitions may lack acknowledged records: `kraft status` names the cause"
+      - alert: KraftHoleTruncated
+        expr: max_over_time(job:kraft_condition:max{condition="hole_truncated"}[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A log was truncated at a hole. That is expected after a power failure; otherwise check the disk"
       - alert: KraftTransactionsHang
         expr: sum by (job, namespace, app_kubernetes_io_instance, cause) (kraft_transactions_hanging) > 0
         for: 1m

@@ -121,7 +121,7 @@ def rolling_restart(*, keeps_targets):
 def every_condition():
     story = Story("Unwell", "NodeOutOfService", "Notice", "RecordsMayBeLost", minutes=11)
     for name, condition in CONDITIONS.items():
-        if condition not in FOUND_BY_COMMAND:
+        if condition not in FOUND_BY_COMMAND and name != "hole_truncated":
             story.condition(name, 1, is_named=name not in {*WITH_OWN_ALERT, "records_lost"})
     return story
 
@@ -195,6 +195,9 @@ STORIES = {
     "an unclean election": lasting(
         "RecordsMayBeLost", "kafka_controller_controllerstats_uncleanleaderelections_total", lambda minute: minute > 1
     ),
+    "a hole after a power failure": Story("HoleTruncated")
+    .condition("records_lost", 1, is_named=False)
+    .condition("hole_truncated", 1),
     "a transaction hangs": lasting("TransactionsHang", "kraft_transactions_hanging", cause="orphaned"),
     "a disk fills between runs of retention": Story("DiskAlmostFull")
     .add("kraft_log_directory_free_bytes", lambda minute: 12 - minute % 5)

@@ -13,6 +13,7 @@ from msgspec import structs
 from broker.replication.replica import ACKS_ALL
 from broker.shares import queue as queue_module
 from broker.transactions.calls import AwaitEnd, EndTransaction
+from logstore.log_answers import DamagedRangeError
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterConfigsRequest, AlterUserRequest, ConfigChange
@@ -21,6 +22,7 @@ from tests.api.http.queues import HttpQueue, deliveries
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.kafka.rights import CLOSED, allow, set_acls
 from tests.broker.nodes import FAST
+from tests.broker.replication.brokers import flip_a_bit
 from tests.waiting import until
 from wire.record_batch import Compression, build_batch
 from wire.records import RUN_HEADERS_MAX
@@ -392,3 +394,27 @@ async def test_an_upgraded_offsets_topic_gets_small_segments(nodes):
     await coordinator.admin(AlterConfigsRequest(name="__consumer_offsets", changes=(former,)), timeout_s=30)
     await coordinator.shares.coordinator.watch()
     await until(lambda: node.image.topic("__consumer_offsets").configs["segment.bytes"] == str(2**20))
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_jobs_whose_loss_an_operator_has_accepted_count_as_dropped(nodes):
+    queue = await HttpQueue(nodes).create("a", "b")
+    await queue.produce("c")
+    replica = nodes.cluster.leader(queue.topic).node.replica(queue.topic.topic_id, 0)
+    flip_a_bit(replica, at=63)
+    with pytest.raises(DamagedRangeError):
+        await replica.fetch(0, max_bytes=1)
+
+    async def repair(**body):
+        path = f"{C}/topics/{queue.name}/partitions/0/replicas:repair"
+        while (answer := await nodes("POST", path, json=body)).body.get("state") == "running":
+            pass
+        return answer.body
+
+    loss = (await repair())["loss"]
+    accepted = {name: loss[name] for name in ("partition_epoch", "offset", "next_offset")}
+    assert 409 == (await repair(accept_loss=accepted | {"next_offset": 3}))["error_code"]
+    assert ["intact", "intact"] == [(await repair(accept_loss=accepted))["state"] for _ in range(2)]
+    assert [("c", 1)] == deliveries(await queue.acquire(timeout=10_000))
+    await queue.described(dropped_count=2)

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from broker.comparing.replica_comparison import Comparison, PolledWork
+from broker.calls.polled_work import PolledWork
+from broker.comparing.replica_comparison import Comparison
 from logstore.log.compaction_state import NO_BASIS
 from runtime.background.tasks import Tasks
 from tests.broker.nodes import LONG_TIMEOUTS, three_nodes
@@ -67,7 +68,7 @@ async def test_s25_a_replica_that_was_truncated_below_its_compaction_differs(tmp
 
 
 async def test_long_work_goes_on_between_polls_and_ends_when_it_is_abandoned(monkeypatch) -> None:
-    monkeypatch.setattr("broker.comparing.replica_comparison.WAIT_S", 0.001)
+    monkeypatch.setattr("broker.calls.polled_work.WAIT_S", 0.001)
     tasks, may_end, runs = Tasks(pytest.fail), asyncio.Event(), []
     polled = PolledWork(tasks, "work")
 
@@ -81,7 +82,7 @@ async def test_long_work_goes_on_between_polls_and_ends_when_it_is_abandoned(mon
     await until(runs[0].done)
     assert 1 == await polled.poll("key", work)
     may_end.clear()
-    monkeypatch.setattr("broker.comparing.replica_comparison.ABANDONED_S", 0.01)
+    monkeypatch.setattr("broker.calls.polled_work.ABANDONED_S", 0.01)
     assert await polled.poll("key", work) is None
     await until(runs[1].cancelled)
     await tasks.close()

@@ -50,16 +50,16 @@ def test_the_loss_names_a_longer_log_that_the_operator_passes_over():
 
 
 @pytest.mark.parametrize(
-    ("intact", "is_automatic", "leader"),
+    ("intact", "leader"),
     [
-        pytest.param(log_end(0, size_bytes=0), False, 2, id="emptied"),
-        pytest.param(log_end(10, size_bytes=0), False, 2, id="emptied at its log start"),
-        pytest.param(log_end(40, size_bytes=0), False, 1, id="all records expired"),
-        pytest.param(log_end(30), False, 1, id="shorter"),
-        pytest.param(log_end(0, size_bytes=0), True, 1, id="automatic"),
+        pytest.param(log_end(0, size_bytes=0), 2, id="emptied"),
+        pytest.param(log_end(10, size_bytes=0), 2, id="emptied at its log start"),
+        pytest.param(log_end(40, size_bytes=0), 1, id="all records expired"),
+        pytest.param(log_end(30), 2, id="an unfinished copy"),
+        pytest.param(log_end(30, last_epoch=2), 1, id="shorter, but of a later epoch"),
     ],
 )
-async def test_l2_an_operator_gets_a_damaged_log_instead_of_an_emptied_one(monkeypatch, intact, is_automatic, leader):
+async def test_l2_an_election_prefers_a_damaged_log_to_an_unfinished_copy(monkeypatch, intact, leader):
     world, name = World(brokers=2), PartitionName(name="t", partition=0)
     world.ask(CreateTopicRequest(name="t", replicas_assignments=((1, 2),)))
     world.pass_time(SESSION_MS + 1000, alive=())
@@ -68,7 +68,7 @@ async def test_l2_an_operator_gets_a_damaged_log_instead_of_an_emptied_one(monke
     key = world.image.topic_ids["t"], 0
     listed = {1: {key: intact}, 2: {key: log_end(40, is_intact=False)}}
     monkeypatch.setattr(unclean_elections, "list_logs", AsyncMock(return_value=listed))
-    choice = (await unclean_elections.choose_leaders(world, [name], is_automatic=is_automatic))[name]
+    choice = (await unclean_elections.choose_leaders(world, [name]))[name]
     assert (leader, leader == 2) == (choice.leader, "refuses writes" in choice.describe_loss())
 
 

@@ -45,6 +45,7 @@ async def test_a_hole_moves_commits_back_and_its_end_is_set_aside_and_reported(t
         assert [end] == [path.read_bytes() for path in tmp_path.rglob("set-aside/*-hole/t-0.*/*.log")]  # noqa: ASYNC240 - few files
         await until(lambda: "has set aside 3 records" in " ".join(node.health().notices))
         assert "records of t-0 may be lost" in " ".join(node.health().notices)
+        assert {"records_lost", "hole_truncated"} <= {one.condition.label for one in node.health().findings}
         assert not node.health().reasons
 
 

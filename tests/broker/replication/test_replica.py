@@ -233,7 +233,7 @@ async def test_t1_a_damaged_log_reports_aborts_only_if_no_other_replica_is_in_sy
     end(partition.log, 5, commits=False)
     partition.disk.sync()
     replica = partition.lead()
-    partition.log.damaged_from = 2
+    partition.log.stopped_from = 2
     assert replica.fetch_now(0, max_bytes=1000, committed_only=True).aborted
     partition.lead(2, replicas=(1, 2), in_sync_replicas=(1, 2))
     with pytest.raises(RefusedError, match="ask its next leader"):

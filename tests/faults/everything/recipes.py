@@ -18,6 +18,7 @@ from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything import commands
 from tests.faults.everything.advisor import REFUSED
 from tests.faults.everything.clients import OPEN, QUEUE, Group
+from tests.faults.everything.damage import bit_rot
 from tests.faults.everything.evidence import EVENTS, STATE, TOPICS
 from tests.faults.everything.followers import frozen_follower
 from tests.faults.everything.lasting_producers import LastingProducers
@@ -482,7 +483,7 @@ RECIPES: dict[str, Callable[[World], None]] = {
         *(frozen_follower, faulty_proxy, power_failure, lost_redo_log, flood, slow_link),
         *(restore_everything, restore_data, restore_metadata, restore_two, moved, drill),
         *(restore_topic, restore_beside_clients, keep_backups, twin, open_transaction),
-        *(compacted_recovery, compacted_election),
+        *(compacted_recovery, compacted_election, bit_rot),
         *(failing_store, lost_object, lost_cluster, rehearsal),
     )
 }

@@ -222,11 +222,24 @@ def test_a_damaged_only_replica_is_restored_from_an_older_backup_and_takes_write
         file.seek(100)
         file.write(b"damage")
     assert "DAMAGED" in shell("kraft log verify access", may_fail=True)
-    shell(recipe("Data corruption"))
+    heading = "Restore a damaged partition from a copy"
+    shell(recipe(heading))
     shell.await_status()
-    export, produce = quoted("Data corruption", "kraft log export"), quoted("Data corruption", "kraft produce")
+    export, produce = quoted(heading, "kraft log export"), quoted(heading, "kraft produce")
     shell(f"({export} || [ $? = 1 ]) | {produce}")
     assert sorted([*map(str, range(1, 101)), *day("tuesday")]) == shell.read("access")
+
+
+def test_an_accepted_loss_costs_only_its_batch_also_after_a_restart(shell):
+    shell("kraft up --any-port", "kraft topic create access -p 3", "kraft produce access -p 2 doomed")
+    shell.write("access", "monday", "-p 2")
+    shell("kraft down", "sed -i s/doomed/Doomed/ kraft-data/node-*/data/access-2.*/*.log", "kraft up")
+    shell("kraft log verify --replicas", may_fail=True)
+    shell.await_status(quoted("Data corruption", "are damaged, and"))
+    shell(recipe("Accept the loss of a batch"), "kraft down", "kraft up")
+    shell.await_status()
+    shell.write("access", "tuesday", "-p 2")
+    assert sorted(day("monday") + day("tuesday")) == shell.read("access")
 
 
 def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_writes_again(shell):

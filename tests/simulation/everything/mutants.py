@@ -9,7 +9,7 @@ from broker.remote.remote_storage import RemoteStorage
 from broker.replication import tiered_records
 from logstore.log.compaction_state import NO_BASIS
 from logstore.partition_log import PartitionLog
-from tests.simulation.kinds import EVERYTHING
+from tests.simulation.kinds import DIVERGED_DONOR, EVERYTHING
 from tests.simulation.mutant import Mutants
 
 MUTANTS = Mutants()
@@ -45,4 +45,10 @@ def a_second_quorum_serves_on() -> Iterator[None]:
 @mutant("a log is only truncated although the cut goes below what it has compacted", "S25", kind=EVERYTHING)
 def compacted_logs_survive_a_cut() -> Iterator[None]:
     with patch.object(PartitionLog, "basis", NO_BASIS):
+        yield
+
+
+@mutant("a repair accepts a batch of another leader epoch", "S12", kind=DIVERGED_DONOR)
+def a_repair_ignores_epochs() -> Iterator[None]:
+    with patch("logstore.repair.patch._has_epoch", lambda *_: True):
         yield

@@ -24,6 +24,13 @@ def current_program() -> "Program | None":
     return getattr(_THREAD, "program", None)
 
 
+class _Output(io.TextIOWrapper):
+    """Has a `buffer`, to which `kraft consume` writes."""
+
+    def getvalue(self) -> str:
+        return self.buffer.getvalue().decode()
+
+
 class Program:
     """Runs `main` once. Cancelling `run` is `kill -9`: nothing that the program does afterwards has any effect.
 
@@ -32,7 +39,7 @@ class Program:
     """
 
     def __init__(self, main: Callable[[], Any], *, has_own_loop: bool) -> None:
-        self.stdout, self.stderr = io.StringIO(), io.StringIO()
+        self.stdout, self.stderr = _Output(io.BytesIO(), "utf-8", write_through=True), io.StringIO()
         self.is_killed = False
         self._main = main
         self._has_own_loop = has_own_loop

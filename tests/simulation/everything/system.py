@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import os
 import random
+import signal
 import socket
 import time
 from collections.abc import Callable, Iterator
@@ -26,7 +27,7 @@ from kraft import threaded_quorum
 from kraft.files.disk import PosixDisk
 from kraft.peers.transport import PeerTransport
 from kraft.threaded_quorum import ThreadedQuorum, settle
-from kraft_log.core import async_runtime, blocking_runtime
+from kraft_log.core import async_runtime, blocking_runtime, requester
 from tests.simulation.everything.programs import RUNNING, ProgramSocket, current_program
 from tests.simulation.virtual_loop import MACHINE_EPOCH_MS, VirtualLoop, current_process
 
@@ -142,6 +143,8 @@ def simulated_system(loop: VirtualLoop, seed: int, store_at: Callable[[str], Any
             (blocking_runtime, "monotonic_with_sleep", loop.time),
             (async_runtime, "monotonic_with_sleep", loop.time),
             (concurrent_requests, "AT_ONCE_MAX", 1),  # a program has only one thread
+            (requester, "may_race", lambda _call: False),  # for the same reason
+            (signal, "signal", _in_programs(lambda *_: None, signal.signal)),
             (aiohttp, "TCPConnector", _Connector),
             (async_runtime, "_NotingConnector", _Connector),
             (opening, "FolderStore", lambda path: store_at(str(path))),

@@ -1,0 +1,109 @@
+"""The route `POST .../partitions/{partition_id}/replicas:repair`, which repairs damage or accepts its loss (S18)."""
+
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+
+from api.http.access.needs import ALTER_CLUSTER
+from api.http.protocol.answers import Answer
+from api.http.protocol.errors import EXISTS, ApiError
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import PARTITION
+from api.http.routing.route import SecondCopy
+from broker.access.changes import audited
+from broker.repair.accepted_losses import RepairPartition, Survey
+from metadata.image import METADATA_V12, Topic
+from metadata.integers import MAX_INT64
+from metadata.versions import check_version
+from wire.errors import ErrorCode, RefusedError
+
+_Number = Annotated[int, Meta(ge=0, le=MAX_INT64)]
+
+
+class LossAcceptance(Struct, forbid_unknown_fields=True):
+    partition_epoch: _Number
+    offset: _Number
+    next_offset: _Number
+
+
+class PartitionRepair(Struct, forbid_unknown_fields=True):
+    accept_loss: LossAcceptance | None = None
+    """Gives up the `loss` of an earlier response for good. It is refused if the replicas have changed since."""
+
+
+class GuessedTransaction(Answer):
+    producer_id: int
+    first_offset: int
+    is_aborted: bool
+    """Whether its records up to the loss will count as aborted. Otherwise its producer's next marker decides."""
+
+
+class LostBatches(Answer):
+    partition_epoch: int
+    offset: int
+    next_offset: int
+    """The offset after the last lost one."""
+    may_revive_values: bool
+    """Whether the topic is compacted, so that older values of the lost records' keys may count again."""
+    transactions: list[GuessedTransaction]
+    """The transactions whose end may be among the lost batches."""
+
+
+class PartitionRepairData(Answer):
+    topic_name: str
+    partition_id: int
+    state: Literal["intact", "copying", "lost", "running"]
+    """`intact`: no replica knows of damage. `copying`: the leader is intact, and damaged followers will copy it.
+
+    `lost`: no replica can repair `loss`. Repeat the request while the state is `running`.
+    """
+    damaged_replica_ids: list[int]
+    loss: LostBatches | None
+    """The first damaged offsets that no replica can repair."""
+
+
+@route(
+    "POST",
+    PARTITION + "/replicas:repair",
+    "repairReplicas",
+    needs=ALTER_CLUSTER,
+    second_copy=SecondCopy.HARMLESS,
+    body_is_optional=True,
+    example={},
+    errors={409: "a replica does not respond or may still repair the damage, or the replicas have changed"},
+)
+async def post_repair(context: Context, topic: Topic, partition: int, body: PartitionRepair) -> PartitionRepairData:
+    """Repair the known damage of a partition now, and show or accept what is lost."""
+    node, name, wanted = context.node, f"{topic.name}-{partition}", body.accept_loss
+    check_version(node.image, METADATA_V12, "the repair of a partition")
+    if (leader := node.image.leader_of(topic, partition)) is None:
+        raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader: see `kraft status`")
+    accepted = None if wanted is None else (wanted.partition_epoch, wanted.offset, wanted.next_offset)
+    try:
+        with audited({"change": "accept a loss", "partition": name, "offsets": accepted[1:]} if accepted else None):
+            survey = await node.calls.call(leader.broker_id, RepairPartition(topic.topic_id, partition, accepted))
+    except RefusedError as refused:
+        if refused.code is ErrorCode.ELECTION_NOT_NEEDED:
+            raise ApiError(409, EXISTS, refused.message) from None
+        raise
+    loss, damaged_ids = (None, []) if survey is None else (_loss_of(survey), list(survey.damaged_ids))
+    return PartitionRepairData(
+        topic_name=topic.name,
+        partition_id=partition,
+        state="running" if survey is None else "lost" if loss else "copying" if damaged_ids else "intact",
+        damaged_replica_ids=damaged_ids,
+        loss=loss,
+    )
+
+
+def _loss_of(survey: Survey) -> LostBatches | None:
+    if survey.loss is None:
+        return None
+    return LostBatches(
+        partition_epoch=survey.partition_epoch,
+        offset=survey.loss.offset,
+        next_offset=survey.loss.next_offset,
+        may_revive_values=survey.may_revive_values,
+        transactions=[GuessedTransaction(**guess._asdict()) for guess in survey.loss.guesses],
+    )

@@ -1,0 +1,107 @@
+"""What health says about damage: each replica that is not repaired yet, and what each disk has lately done (S18)."""
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterator
+from typing import Final
+
+from broker.disks.disk_space import reported_path
+from broker.health.conditions import Condition, Finding
+from broker.node_context import NodeContext
+from broker.repair.donors import Responses
+from logstore.partition_log import PartitionLog
+from logstore.repair.patch import Gap
+
+REMEMBERED_MS: Final = 24 * 3_600_000
+FAILING_REPAIRS: Final = 3
+"""The number of repairs within a day from which a disk counts as failing."""
+
+
+class DiskHistory:
+    """The repairs and failures of this process's log directories, by path."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self.repair_counts = Counter[str]()
+        self._node = node
+        self._repairs = defaultdict[str, deque[tuple[float, str]]](lambda: deque(maxlen=FAILING_REPAIRS))
+        self._failures: dict[str, tuple[float, str]] = {}
+
+    def note_repair(self, log: PartitionLog) -> None:
+        self.repair_counts[log.disk.path] += 1
+        repairs = self._repairs[log.disk.path]
+        repairs.append((self._node.clock.monotonic_ms(), log.name))
+        if len(repairs) == FAILING_REPAIRS and self._is_recent(repairs[0][0]):
+            self.note_failure(log, f"has needed {FAILING_REPAIRS} or more repairs within a day")
+
+    def note_failure(self, log: PartitionLog, text: str) -> None:
+        """Let the log's disk count as failing for a day. `text` says what the disk has done."""
+        self._failures[log.disk.path] = self._node.clock.monotonic_ms(), text
+
+    def failures(self) -> dict[str, str]:
+        """Return what each failing disk has done, by its reported path."""
+        return {reported_path(path): text for path, (at_ms, text) in self._failures.items() if self._is_recent(at_ms)}
+
+    def findings(self) -> Iterator[Finding]:
+        for path, text in self.failures().items():
+            yield Finding(
+                Condition.DISK_FAILING,
+                f"the disk of {path} on node {self._node.broker_id} {text}, so other replicas lead where they can: "
+                "replace it. This warning ends after a day, or when the node restarts",
+            )
+        for path, repairs in self._repairs.items():
+            if self._is_recent(repairs[-1][0]):
+                yield Finding(
+                    Condition.LOG_REPAIRED,
+                    f"node {self._node.broker_id} has repaired damaged records of {repairs[-1][1]}: check the disk of "
+                    f"{reported_path(path)}. This notice ends after a day",
+                )
+
+    def _is_recent(self, at_ms: float) -> bool:
+        return self._node.clock.monotonic_ms() - at_ms < REMEMBERED_MS
+
+
+def gap_finding(log: PartitionLog, gap: Gap, responses: Responses, *, node_id: int, is_stuck: bool) -> Finding | None:
+    """Say why a gap is not repaired, or return None if its repair is under way.
+
+    `is_stuck` says that the replica leads, and that all other in-sync replicas are damaged too.
+    """
+    subject = f"offsets {gap.offset} to {gap.next_offset - 1} of {log.name}"
+    advice = f"`kraft partition repair {log.name} --accept-loss` gives them up"
+    if gap in log.lost_gaps:
+        return Finding(Condition.BATCH_LOST, f"{subject} are damaged, and no replica has them: {advice}")
+    if responses.awaited_ids:
+        return Finding(
+            Condition.REPAIR_WAITS,
+            f"the repair of {subject} on node {node_id} waits for node {min(responses.awaited_ids)}, which may have "
+            "the only intact copy: start that node, or check its disk",
+        )
+    if is_stuck and responses.is_uploaded:
+        return Finding(Condition.LOG_DAMAGED, uploaded_advice(subject))
+    if is_stuck and responses.holder_ids:
+        return Finding(Condition.BATCH_LOST, f"{subject} are damaged, and no replica's version of them fits: {advice}")
+    return None
+
+
+def uploaded_advice(subject: str) -> str:
+    return f"{subject} are damaged, but remote storage has them: lower local.retention.ms until their segment is freed"
+
+
+def damage_text(log: PartitionLog, recovery_points_path: str, *, node_id: int) -> str:
+    """Return the text of `log_damaged` for a log."""
+    if log.stopped_from is not None and log.is_only_unreadable:
+        return (
+            f"the disk of broker {node_id} has failed a read of {log.name} from offset "
+            f"{log.stopped_from} on, so that replica refuses writes: repair the disk, then restart the node"
+        )
+    reason = f"{log.name} on broker {node_id} is damaged from offset {log.damaged_from} on: what is intact is served"
+    if log.stopped_from is None:
+        return (
+            f"{reason}; check the disk of {reported_path(log.disk.path)}, and see `kraft partition repair {log.name}`"
+        )
+    reason += ", writes are refused; see `kraft log verify`"
+    if log.stopped_from != log.log_end_offset or any(gap.offset >= log.stopped_from for gap in log.gaps):
+        return reason
+    return (
+        f"{reason}. Only its end is missing, as in a folder that is from a backup or was moved after a crash, or "
+        f"after damage to the redo log. If no other replica takes over, accept the loss: stop this node, delete "
+        f"{recovery_points_path}, and start it"
+    )

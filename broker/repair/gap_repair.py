@@ -1,0 +1,71 @@
+"""One attempt to repair one inner gap in place (S18). The log may change during each wait."""
+
+from functools import partial
+
+from broker.event_log import logger
+from broker.repair.donors import RUN_BYTES_MAX, Donors, Responses
+from broker.repair.findings import DiskHistory
+from broker.repair.log_writes import LogWrites
+from logstore.partition_log import PartitionLog
+from logstore.repair.loss import loss_of
+from logstore.repair.patch import Gap, fit, own_batches, read_cached, segment_of
+from wire.placeholders import is_placeholder
+
+
+class GapRepair:
+    """Tries the page cache and then each other replica."""
+
+    def __init__(self, log: PartitionLog, gap: Gap, donors: Donors, writes: LogWrites, history: DiskHistory) -> None:
+        self.responses = Responses()
+        self._log = log
+        self._gap = gap
+        self._generation = log.generation
+        self._donors = donors
+        self._writes = writes
+        self._history = history
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the log still has this very gap, and may be written."""
+        log = self._log
+        is_usable = not log.is_closed and log.stopped_from is None and log.disk.failure is None
+        return is_usable and log.generation == self._generation and self._gap in log.retained_gaps
+
+    async def run(self, donor_ids: list[int]) -> None:
+        """Fill the gap or a part of it, or else leave the reason in `responses`. Raises RefusedError or OSError."""
+        log, gap, damaged = self._log, self._gap, b""
+        if self.is_open and gap.size_bytes <= RUN_BYTES_MAX:
+            damaged = await self._writes.in_thread(partial(read_cached, log, segment_of(log, gap).file.path, gap))
+            await self._try(damaged, damaged)
+        # Compaction may have left another version on each replica, so each gets a turn as the first.
+        for first in range(len(donor_ids)):
+            offset, ordered = gap.offset, donor_ids[first:] + donor_ids[:first]
+            while self.is_open and offset < gap.next_offset:
+                offset = max(offset, log.log_start_offset)  # trimmed records must not return (E1)
+                data, offset = await self._donors.next_run(log, gap, offset, ordered, self.responses)
+                await self._try(data, damaged)
+                if len(data) > gap.size_bytes:
+                    break  # the file has lost its end, and there is no need to fetch the rest
+            if not self.responses.holder_ids:
+                return
+
+    async def _try(self, data: bytes, damaged: bytes) -> None:
+        log, gap = self._log, self._gap
+        if not self.is_open:
+            return
+        # Another replica's placeholders show that a crash has interrupted `kraft partition repair --accept-loss`.
+        batches = own_batches(log, data)
+        is_whole = batches and (batches[0].base_offset, batches[-1].next_offset) == (gap.offset, gap.next_offset)
+        if is_whole and all(map(is_placeholder, batches)):
+            await self._writes.give_up(log, loss_of(batches))
+            return
+        if (patch := fit(log, gap, data, damaged)) is None:
+            return
+        is_kept = await self._writes.write(log, patch)
+        if self.is_open and not is_kept:
+            self._history.note_failure(log, f"has not kept a repair of {log.name}")
+        elif self.is_open:
+            patch.finish()
+            logger().warning("damaged batches repaired", log=log.name, offset=gap.offset, size_bytes=len(data))
+            if patch.rest is None:
+                self._history.note_repair(log)

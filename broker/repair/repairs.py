@@ -1,0 +1,243 @@
+"""Follows each damaged replica of this broker until it is whole again (S18).
+
+A replica with inner gaps keeps its role, and repairs them in place. If that fails, a leader hands over to a replica
+without gaps, and a follower copies its leader. A replica that damage has stopped is reported as lost, and copied too.
+Before metadata version 12 that is done for any damage, unless no other replica could take over.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.configuration.dynamic_config import DynamicConfig
+from broker.controller.damage_reports import DamageReports
+from broker.disks.log_directories import LogDirectories
+from broker.event_log import logger
+from broker.handovers.unfit_handover import UnfitHandover
+from broker.health.conditions import Condition, Finding
+from broker.node_context import NodeContext
+from broker.reconciler import Reconciler
+from broker.repair.donors import Donors, Responses
+from broker.repair.findings import DiskHistory, damage_text, gap_finding
+from broker.repair.gap_repair import GapRepair
+from broker.repair.log_writes import LogWrites
+from broker.repair.scrubber import Scrubber
+from broker.repair.whole_copies import WholeCopies
+from broker.replication.replica import Replica
+from broker.replication.replica_context import LeadingReplica
+from logstore.partition_log import PartitionLog
+from logstore.repair.patch import Gap
+from metadata.broker_reports import NAMED_MAX, DamageReport
+from metadata.delta import Delta
+from metadata.image import METADATA_V12, Image
+from runtime.background.backoff import Backoff, wait_for_event
+from wire.errors import RefusedError
+
+FIRST_PAUSE_S: Final = 0.1
+LONGEST_PAUSE_S: Final = 10.0
+GAPS_NAMED_MAX: Final = 3
+REPAIRS_MAX: Final = 2
+"""How many gaps are repaired at a time, which limits the memory for their batches."""
+
+
+@dataclass
+class DamagedReplica:
+    replica: Replica
+    responses: dict[Gap, Responses] = field(default_factory=dict)
+    """Why each gap is still there after the last attempt."""
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Held by whatever writes into the log's gaps."""
+    is_due: asyncio.Event = field(default_factory=asyncio.Event)
+    copying: asyncio.Task[None] | None = None
+
+
+class Repairs:
+    """Runs one task for each damaged replica."""
+
+    def __init__(
+        self,
+        node: NodeContext,
+        calls: BrokerCalls,
+        *,
+        directories: LogDirectories,
+        reconciler: Reconciler,
+        reports: DamageReports,
+        unfit: UnfitHandover,
+        config: DynamicConfig,
+    ) -> None:
+        self.damaged: dict[PartitionLog, DamagedReplica] = {}
+        self.history = DiskHistory(node)
+        self.scrubber = Scrubber(node, directories, config, self.history)
+        self.writes = LogWrites(node, directories)
+        self._donors = Donors(node, calls, reconciler)
+        self._copies = WholeCopies(node, calls, reconciler, self.scrubber)
+        self._node = node
+        self._directories = directories
+        self._reconciler = reconciler
+        self._reports = reports
+        self._unfit = unfit
+        self._repairing = asyncio.Semaphore(REPAIRS_MAX)
+        self._opened_damaged: list[PartitionLog] = []
+
+    def on_opened(self) -> None:
+        """Note the logs that the start has found damaged, so that they are reported before they have replicas."""
+        self._opened_damaged = [log for log in self._directories.logs() if log.damaged_from is not None]
+
+    def on_image_change(self, _: Image, delta: Delta) -> None:
+        for log, damaged in self.damaged.items():
+            if delta.changed_brokers or log.partition in delta.changed_partitions.get(log.topic_id, ()):
+                damaged.is_due.set()
+
+    def on_damage(self, found: LeadingReplica) -> None:
+        """Begin to repair a replica whose log has new damage, or was opened with some."""
+        assert isinstance(found, Replica)
+        if found.log not in self.damaged:
+            logger().error("damage found", log=found.name, offset=found.log.damaged_from, path=found.log.disk.path)
+            self.damaged[found.log] = damaged = DamagedReplica(found)
+            self._node.tasks.start(self._run(damaged), "repair")
+        self.damaged[found.log].is_due.set()
+        self._wake_readers(found)
+        self.next_step(found)
+
+    def next_step(self, replica: Replica) -> Literal["follow", "wait", "copy"]:
+        """Return what a damaged follower must do now. Report the replica as lost if it can't be repaired in place."""
+        if self._can_repair(replica.log):
+            return self._copies.steps.get(replica, "follow")
+        state = self._node.image.partition(*replica.key)
+        is_last = state is not None and {*state.in_sync_replicas, *state.eligible_leader_replicas} == {
+            self._node.broker_id
+        }
+        if (is_last and replica.log.stopped_from is None) or not self._reports.report(replica):
+            return "wait"
+        # A log that is empty, or is set aside for good, takes nothing with it.
+        if self._is_upgraded and replica.log.size_bytes and not replica.must_be_copied:
+            return self._copies.steps.get(replica, "wait")
+        return "copy"
+
+    @property
+    def _is_upgraded(self) -> bool:
+        return self._node.image.cluster_metadata_version >= METADATA_V12
+
+    def _can_repair(self, log: PartitionLog) -> bool:
+        state = self._node.image.partition(*log.key)
+        return log.stopped_from is None and state is not None and (self._is_upgraded or len(state.replicas) == 1)
+
+    def _wake_readers(self, replica: Replica) -> None:
+        if replica.repair is not None and not replica.repair.done():
+            replica.repair.set_result(None)
+        is_repairing = replica.log in self.damaged and self._can_repair(replica.log)
+        replica.repair = self._node.loop.create_future() if is_repairing else None
+
+    async def _run(self, damaged: DamagedReplica) -> None:
+        replica, log = damaged.replica, damaged.replica.log
+        backoff, was_upgraded = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S), self._is_upgraded
+        while _is_damaged(log):
+            damaged.is_due.clear()
+            await self.attempt(damaged)
+            if _is_damaged(log):
+                await wait_for_event(damaged.is_due, backoff.take_s())
+            if was_upgraded != self._is_upgraded:
+                was_upgraded = True
+                self._reconciler.reconcile_soon([replica.key])  # it may follow again
+        del self.damaged[log]
+        self._reports.forget(replica.key)
+        self._wake_readers(replica)
+        self._reconciler.reconcile_soon([replica.key])
+
+    async def attempt(self, damaged: DamagedReplica) -> None:
+        """Try to repair all gaps in place. If some stay, hand the leadership over or begin a whole copy."""
+        replica, log = damaged.replica, damaged.replica.log
+        async with damaged.lock:
+            responses: dict[Gap, Responses] = {}
+            while gap := next((gap for gap in log.retained_gaps if gap not in responses), None):
+                if not (_is_damaged(log) and self._can_repair(log)) or self._reconciler.is_doubted(log.key):
+                    break
+                responses[gap] = await self._repair(log, gap)
+                self._wake_readers(replica)
+            damaged.responses = {gap: found for gap, found in responses.items() if gap in log.retained_gaps}
+            if not _is_damaged(log):
+                return
+            self._keep_inner(log)
+            self.next_step(replica)  # a follower may have joined since, so that this replica can be reported
+            # A stopped log that leads after its report has won an unclean election.
+            is_elected = log.stopped_from is not None and self._reports.report(replica)
+            if replica.is_leader and (damaged.responses or is_elected):
+                await self._unfit.leave_gap(replica, self._intact_followers(damaged))
+            self._wake_readers(replica)
+        needs_copy = log.stopped_from is not None or any(one.holder_ids for one in damaged.responses.values())
+        if needs_copy and self._is_upgraded and (damaged.copying is None or damaged.copying.done()):
+            damaged.copying = self._node.tasks.start(self._copy(damaged), "whole copy")
+
+    async def _repair(self, log: PartitionLog, gap: Gap) -> Responses:
+        repair, donor_ids = GapRepair(log, gap, self._donors, self.writes, self.history), self._other_ids(log)
+        responses = repair.responses
+        try:
+            async with self._repairing:
+                await repair.run(donor_ids)
+        except (RefusedError, OSError) as error:
+            logger().warning("repair postponed", log=log.name, offset=gap.offset, reason=str(error))
+            responses.awaited_ids.add(self._node.broker_id)
+        responses.awaited_ids.update({*self._other_ids(log)} - {*donor_ids})
+        uploaded = self._node.image.remote.partition(*log.key)
+        responses.is_uploaded = log.config.is_tiered and gap.next_offset <= uploaded.next_offset
+        # A replica that has lacked the batches and is down now has not got them since.
+        if repair.is_open and (responses.is_lost or responses.holder_ids):
+            others = tuple(one for one in log.lost_gaps if one != gap)
+            log.lost_gaps = (*others, gap) if responses.is_lost else others
+        return responses
+
+    def _keep_inner(self, log: PartitionLog) -> None:
+        """Store a recovery point beyond the gaps, or else the start after a crash would stop the log."""
+        if log.stopped_from is None and log.compaction.written_point.offset < log.gaps[-1].next_offset:
+            log.sync_again()
+            self._directories.checkpoint([log.key])
+
+    async def _copy(self, damaged: DamagedReplica) -> None:
+        had_inner_gaps = damaged.replica.log.stopped_from is None
+        if await self._copies.begin(damaged.replica) and had_inner_gaps:
+            self.history.note_repair(damaged.replica.log)
+
+    def _other_ids(self, log: PartitionLog) -> list[int]:
+        """Return the other assigned replicas, including those that join or leave. The in-sync replicas come first."""
+        state = self._node.image.partition(*log.key)
+        ordered = () if state is None else dict.fromkeys((*state.in_sync_replicas, *state.replicas))
+        return [one for one in ordered if one != self._node.broker_id]
+
+    def _intact_followers(self, damaged: DamagedReplica) -> list[int]:
+        state = self._node.image.partition(*damaged.replica.key)
+        unfit = {self._node.broker_id}.union(*(one.damaged_ids | one.awaited_ids for one in damaged.responses.values()))
+        return [] if state is None else [one for one in state.in_sync_replicas if one not in unfit]
+
+    # ---- for heartbeats and health
+
+    def _damaged_logs(self) -> list[PartitionLog]:
+        logs = dict.fromkeys((*self._opened_damaged, *self.damaged))
+        return [log for log in logs if not log.is_closed and log.damaged_from is not None]
+
+    def report(self) -> DamageReport | None:
+        keys, paths = tuple(log.key for log in self._damaged_logs() if log.retained_gaps), (*self.history.failures(),)
+        if not (keys or paths) or not self._is_upgraded:
+            return None
+        return DamageReport(broker_id=self._node.broker_id, partitions=keys[:NAMED_MAX], failing_paths=paths)
+
+    def findings(self) -> Iterator[Finding]:
+        node_id = self._node.broker_id
+        for log in self._damaged_logs():
+            if self._directories.existing_log(log.key) is not log:
+                continue
+            path = self._directories.recovery_points_path(log.key)
+            yield Finding(Condition.LOG_DAMAGED, damage_text(log, path, node_id=node_id))
+            if (damaged := self.damaged.get(log)) is not None:
+                is_stuck = damaged.replica.is_leader and not self._intact_followers(damaged)
+                gaps = [gap for gap in log.retained_gaps if gap in damaged.responses][:GAPS_NAMED_MAX]
+                found = (
+                    gap_finding(log, gap, damaged.responses[gap], node_id=node_id, is_stuck=is_stuck) for gap in gaps
+                )
+                yield from filter(None, found)
+        yield from self.history.findings()
+
+
+def _is_damaged(log: PartitionLog) -> bool:
+    return log.damaged_from is not None and not log.is_closed and log.disk.failure is None

@@ -1,0 +1,103 @@
+"""Decides when a damaged follower may empty its log, in order to copy its leader's whole log (S18).
+
+Invariant: a replica empties itself only after its leader has read its own log and found no gap. Until then the damaged
+log may have the only intact copy of a batch. The controller must also have stopped counting on the replica (S3).
+"""
+
+import asyncio
+from functools import partial
+from typing import Final, Literal
+from uuid import UUID
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.calls.messages import BrokerCall
+from broker.calls.polled_work import PolledWork
+from broker.errors import OutcomeUnknownError
+from broker.node_context import NodeContext
+from broker.reconciler import Reconciler
+from broker.repair.scrubber import Scrubber
+from broker.replication.replica import Replica
+from metadata.answers import PartitionsChanged
+from metadata.deciding.lost_replicas import can_spare
+from metadata.requests import LostReplicasRequest
+from metadata.topic_configs import min_in_sync_replicas
+from wire.errors import ErrorCode, RefusedError
+
+CHECKS_MAX: Final = 8
+"""How many checks a broker asks for at a time. After the loss of a redo log, all its logs need one."""
+TIMEOUT_S: Final = 5.0
+
+
+class CheckLog(BrokerCall[bool | None], frozen=True):
+    """Asks a leader whether its whole log is intact. The response is None while it reads the log, so ask again."""
+
+    topic_id: UUID
+    partition: int
+    follower_id: int
+
+
+async def report_loss(node: NodeContext, replica: Replica, loss: Literal["GAP", "ACCEPTED"]) -> None:
+    """Have the controller act on a loss, and wait until this node has applied that. Raises as `Node.admin` does."""
+    epoch = node.broker_epoch or 0
+    request = LostReplicasRequest(broker_id=node.broker_id, broker_epoch=epoch, loss=loss, replicas=(replica.key,))
+    answer = await node.admin(request, timeout_s=TIMEOUT_S)
+    if not (isinstance(answer, PartitionsChanged) and answer.changed):
+        raise RefusedError(ErrorCode.REPLICA_NOT_AVAILABLE, f"the replicas of {replica.name} have just changed: retry")
+
+
+class WholeCopies:
+    """Both sides of `CheckLog`, and the steps of a follower up to its empty log."""
+
+    def __init__(self, node: NodeContext, calls: BrokerCalls, reconciler: Reconciler, scrubber: Scrubber) -> None:
+        self.steps: dict[Replica, Literal["wait", "copy"]] = {}
+        """What the reconciler must do with each replica that is about to be emptied."""
+        self._node = node
+        self._calls = calls
+        self._reconciler = reconciler
+        self._scrubber = scrubber
+        self._asking = asyncio.Semaphore(CHECKS_MAX)
+        self._checks = PolledWork[bool](node.tasks, "check of a log")
+        calls.incoming.serve(CheckLog, self._check_log)
+
+    async def begin(self, replica: Replica) -> bool:
+        """Empty a follower's log if that is safe now, and return whether it was emptied."""
+        log, generation = replica.log, replica.log.generation
+        try:
+            async with self._asking:
+                leader = self._source_of(replica)
+                call, is_intact = CheckLog(*replica.key, self._node.broker_id), None
+                while is_intact is None and leader is not None and leader == self._source_of(replica):
+                    is_intact = await self._calls.call(leader[0], call)
+            if is_intact and log.stopped_from is None:
+                self._reconcile(replica, "wait")  # no later fetch may count for this log
+                await report_loss(self._node, replica, "GAP")
+            if not is_intact or leader != self._source_of(replica):
+                return False
+            self._reconcile(replica, "copy")
+        except (RefusedError, OutcomeUnknownError):
+            return False
+        finally:
+            if self.steps.pop(replica, None):
+                self._reconciler.reconcile_soon([replica.key])
+        return log.generation != generation and log.damaged_from is None
+
+    def _reconcile(self, replica: Replica, step: Literal["wait", "copy"]) -> None:
+        self.steps[replica] = step
+        self._reconciler.reconcile_soon([replica.key])
+        self._node.replica(*replica.key)  # reconciles it at once
+
+    def _source_of(self, replica: Replica) -> tuple[int, int] | None:
+        """Return the id and the broker epoch of the leader, or None if the replica need not or must not copy it now."""
+        node, log = self._node, replica.log
+        if (state := node.image.partition(*replica.key)) is None or log.is_closed or log.damaged_from is None:
+            return None
+        minimum = min_in_sync_replicas(node.image.topics[log.topic_id].configs, node.topic_defaults)
+        is_counted = log.stopped_from is not None and replica.is_electable  # its report is still on the way
+        if is_counted or not can_spare(state, node.broker_id, minimum):
+            return None
+        return state.leader, state.leader_broker_epoch
+
+    async def _check_log(self, call: CheckLog) -> bool | None:
+        log = self._node.replica(call.topic_id, call.partition).log
+        is_intact = log.damaged_from is None and await self._checks.poll(call, partial(self._scrubber.is_intact, log))
+        return is_intact and log.damaged_from is None

@@ -1,0 +1,4 @@
+"""Damage in old records: find it (`scrub.py`), repair it (`patch.py`), or give it up (`loss.py`, `rewrite.py`).
+
+`broker/repair/` drives these steps, and gets the batches from other replicas.
+"""

@@ -1,0 +1,89 @@
+"""Decide what takes the place of a gap whose batches no replica can supply (S18).
+
+Placeholders cover the lost offsets, because a log that allowed holes would not notice later losses.
+
+The gap may have held the marker of any transaction that was open before it. Without that marker, an aborted transaction
+would join the producer's next commit (T1). So each such transaction gets a marker inside the lost offsets, with the
+outcome that the log's abort index has. A needless marker only splits a transaction into two with the same outcome.
+"""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import TYPE_CHECKING, NamedTuple
+
+from logstore.log.aborts import find_aborts
+from logstore.log.damage import note_damage
+from logstore.producers.replay import BrokenHeadersError
+from logstore.repair.patch import segment_of
+from logstore.segments.batch_walk import SCAN_BYTES
+from wire.markers import Marker, read_marker
+from wire.placeholders import build_placeholder
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from logstore.partition_log import PartitionLog
+    from logstore.segments.gaps import Gap
+    from wire.record_batch import RecordBatch
+
+
+class Guess(NamedTuple):
+    """A transaction whose marker may be lost. Unless it `is_aborted`, it ends with its producer's next marker."""
+
+    producer_id: int
+    first_offset: int
+    is_aborted: bool
+
+
+class Loss(NamedTuple):
+    """The lost offsets [offset, next_offset), and the markers that take the last of them."""
+
+    offset: int
+    next_offset: int
+    markers: tuple[Marker, ...] = ()
+    guesses: tuple[Guess, ...] = ()
+
+
+def plan_loss(log: PartitionLog, gap: Gap) -> Loss:
+    """Return the loss of an inner gap. Raises KAFKA_STORAGE_ERROR or OSError."""
+    damaged = segment_of(log, gap).read_at(min(gap.size_bytes, SCAN_BYTES), gap.position)
+    if not log.producers.has_transactions or not (markers_max := gap.markers_max(damaged)):
+        return Loss(gap.offset, gap.next_offset)
+    try:
+        state = log.producers.state_at(log.segments, gap.offset)
+    except BrokenHeadersError as found:
+        note_damage(log, found.segment, found.broken)
+        raise
+    starts = {} if state.transactions is None else {one: at.offset for one, at in state.transactions.open.items()}
+    aborts = {one.producer_id: one.marker_offset for one in reversed(find_aborts(log, gap.offset, gap.offset + 1))}
+    continued = {one.producer_id for one in log.open_transactions() if one.first_offset < gap.offset}
+    continued |= {one for one, marker_offset in aborts.items() if marker_offset >= gap.next_offset}
+    # If the gap has room for only some, those come first whose id has survived in its bytes.
+    ended = sorted(starts.keys() - continued, key=lambda one: (one not in aborts, one.to_bytes(8) not in damaged, one))
+    markers = tuple(
+        Marker(
+            one, state.entries[one].epoch, one not in aborts, max(0, state.coordinator_writes(one).coordinator_epoch)
+        )
+        for one in ended[:markers_max]
+    )
+    # The index does not say which of its aborts a replay has guessed, so all are named.
+    guesses = [Guess(one, starts[one], is_aborted=True) for one in ended[:markers_max] if one in aborts]
+    guesses += [Guess(one, starts[one], is_aborted=False) for one in ended[markers_max:]]
+    return Loss(gap.offset, gap.next_offset, markers, tuple(guesses))
+
+
+def loss_of(placeholders: list[RecordBatch]) -> Loss:
+    """Return the loss for which another replica has written these placeholders."""
+    markers = filter(None, (read_marker(batch) for batch in placeholders if batch.is_control))
+    return Loss(placeholders[0].base_offset, placeholders[-1].next_offset, tuple(markers))
+
+
+def placeholders(log: PartitionLog, loss: Loss, offset: int, next_offset: int) -> Iterator[bytearray]:
+    """Yield the placeholders for the offsets [offset, next_offset) of a loss. None spans two leader epochs (S4)."""
+    epochs, markers = log.leader_epochs, dict(enumerate(loss.markers, loss.next_offset - len(loss.markers)))
+    starts = {*markers, *(entry.start_offset for entry in epochs.starts()[1:])}
+    for first, end in pairwise([offset, *sorted(one for one in starts if offset < one < next_offset), next_offset]):
+        if (epoch := epochs.epoch_for(max(first, log.log_start_offset))) is None:
+            epoch = min(epochs.starts(), default=(0,))[0]  # the history was rebuilt without this batch
+        yield build_placeholder(first, end, epoch, markers.get(first))

@@ -1,0 +1,200 @@
+"""Write a segment again with placeholders for the offsets of a `Loss`, and set the former bytes aside (S18, S21).
+
+The steps have this order, so that a crash at any point is safe:
+1. The log rolls if the segment is active, and a checkpoint moves the recovery point beyond the segment.
+2. Another thread copies the segment with every CRC checked, under a name that recovery deletes.
+3. The former bytes are set aside, and the segment's gaps leave the file of gaps, because their positions will change.
+   After a crash, a reader or the scrub finds them again.
+4. The copy takes the place of the segment (`segments/segment_swap.py`).
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from logstore.compaction.cleaned_file import CleanedFile, CleanedSegment
+from logstore.compaction.cleaner import swap_files
+from logstore.files.disk import storage_refusal
+from logstore.log.aborts import find_aborts
+from logstore.log.damage import forget_gaps, note_damage
+from logstore.log.kept_tail import copy_tail
+from logstore.repair.loss import Loss, placeholders
+from logstore.repair.patch import segment_of
+from logstore.segments.batch_walk import BrokenBatchError, ReadAt, scan_batches
+from logstore.segments.gaps import Gap, replace_gaps
+from wire.record_batch import RecordBatch
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator
+
+    from logstore.partition_log import PartitionLog
+    from logstore.segments.aborted_transactions import Abort
+    from logstore.segments.segment import Segment
+
+STEP_BYTES: Final = 256 << 10
+
+
+def find_lost_part(log: PartitionLog, loss: Loss, offset: int) -> Gap | None:
+    """Return the bytes that the next segment from `offset` on has for the loss, damaged or not, or None at its end.
+
+    Also return None if a gap reaches beyond the loss. Such a log must be copied from its leader.
+    """
+    segment = next((one for one in log.segments.from_offset(offset) if one.next_offset > offset), None)
+    if segment is None or loss.next_offset <= max(offset, segment.base_offset, log.log_start_offset):
+        return None
+    if any(gap.offset < end < gap.next_offset for gap in log.gaps for end in (loss.offset, loss.next_offset)):
+        return None
+    ends = max(loss.offset, segment.base_offset), min(loss.next_offset, segment.next_offset)
+    try:
+        return Gap(segment.base_offset, _position_of(segment, ends[0]), _position_of(segment, ends[1]), *ends)
+    except BrokenBatchError as broken:
+        note_damage(log, segment, broken)
+        raise storage_refusal(f"{log.name} has further damage: {broken}") from None
+
+
+def _position_of(segment: Segment, offset: int) -> int:
+    head = segment.locate(offset)
+    later_gaps = (gap.position for gap in segment.gaps if gap.offset >= offset)
+    return min([segment.size_bytes if head is None else head.position, *later_gaps])
+
+
+class Rewrite:
+    """Replaces one part of a segment by placeholders, in steps between which the log may change.
+
+    Call `copy` in any thread until it returns False, and `replace` once the log `is_synced`. Always call `discard` at
+    the end. All other methods may raise OSError or KAFKA_STORAGE_ERROR.
+    """
+
+    def __init__(self, log: PartitionLog, loss: Loss, part: Gap) -> None:
+        self._log = log
+        self._loss = loss
+        self._part = part
+        self._segment = segment = segment_of(log, part)
+        if log.disk.storage.free_bytes(log.folder) < (needed_bytes := segment.size_bytes + log.disk.reserved_bytes):
+            raise storage_refusal(f"{log.disk.path} needs {needed_bytes:,} free bytes to rewrite a segment: free space")
+        if segment is log.segments.active:
+            log.roll()
+        log.sync_again()
+        self._planned = log.generation, segment.gaps
+        self._placeholders = [RecordBatch(one, 0) for one in placeholders(log, loss, part.offset, part.next_offset)]
+        self._other_gaps = [gap for gap in segment.gaps if not part.offset <= gap.offset < part.next_offset]
+        self._moved_gaps: list[Gap] = []
+        self._broken: BrokenBatchError | None = None
+        self._file: CleanedFile | None = None
+        self._steps = self._copy_in_steps()
+
+    @property
+    def is_synced(self) -> bool:
+        """Whether the recovery point lies beyond the segment, whose positions will change."""
+        return self._log.recovery_point.segment_base_offset > self._segment.base_offset
+
+    def check_current(self) -> None:
+        """Raise KAFKA_STORAGE_ERROR if the segment has changed since the plan."""
+        log, segment = self._log, self._segment
+        is_usable = not log.is_closed and log.stopped_from is None and log.disk.failure is None
+        if not (is_usable and self._planned == (log.generation, segment.gaps) and log.segments.holds([segment])):
+            raise storage_refusal(f"{log.name} has changed while a segment was rewritten")
+
+    def copy(self) -> bool:
+        """Copy about `STEP_BYTES` more, and return whether to call again."""
+        try:
+            return next(self._steps, False)
+        except BrokenBatchError as broken:
+            self._broken = broken  # only the node's loop may record it
+            return False
+
+    def _copy_in_steps(self) -> Generator[bool, None, None]:
+        storage, segment = self._log.disk.storage, self._segment
+        handle = storage.open_read_only(segment.file.path)
+        try:
+            self._file = file = CleanedFile(
+                storage, self._log.folder, segment.base_offset, index_interval_bytes=segment.index_interval_bytes
+            )
+            paused_at = 0
+            for batch in self._batches(partial(storage.pread, handle), file):
+                file.append(batch.buffer, batch.last_offset, batch.max_timestamp)
+                if file.size_bytes - paused_at >= STEP_BYTES:
+                    paused_at = file.size_bytes
+                    yield True
+            file.finish(modified_ms=segment.modified_ms)
+        finally:
+            storage.close(handle)
+
+    def _batches(self, read_at: ReadAt, file: CleanedFile) -> Iterator[RecordBatch]:
+        """Yield the batches of the new segment. Copy its other gaps as they are, because they may yet be repaired."""
+        segment = self._segment
+        scan = partial(scan_batches, read_at, end_offset=segment.next_offset, may_have_holes=segment.may_have_holes)
+        position, offset = 0, segment.base_offset
+        for gap in sorted([self._part, *self._other_gaps]):
+            yield from (batch for _, batch in scan(position, gap.position, offset))
+            position, offset = gap.end_position, gap.next_offset
+            if gap == self._part:
+                yield from self._placeholders
+                continue
+            self._moved_gaps.append(
+                gap._replace(position=file.size_bytes, end_position=file.size_bytes + gap.size_bytes)
+            )
+            for at in range(gap.position, gap.end_position, STEP_BYTES):
+                size_bytes = min(STEP_BYTES, gap.end_position - at)
+                file.append_damaged(read_at(size_bytes, at).ljust(size_bytes, b"\0"))
+        yield from (batch for _, batch in scan(position, segment.size_bytes, offset))
+
+    def replace(self, destination: str) -> None:
+        """Set the part's bytes aside in `destination`, and put the copy in the segment's place, durably."""
+        log, segment, part, disk = self._log, self._segment, self._part, self._log.disk
+        self.check_current()
+        log.finish_trims()  # they may delete this very segment (S28)
+        self.check_current()
+        if self._broken is not None:
+            note_damage(log, segment, self._broken)
+        aborts = find_aborts(log, segment.base_offset, segment.next_offset)
+        has_news = self._changes_transactions(aborts)
+        self.check_current()
+        assert self._file is not None
+        assert self.is_synced
+        log.finish_deletion()
+        disk.write_checkpoints(must_succeed=True)
+        disk.void_redo(log.key, up_to_base_offset=segment.base_offset)
+        if part.size_bytes:
+            copy_tail(log, destination, segment, position=part.position, offset=part.offset, end=part.end_position)
+        log.producers.relearn(log.segments, part, has_new_markers=has_news)
+        # A new index would have to guess at the segment's other gaps.
+        kept = tuple(sorted(self._kept_aborts(aborts))) if segment.aborts.is_complete else None
+        elsewhere = [gap for gap in log.gaps if gap.segment_base_offset != segment.base_offset]
+        disk.attempt(partial(replace_gaps, disk.storage, log.folder, elsewhere))
+        cleaned, self._file = CleanedSegment((segment,), self._file.size_bytes, kept), None
+        log.forget_unsynced([segment])
+        disk.attempt(partial(swap_files, log, cleaned))
+        disk.attempt(partial(disk.storage.fsync_directory, log.folder))
+        segment_of(log, part).gaps = tuple(self._moved_gaps)
+        forget_gaps(log)
+
+    def _changes_transactions(self, aborts: list[Abort]) -> bool:
+        """Return whether the loss's markers say anything else than the producer state and the abort indexes do (T1).
+
+        That includes a transaction that began in the lost offsets, because it now begins after its producer's marker.
+        """
+        lost, markers = range(self._loss.offset, self._loss.next_offset), self._loss.markers
+        aborted = {one.producer_id for one in aborts if one.marker_offset in lost and one.first_offset not in lost}
+        begun = {one.producer_id for one in aborts if one.first_offset in lost and one.marker_offset not in lost}
+        begun.update(one.producer_id for one in self._log.open_transactions() if one.first_offset < lost.stop)
+        is_same = aborted == {one.producer_id for one in markers if not one.commits}
+        return not is_same or any(one.producer_id in begun for one in markers)
+
+    def _kept_aborts(self, aborts: list[Abort]) -> Iterator[Abort]:
+        """Yield the entries of the new segment's abort index."""
+        moved = {batch.producer_id: batch.base_offset for batch in self._placeholders if batch.is_control}
+        for abort in aborts:
+            if abort.marker_offset >= self._segment.next_offset:
+                return
+            if not self._part.offset <= abort.marker_offset < self._part.next_offset:
+                yield abort
+            elif abort.first_offset < self._loss.offset and abort.producer_id in moved:
+                yield abort._replace(marker_offset=moved[abort.producer_id], stable_offset=0)
+
+    def discard(self) -> None:
+        """Delete a copy that has not taken the segment's place."""
+        self._steps.close()
+        if self._file is not None:
+            self._file.discard()

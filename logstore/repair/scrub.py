@@ -1,0 +1,116 @@
+"""Check the batches of a log against the disk itself, in small steps, and record the damage that shows (S18).
+
+The reads bypass the page cache, which would hide a bad sector and lose the pages that clients need.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from logstore.log.damage import note_gap
+from logstore.segments.batch_walk import BrokenBatchError, scan_batches
+from logstore.segments.gaps import Gap, Stretch, gap_at
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from logstore.partition_log import PartitionLog
+    from logstore.segments.segment import Segment
+
+BLOCK_BYTES: Final = 256 << 10
+WINDOW_BYTES: Final = 32 << 10
+BATCHES_BETWEEN_RESTS: Final = 32
+
+
+def plan_scan(log: PartitionLog, offset: int, end_offset: int, rest: Callable[[], object]) -> Scan | None:
+    """Return the scan from about `offset` to the next gap or segment, or None if nothing is left below `end_offset`.
+
+    The scan's thread calls `rest` often, so that the node's loop gets the interpreter.
+    """
+    offset = max(offset, log.log_start_offset)
+    for gap in log.gaps:
+        if gap.offset <= offset < gap.next_offset:
+            offset = gap.next_offset
+    segment = next((one for one in log.segments.from_offset(offset) if one.next_offset > offset), None)
+    if segment is None or offset >= end_offset:
+        return None
+    start, end = (0, segment.base_offset), (segment.size_bytes, segment.next_offset)
+    if offset > segment.base_offset:
+        with suppress(OSError):
+            start = segment.indexed_before(offset - segment.base_offset) or start
+    for gap in segment.gaps:
+        if gap.next_offset <= offset:
+            start = max(start, (gap.end_position, gap.next_offset))
+        else:
+            end = min(end, (gap.position, gap.offset))
+    stretch = Stretch(segment.base_offset, start[0], end[0], start[1], end[1], segment.may_have_holes)
+    return Scan(log, segment, stretch, min(end[1], end_offset), rest)
+
+
+class Scan:
+    """Checks a stretch of a segment. Call `step` in any thread while it returns True, and then `record_gap`."""
+
+    def __init__(
+        self, log: PartitionLog, segment: Segment, stretch: Stretch, end_offset: int, rest: Callable[[], object]
+    ) -> None:
+        self.offset = stretch.offset
+        """The offset below which all batches were checked."""
+        self.read_bytes = 0
+        self._log = log
+        self._segment = segment
+        self._planned = log.generation, segment.gaps
+        self._read = partial(log.disk.storage.read_uncached, segment.file.path, BLOCK_BYTES)
+        self._blocks: dict[int, bytes] = {}
+        self._gap: Gap | None = None
+        self._stretch = stretch
+        self.end_offset = end_offset
+        self._rest = rest
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the segment is as planned. Otherwise the results and errors of the last step mean nothing."""
+        log, segment = self._log, self._segment
+        return not log.is_closed and self._planned == (log.generation, segment.gaps) and log.segments.holds([segment])
+
+    def step(self) -> bool:
+        """Check about one block, and return whether there is more to check. Raises OSError."""
+        left, read_bytes = self._stretch, self.read_bytes
+        position = left.position
+        batches = scan_batches(
+            self._read_at, position, left.end_position, self.offset,
+            end_offset=left.next_offset, may_have_holes=left.may_have_holes, window_bytes=WINDOW_BYTES,
+        )  # fmt: skip
+        try:
+            for count, (at, batch) in enumerate(batches, 1):
+                position, self.offset = at + batch.size_bytes, batch.next_offset
+                if self.offset >= self.end_offset or self.read_bytes > read_bytes:
+                    self._stretch = left._replace(position=position)
+                    return self.offset < self.end_offset
+                if count % BATCHES_BETWEEN_RESTS == 0:
+                    self._rest()
+            if left.may_have_holes or self.offset >= self.end_offset:
+                self.offset = self.end_offset
+                return False
+        except BrokenBatchError:
+            pass
+        # A batch is broken, or the file ends before its last offsets.
+        self._gap = gap_at(self._read_at, left._replace(position=position, offset=self.offset))
+        self.offset = self._gap.next_offset
+        return False
+
+    def record_gap(self) -> None:
+        """Record the gap that the last step has found, if any. The scan must be current."""
+        if self._gap is not None:
+            note_gap(self._log, self._segment, self._gap)
+
+    def _read_at(self, size_bytes: int, position: int) -> bytes:
+        starts = range(position - position % BLOCK_BYTES, position + size_bytes, BLOCK_BYTES)
+        return b"".join(self._block(at)[max(0, position - at) : position + size_bytes - at] for at in starts)
+
+    def _block(self, position: int) -> bytes:
+        if position not in self._blocks:
+            self._blocks = dict([*self._blocks.items()][-1:]) | {position: self._read(position)}
+            self.read_bytes += len(self._blocks[position])
+        return self._blocks[position]

@@ -1,0 +1,181 @@
+"""A batch that no replica has costs only that batch: for readers, coordinators, new replicas and backups (S18)."""
+
+import contextlib
+import json
+
+import pytest
+
+from broker.repair.accepted_losses import RepairPartition
+from broker.transactions.calls import InitProducer
+from tests.simulation.damage.orders import VALUES, Orders, scenario
+from wire.errors import RefusedError
+
+pytestmark = [pytest.mark.long, pytest.mark.ci]
+
+REST = VALUES[:7] + VALUES[8:]
+BACKUP = "/simulated/backup"
+
+
+async def lose_batch(orders: Orders) -> None:
+    for node_id in orders.state.replicas:
+        orders.damage(node_id, 7)
+    assert REST == await orders.read(fails=True)
+
+
+def set_aside(orders: Orders, node_id: int) -> bytes:
+    disk = orders.cluster.machines[node_id].disk
+    return b"".join(disk.file(path).live for path in disk.paths(".log") if "/set-aside/" in path)
+
+
+@scenario(4)
+async def test_an_accepted_loss_makes_all_replicas_equal_and_lets_a_move_end(orders):
+    await lose_batch(orders)
+    await orders.cluster.kraft("partition", "move", "orders:0", "-r", "4", "--to", "1,2,3,4", killed_after_s=2)
+    assert "offsets 7 to 7 of orders-0" in await orders.shows("batch_lost", 4)
+    assert "Offsets 7 to 7" in (await orders.run("partition repair orders-0", fails=True)).stdout
+    assert ("records_lost" not in orders.findings(1), (4,)) == (True, orders.state.adding_replicas)
+    for expected in ("Accepted the loss of offsets 7 to 7.", "orders-0 has no known damage."):
+        assert (await orders.run("partition repair orders-0 --accept-loss")).stdout.startswith(expected)
+    await orders.until(lambda: len(orders.state.in_sync_replicas) == 4, "the move ended")
+    await orders.restart(1, 2, 3, 4)
+    assert REST == await orders.read()
+    assert 1 == len({orders.content(one) for one in (1, 2, 3, 4)})
+    assert all(b"order-07" in set_aside(orders, one) for one in (1, 2, 3))
+    assert "an operator has given up" in await orders.shows("records_lost")
+    await orders.is_healthy_soon()
+
+
+@scenario()
+async def test_replicas_complete_an_interrupted_acceptance_without_a_whole_copy(orders):
+    await lose_batch(orders)
+    await orders.checkpoint()
+    first, second = (one for one in orders.state.replicas if one != 1)
+    orders.cluster.machines[second].disk.free = 0
+    assert "free bytes" in (await orders.run("partition repair orders-0 --accept-loss", fails=True)).stderr
+    assert set_aside(orders, first)
+    orders.cluster.machines[second].disk.free = None
+    await orders.restart(1, 2, 3)
+    await orders.is_healthy_soon()
+    assert orders.content(1) == orders.content(2) == orders.content(3)
+    assert all(set_aside(orders, one) and not orders.replica(one).log.generation for one in (1, 2, 3))
+
+
+@scenario()
+async def test_a_loss_is_not_accepted_if_the_replicas_have_changed_since_the_prompt(orders):
+    await lose_batch(orders)
+    call = RepairPartition(*orders.key, (orders.state.partition_epoch - 1, 7, 8))
+    with pytest.raises(RefusedError, match="have changed meanwhile"):
+        await orders.on(1, orders.cluster.nodes()[1].calls.call(1, call))
+    assert not any(set_aside(orders, one) for one in (1, 2, 3))
+
+
+@scenario(options="-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0.01")
+async def test_compacted_replicas_with_different_versions_agree_after_one_accepted_loss(orders):
+    """Only node 2 has compacted two batches, and each replica has damage in one of them."""
+    logs = {one: orders.replica(one).log for one in (1, 2, 3)}
+    for log in logs.values():
+        log.compaction.stopped_by = "the test"
+    await orders.run("partition move orders:0 -r 2 --to 1,2")
+    await orders.write("first second", "third fourth")
+    await orders.write(*(value.upper() for value in VALUES))
+    logs[2].compaction.stopped_by = None
+    await orders.until(lambda: orders.content(2).count(b"third") == 1, "compacted")
+    await orders.cluster.run_for(0.5)
+    orders.damage(1, 30)
+    orders.damage(2, 32)
+    await orders.cluster.kraft("log", "verify", "orders", "--replicas")
+    assert "no replica's version of them fits" in await orders.shows("batch_lost", 3)
+    assert "older values" in (await orders.run("partition repair orders-0 --accept-loss")).stderr
+    await orders.is_healthy_soon()
+    assert 1 == len({"second", "fourth"} & {*await orders.read()})
+    assert "same" in (await orders.run("log verify orders --replicas")).stdout
+
+
+@scenario(1)
+async def test_a_group_continues_after_an_old_commit_is_lost(orders):
+    for _ in range(3):
+        await orders.run("consume orders -g billing --from-beginning -n 5")
+    await orders.checkpoint()
+    log = next(one.log for one in orders.cluster.nodes()[1].replicas() if one.topic == "__consumer_offsets")
+    orders.damage(1, log.segments[0].locate(0).base_offset, name=log.name)
+    await orders.restart(1)
+    assert VALUES[15:20] == (await orders.run("consume orders -g billing -n 5")).stdout.split()
+    await orders.run(f"partition repair {log.name} --accept-loss")
+    assert VALUES[20:25] == (await orders.run("consume orders -g billing -n 5")).stdout.split()
+    await orders.is_healthy_soon()
+
+
+@scenario()
+async def test_r2_a_backup_names_what_it_lacks_and_gets_it_after_the_repair(orders):
+    await orders.run(f"backup {BACKUP}")
+    await orders.write("damaged", "later")
+    orders.cluster.kill(3)
+    for node_id in (1, 2):
+        orders.damage(node_id, 29, 30)
+    for _ in range(2):
+        incomplete = await orders.run(f"backup {BACKUP} --keep 1", fails=True)
+        assert "nothing was deleted" in incomplete.stderr
+        assert "orders-0 lacks offsets 30 to 30" in incomplete.stderr
+    await orders.restart(3)
+    await orders.is_healthy_soon()
+    await orders.run(f"backup {BACKUP}")
+    for number, newer in ((3, ["later"]), (4, ["damaged", "later"])):
+        await orders.run("topic delete orders")
+        await orders.cluster.kraft("restore", BACKUP, "--topics", "orders", "--checkpoint", str(number))
+        assert [*VALUES, *newer] == await orders.read()
+
+
+@scenario(1)
+async def test_a_backup_is_complete_again_once_the_loss_is_accepted_or_trimmed(orders):
+    orders.damage(1, 3, 29)
+    assert "lacks offsets 29 to 29" in (await orders.run(f"backup {BACKUP}", fails=True)).stderr
+    await orders.run("topic trim orders -p 0 -o 5")
+    assert "offsets 3 to 3" not in (await orders.run(f"backup {BACKUP}", fails=True)).stderr
+    await orders.run("partition repair orders-0 --accept-loss")
+    assert [1, 2] == json.loads((await orders.run(f"backup {BACKUP} --keep 1 --format json")).stdout)[
+        "deleted_checkpoints"
+    ]
+    await orders.run("topic delete orders")
+    await orders.run(f"restore {BACKUP} --topics orders")
+    assert VALUES[5:29] == await orders.read()
+
+
+@scenario(1)
+async def test_uploads_wait_at_a_gap_and_freeing_an_uploaded_segment_ends_it(orders):
+    await lose_batch(orders)
+    await orders.run("topic config orders -c remote.storage.enable=true")
+    await orders.cluster.run_for(6)
+
+    def uploaded_to() -> int:
+        return orders.cluster.watch.image.remote.partition(*orders.key).next_offset
+
+    assert uploaded_to() <= 7
+    await orders.run("partition repair orders-0 --accept-loss")
+    await orders.until(lambda: uploaded_to() == 30, "uploaded", 60)
+    orders.damage(1, 3)
+    assert VALUES[:3] == await orders.read(fails=True)
+    assert "remote storage has them" in (await orders.run("partition repair orders-0 --accept-loss", fails=True)).stderr
+    await orders.run("topic config orders -c local.retention.ms=1")
+    await orders.is_healthy_soon()
+    assert REST == await orders.read()
+
+
+@scenario(1)
+async def test_t4_a_coordinator_that_skips_a_gap_does_not_give_an_epoch_twice(orders):
+    async def start_producer():
+        for _ in range(50):
+            with contextlib.suppress(RefusedError):
+                host = orders.cluster.nodes()[1].transactions
+                await orders.on(1, host.make_topic())
+                return (await orders.on(1, host.init_producer(InitProducer("payments", 10_000)))).producer
+            await orders.cluster.run_for(0.1)
+        pytest.fail("the coordinator does not load")
+
+    await start_producer()
+    second = await start_producer()
+    await orders.checkpoint()
+    logs = (one.log for one in orders.cluster.nodes()[1].replicas() if one.topic == "__transaction_state")
+    log = next(log for log in logs if log.size_bytes)
+    orders.damage(1, log.log_end_offset - 1, name=log.name)
+    await orders.restart(1)
+    assert second.producer_id != (await start_producer()).producer_id
