@@ -2,7 +2,7 @@
 
 The client's reads are in `python -m scripts.bench.http --rows client-reads`.
 
-Celery is measured if `--celery` names a Python that has celery 5.7, redis and msgspec, and redis-server is on the PATH.
+Celery is measured if `--celery` names a Python that has celery[redis] 5.7 and msgspec, and redis-server is on the PATH.
 Celery then also runs with Kraft as its broker.
 """
 

@@ -70,7 +70,7 @@ def test_block_raises_after_a_failed_flush_that_the_application_has_caught(produ
     def time_out(*_):
         raise Unavailable("no node responds")
 
-    with pytest.raises(OperationalError, match="may not be stored"), producer.batch(max_size=2):  # noqa: PT012
+    with pytest.raises(OperationalError, match="may not be stored"), producer.batch(max_size=2):  # noqa: PT012 - at its end
         monkeypatch.setattr(Client, "send_many", time_out)
         with pytest.raises(OperationalError, match="no node responds"):
             send("ab")
