@@ -118,6 +118,7 @@ def test_outage_longer_than_lock_and_timeout_repeats_no_task_and_breaks_no_chain
 @pytest.mark.regression
 def test_forks_use_tls_with_the_guides_acls_and_the_password_shows_nowhere(shop, secure):
     shop.app.conf.broker_url = secure.url.replace("shop@", "shop:open-sesame-1234@")
+    shop.settings["CELERY_BROKER_TRANSPORT"] = "kraft_log.celery:Transport"  # as release 0.9.0 needed it
     shop.start("--max-tasks-per-child", "1")
     shop.note("a", link=shop.app.signature("note", ["b"], immutable=True))
     shop.wait_for("a", "b")
