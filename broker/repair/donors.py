@@ -4,6 +4,8 @@ A replica is a donor in any role, and even if it is damaged elsewhere. For each 
 response is *unknown*. Batches count as lost only if all assigned replicas lack them, because readers then skip them.
 """
 
+from collections import deque
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -14,17 +16,23 @@ from msgspec import Struct
 
 from broker.calls.broker_calls import TIMEOUT_S, BrokerCalls
 from broker.calls.messages import BrokerCall
+from broker.calls.polled_work import PolledWork
 from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
+from broker.repair.log_writes import LogWrites
 from logstore.log_answers import DamagedRangeError
 from logstore.partition_log import PartitionLog
+from logstore.repair.kept_batches import intact_batches, kept_files
 from logstore.repair.patch import Gap, own_batches
+from logstore.set_aside import SegmentFile
 from wire.errors import ErrorCode, RefusedError
+from wire.record_batch import RecordBatch
 
 READ_BYTES: Final = 256 << 10
 RUN_BYTES_MAX: Final = 16 << 20
 """The size at which a run of batches ends. A log with holes needs one run for its whole gap."""
+MISSES_MAX: Final = 1_000
 SLOW_BYTES_PER_S: Final = 64 << 10
 
 
@@ -39,13 +47,15 @@ class Donation(Struct, frozen=True):
     is_damaged: bool
 
 
-class ReadBatches(BrokerCall[Donation], frozen=True):
-    """Asks a replica for its batches from `offset` on. A refusal means that it does not know."""
+class ReadBatches(BrokerCall[Donation | None], frozen=True):
+    """Asks a replica for its batches from `offset` on. A refusal means that it does not know, and None to ask again."""
 
     topic_id: UUID
     partition: int
     offset: int
     next_offset: int
+    leader_epoch: int | None
+    """The epoch that `offset` has in the asking log."""
 
 
 @dataclass
@@ -67,10 +77,14 @@ class Responses:
 class Donors:
     """Both sides of `ReadBatches`."""
 
-    def __init__(self, node: NodeContext, calls: BrokerCalls, reconciler: Reconciler) -> None:
+    def __init__(self, node: NodeContext, calls: BrokerCalls, reconciler: Reconciler, writes: LogWrites) -> None:
         self._node = node
         self._calls = calls
         self._reconciler = reconciler
+        self._in_thread = writes.in_thread
+        self._searches = PolledWork[tuple[bytes | None, int] | OSError](node.tasks, "search of a kept log")
+        self._misses = deque[tuple[ReadBatches, SegmentFile]](maxlen=MISSES_MAX)
+        """Searches that found nothing. A repair repeats its request, and must not make a segment be read each time."""
         calls.incoming.serve(ReadBatches, self._read_batches)
 
     async def next_run(
@@ -102,8 +116,9 @@ class Donors:
         if broker is not None and not broker.fenced and donor_id not in responses.awaited_ids:
             timeout_s = TIMEOUT_S + min(gap.size_bytes, log.config.max_message_bytes) / SLOW_BYTES_PER_S
             with suppress(RefusedError, OutcomeUnknownError):
-                call = ReadBatches(log.topic_id, log.partition, offset, gap.next_offset)
-                donation = await self._calls.call(donor_id, call, timeout_s=timeout_s)
+                call = ReadBatches(*log.key, offset, gap.next_offset, log.leader_epochs.epoch_for(offset))
+                while (donation := await self._calls.call(donor_id, call, timeout_s=timeout_s)) is None:
+                    pass  # each call waits for some time
                 if donation.data is not None:
                     responses.holder_ids.add(donor_id)
                 if donation.is_damaged:
@@ -112,7 +127,7 @@ class Donors:
         responses.awaited_ids.add(donor_id)
         return None
 
-    async def _read_batches(self, call: ReadBatches) -> Donation:
+    async def _read_batches(self, call: ReadBatches) -> Donation | None:
         replica = self._node.replica(call.topic_id, call.partition)
         log, data, next_offset = replica.log, None, call.next_offset
         if call.offset < log.log_start_offset:
@@ -128,4 +143,40 @@ class Donors:
                 next_offset = damaged.next_offset
             except OSError as error:
                 raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log.name} can't be read: {error}") from None
+        elif (kept := await self._searches.poll(call, partial(self._search_kept_logs, log, call))) is None:
+            return None
+        elif isinstance(kept, OSError):
+            raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"the former log of {log.name} can't be read: {kept}")
+        else:
+            data, next_offset = kept
         return Donation(data, next_offset, is_damaged=log.damaged_from is not None)
+
+    async def _search_kept_logs(self, log: PartitionLog, call: ReadBatches) -> tuple[bytes | None, int] | OSError:
+        """Return the `data` and `next_offset` of the response of an unfinished copy."""
+        try:
+            for file in await self._in_thread(partial(kept_files, log, call.offset)):
+                if (call, file) in self._misses:
+                    continue
+                batches, found = intact_batches(log.disk.storage, file), list[RecordBatch]()
+                while await self._in_thread(partial(_collect, batches, call, found)):
+                    pass
+                if found:
+                    return b"".join(batch.buffer for batch in found), found[-1].next_offset
+                self._misses.append((call, file))
+        except OSError as error:
+            return error
+        return None, call.next_offset
+
+
+def _collect(batches: Iterator[RecordBatch], call: ReadBatches, found: list[RecordBatch]) -> bool:
+    """Read about `READ_BYTES`, and add the batches that the call asks for to `found`. Return whether to search on."""
+    read_bytes = 0
+    for batch in batches:
+        due_offset = found[-1].next_offset if found else call.offset
+        if batch.base_offset > due_offset or batch.next_offset > call.next_offset:
+            break
+        if (batch.base_offset, batch.partition_leader_epoch) == (due_offset, call.leader_epoch):
+            found.append(batch)
+        if (read_bytes := read_bytes + batch.size_bytes) >= READ_BYTES:
+            return not found
+    return False

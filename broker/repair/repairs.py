@@ -71,7 +71,7 @@ class Repairs:
         self.history = DiskHistory(node)
         self.scrubber = Scrubber(node, directories, config, self.history)
         self.writes = LogWrites(node, directories)
-        self._donors = Donors(node, calls, reconciler)
+        self._donors = Donors(node, calls, reconciler, self.writes)
         self._copies = WholeCopies(node, calls, reconciler, self.scrubber)
         self._node = node
         self._directories = directories

@@ -1,4 +1,5 @@
 """Damage in old records: find it (`scrub.py`), repair it (`patch.py`), or give it up (`loss.py`, `rewrite.py`).
 
-`broker/repair/` drives these steps, and gets the batches from other replicas.
+`broker/repair/` drives these steps, and gets the batches from other replicas, or from their former logs
+(`kept_batches.py`).
 """

@@ -1,5 +1,6 @@
 """Whole nodes repair damaged batches from each other, and say what they wait for (S3, S18)."""
 
+from functools import partial
 from unittest.mock import patch
 
 import pytest
@@ -182,6 +183,23 @@ async def test_before_the_upgrade_a_replica_with_a_gap_is_copied_whole(orders):
         assert VALUES == await orders.read()
         await orders.until(lambda: orders.replica(1).log.generation, "emptied")
     await orders.is_healthy_soon()
+
+
+@in_ci
+@scenario()
+async def test_after_the_upgrade_the_kept_logs_of_unfinished_copies_repair_their_source(orders):
+    intact = orders.content(1)
+    with patch("broker.repair.repairs.METADATA_V12", 99):
+        for node_id, offset in ((1, 20), (2, 15), (3, 20)):
+            orders.damage(node_id, offset)
+        for node_id in (2, 3):
+            orders.cluster.act_as(node_id, partial(orders.replica(node_id).log.mark_damaged, 0))
+        await orders.until(lambda: orders.replica(1).log.gaps, "the copies have reached the gap")
+        await orders.checkpoint()
+        assert [20, 20] == [orders.replica(one).log.log_end_offset for one in (2, 3)]
+    await orders.restart(1, 2, 3)
+    await orders.is_healthy_soon()
+    assert [intact] * 3 == [orders.content(one) for one in (1, 2, 3)]
 
 
 @in_ci
