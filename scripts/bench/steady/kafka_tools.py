@@ -34,7 +34,8 @@ def round_of_rates(server: Server, folder: Path, records: int) -> tuple[float, f
 
 def _read(server: Server, topic: str, records: int) -> float:
     """Return the rate without the time that the consumer needs to join its group."""
-    lines = _run(server, "ConsumerPerformance", topic, records, "--group", time.time_ns()).splitlines()
+    options = "--group", time.time_ns(), "--timeout", 120_000
+    lines = _run(server, "ConsumerPerformance", topic, records, *options).splitlines()
     heading = next(line for line in lines if line.startswith("start.time"))
     figures = dict(zip(heading.split(", "), lines[-1].split(", "), strict=True))
     if int(figures["data.consumed.in.nMsg"]) != records:
