@@ -7,9 +7,9 @@ a read waits for its turn only if it has found nothing else.
 
 import asyncio
 import itertools
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from api.http.forwarding.leading import Target
 from api.http.protocol.errors import ApiError
@@ -127,7 +127,7 @@ async def wait_for_any(
     """
     request_bytes().set_answer(0)
     wanted = max(1, limits.max_bytes // len(positions)), min_bytes, timeout_ms, limits.isolation, limits.max_records
-    interruptions = [] if until is None else [_wait_until_set(until)]
+    interruptions: list[Coroutine[Any, Any, Any]] = [] if until is None else [_wait_until_set(until)]
     if context.own_waits_count and context.own_waits_count + len(positions) > shrunk(
         OWN_WAITS_MAX, context.node.config
     ):
@@ -137,7 +137,7 @@ async def wait_for_any(
     fetches = (_fetch(context, at, FetchQuery(at.offset, None, *wanted), None) for at in positions.values())
     context.own_waits_count += len(positions)
     try:
-        results: list[Batches | ApiError | None] = await first_results(itertools.chain(interruptions, fetches))
+        results = await first_results(itertools.chain(interruptions, fetches))
     finally:
         context.own_waits_count -= len(positions)
     del results[: len(interruptions)]
