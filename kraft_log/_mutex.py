@@ -6,7 +6,7 @@ Python 3.14 may run a handler between an `__enter__` that is written in C and it
 
 import sys
 import threading
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from typing import cast
 
 
@@ -36,3 +36,14 @@ def new_mutex() -> AbstractContextManager[object, None]:
     return cast(
         "AbstractContextManager[object, None]", _Mutex() if sys.version_info[:2] == (3, 14) else threading.Lock()
     )
+
+
+def start_safely(thread: threading.Thread) -> None:
+    """Start a thread. `Thread.start` has the same gap, with a lock that every new thread of the process needs."""
+    try:
+        thread.start()
+    except BaseException:
+        if sys.version_info[:2] == (3, 14):
+            with suppress(RuntimeError, KeyError):  # it is an RLock, which only the thread that holds it can release
+                vars(threading)["_active_limbo_lock"].release()
+        raise

@@ -18,6 +18,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from celery import current_task
 
+from kraft_log._mutex import start_safely
 from kraft_log.celery.refusals import WorkerPause, is_passing
 from kraft_log.celery.settings import Settings
 from kraft_log.client import Client
@@ -101,5 +102,5 @@ class Application:
 
 def start_thread(function: Callable[..., object], *arguments: object) -> threading.Thread:
     thread = threading.Thread(target=function, args=arguments, name="kraft", daemon=True)
-    thread.start()
+    start_safely(thread)
     return thread

@@ -20,7 +20,7 @@ import weakref
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kraft_log._clock import monotonic_with_sleep
-from kraft_log._mutex import new_mutex
+from kraft_log._mutex import new_mutex, start_safely
 from kraft_log.core.links.blocking_connection import Connection
 from kraft_log.core.links.transfer import IDLE_CONNECTION_S
 from kraft_log.core.retries import WAIT_S_MIN, NoAnswerError
@@ -270,7 +270,7 @@ class BlockingRuntime:
         except IndexError:
             thread = threading.Thread(target=self._serve, args=(work, self._closings_count), name="kraft", daemon=True)
             try:
-                thread.start()
+                start_safely(thread)
             except RuntimeError as error:
                 # `start` waits for a `threading.Event`, which may replace a signal handler's exception with this one.
                 if "unlocked lock" in str(error) and error.__context__ is not None:
@@ -338,7 +338,7 @@ class JobThreads(BlockingRuntime):
             # If all slots have a busy thread, one of these threads has just reported the end of its job.
             if self._threads_count <= self._unfinished_count and self._threads_count < self._slots_count:
                 try:
-                    threading.Thread(target=self._serve_jobs, name="kraft", daemon=True).start()
+                    start_safely(threading.Thread(target=self._serve_jobs, name="kraft", daemon=True))
                 except RuntimeError:  # the process may have no more threads
                     work.close()
                     raise

@@ -6,7 +6,7 @@ import inspect
 import threading
 from collections.abc import Callable
 
-from kraft_log._mutex import new_mutex
+from kraft_log._mutex import new_mutex, start_safely
 from kraft_log.core.handlers import await_function
 from kraft_log.records import Job
 
@@ -31,7 +31,7 @@ class TaskLoop:
         with self._starting:
             loop = self._runner.get_loop()
             if self._thread.ident is None:
-                self._thread.start()
+                start_safely(self._thread)
         return asyncio.run_coroutine_threadsafe(await_function(result, job, self._closed.is_set), loop).result()
 
     def close(self) -> None:
