@@ -40,8 +40,8 @@ FILES = (RECOVERY_POINT_FILE, LOG_START_FILE, HIGH_WATERMARK_FILE, CLEANER_FILE)
 
 The cleaner's file comes last, because a log's clean end on the disk must not exceed its high watermark there.
 """
-FLUSHED_AT_ONCE: Final = 16
-"""How many logs have their indexes written in one loop iteration before a checkpoint, which takes about 2 ms."""
+FLUSHED_AT_ONCE: Final = 4
+"""How many logs have their indexes written in one loop iteration before a checkpoint. A write may wait for the disk."""
 
 
 class _Checkpoint:
