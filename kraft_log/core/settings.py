@@ -218,7 +218,7 @@ class Settings:
 
     def secrets(self) -> list[str]:
         """Return the texts that would give this process's login away: its latest passwords or tokens."""
-        passwords = [self.password.text, self.password.former_text] if self.password else []
+        passwords = self.password.secrets() if self.password else []
         return [
             *passwords,
             *map(self._encode_login, passwords),

@@ -97,6 +97,21 @@ def test_worker_keeps_its_verdict_until_the_file_has_the_new_password(user, capl
 
 
 @in_ci
+def test_dead_letter_hides_a_password_that_only_the_file_has_yet(user):
+    def log_in(_):
+        user.file.write_text(NEW)
+        raise OSError(f"no login with {NEW}")
+
+    configure(user.admin, user.name, share_delivery_count_limit=1)
+    user.admin.send(user.name, "a")
+    with Client(**user.access) as kraft:
+        kraft.work(user.name, log_in, group=user.name, drain=True)
+    (letter,) = user.admin.read(f"dlq.{user.name}")
+    assert "no login with ***" in str(letter.headers)
+    assert NEW not in str(letter.headers)
+
+
+@in_ci
 def test_worker_ends_if_the_file_never_gets_the_new_password(user, monkeypatch):
     monkeypatch.setattr(refusal_wait, "PASSWORD_WAIT_S", 0.5)
     user.admin.send(user.name, "a")

@@ -1,6 +1,6 @@
 """Follows a password's file, so that the password can change under a running program.
 
-The file is read again only after a 401. So it may get the new password at any time before the cluster does.
+A new password is used only after a 401. So the file may get it at any time before the cluster does.
 """
 
 from __future__ import annotations
@@ -28,12 +28,20 @@ class Password:
         self._changed_s = -math.inf
 
     def read_again(self) -> None:
-        """Take the file's password if it is a new one. A file that is missing or empty is just being replaced."""
+        """Take the file's password if it is a new one."""
+        if (text := self._read_file()) and text != self.text.removeprefix(BYTE_ORDER_MARK):
+            self._changed_s, self.former_text, self.text = monotonic(), self.text, text
+
+    def secrets(self) -> list[str]:
+        """Return the former password, the present one, and the next one, which a job may have read from the file."""
+        return [self.former_text, self.text, self._read_file() or self.text]
+
+    def _read_file(self) -> str | None:
+        """Return the file's password, or None if the file is missing or empty, as while it is being replaced."""
         with contextlib.suppress(OSError, ValueError):
             if self.file is not None and self.file.is_file():
-                text = (read_password(self.file, {}) or "").removeprefix(BYTE_ORDER_MARK)
-                if text != self.text.removeprefix(BYTE_ORDER_MARK):
-                    self._changed_s, self.former_text, self.text = monotonic(), self.text, text
+                return (read_password(self.file, {}) or "").removeprefix(BYTE_ORDER_MARK)
+        return None
 
     def is_new_at(self, time_s: float) -> bool:
         """Whether the password has changed after this monotonic time, or just before it."""
