@@ -1,7 +1,6 @@
 """Acquires tasks for a channel, and keeps their locks until Celery acknowledges them (Q7)."""
 
 import contextlib
-import threading
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
@@ -11,7 +10,7 @@ from kombu.utils.compat import detect_environment
 from kraft_log._clock import monotonic
 from kraft_log.celery import share_group
 from kraft_log.celery.application import Application, start_thread
-from kraft_log.core.blocking_runtime import run
+from kraft_log.core.blocking_runtime import ThreadSignal, run
 from kraft_log.core.handlers import GIVE_BACK, JobOutcome, log
 from kraft_log.core.job_locks import JOBS_MAX, HeldJob, JobLocks
 from kraft_log.core.queues.prefetch import Prefetch
@@ -55,7 +54,7 @@ class Feed:
         self._queues = {application.topic_of(queue): queue for queue in queues}
         self._on_news = on_news
         self._arrived: deque[tuple[Job, Callable[[JobOutcome], None]]] = deque()
-        self._stop = threading.Event()
+        self._stop = ThreadSignal()
         self._slots_count = slots_count
         self._worker: Worker | None = None
         self.thread = start_thread(self._run, application, pool)

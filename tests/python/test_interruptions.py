@@ -14,6 +14,7 @@ import pytest
 
 from kraft_log import AsyncClient, Client, Unavailable
 from kraft_log._mutex import _Mutex, new_mutex
+from kraft_log.celery.feed import Feed, Pool
 from kraft_log.core.blocking_runtime import run
 from kraft_log.core.partition_writer import PartitionWriter, PendingWrite
 from kraft_log.testing import async_cluster
@@ -112,6 +113,16 @@ def test_a_mutex_is_free_after_a_signal_handler_has_raised_anywhere_in_its_use(m
 
     for number in itertools.takewhile(lambda number: interrupt(use, number), itertools.count(1)):
         assert not lock.locked(), number
+    assert number > 1
+
+
+def test_celerys_feed_can_be_stopped_again_after_a_signal_handler_has_raised_anywhere_in_its_stop(monkeypatch):
+    monkeypatch.setattr(Feed, "_run", lambda *_: None)
+    feed = Feed(None, [], Pool(), slots_count=lambda: 1, on_news=lambda: None)
+    for number in itertools.takewhile(lambda number: interrupt(feed.stop, number), itertools.count(1)):
+        (closing := threading.Thread(target=feed.stop, daemon=True)).start()
+        closing.join(10)
+        assert not closing.is_alive(), number
     assert number > 1
 
 
