@@ -300,8 +300,8 @@ async def test_a_job_longer_than_its_lock_runs_once_while_every_node_restarts(tm
                 cluster.wait_well(kind, 1)
         for folder, process in zip(folders.values(), processes, strict=True):
             (folder / "go").touch()
-            await ended(process)
-            assert ["begin hold 1", "done hold 1"] == lines(folder / "log"), folder.name
+            errors = await ended(process)
+            assert ["begin hold 1", "done hold 1"] == lines(folder / "log"), f"{folder.name}: {errors}"
 
 
 WITHOUT_LATE_THREADS = """
