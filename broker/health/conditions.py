@@ -183,7 +183,7 @@ class Condition(Enum):
     PRODUCERS_FORGOTTEN = (
         "notice",
         "Idempotent producers were forgotten early, so a late retry may be written twice.",
-        "reference/durability.md#how-long-producers-are-remembered",
+        "reference/write-rules.md#how-long-producers-are-remembered",
     )
     RECORDS_LOST = ("notice", "Acknowledged records may be lost.", "operate/monitoring.md#possible-data-loss")
     HOLE_TRUNCATED = (

@@ -15,7 +15,8 @@ from scripts.manual.references import WRITERS
 
 GUIDES: Final = ("start/", "guides/", "operate/", "project/SECURITY/", "project/examples/")
 GENERATED_PAGES: Final = {f"reference/{name.removesuffix('.md')}/" for name in WRITERS}
-FRONT_PAGES: Final = {"", "guides/", "operate/", "reference/", "project/", "project/CHANGELOG/"}
+CHANGELOG: Final = "project/CHANGELOG/"
+FRONT_PAGES: Final = {"", "guides/", "operate/", "reference/", "project/", CHANGELOG}
 
 Section: TypeAlias = dict[str, Any]
 
@@ -43,6 +44,7 @@ def rank(index_file: Path, *, left_out: Collection[str]) -> None:
             reference.append(
                 {**section, "title": "Reference", "path": [page_title, section["title"]]} if anchor else section
             )
+    others.sort(key=lambda section: section["location"].startswith(CHANGELOG))
     index_file.write_text(json.dumps({**index, "items": guides + reference + others}), encoding="utf-8")
 
 
