@@ -94,7 +94,11 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
         """Search for the batches, and return which records are written. Raise Failure unless that is certain."""
         described = client.api.get_topic(topic)
         if (described["cluster_id"], described["topic_id"]) != self.ids:
-            raise self._uncertain(Failure(f"the failed command wrote to another cluster or topic than this {topic}"))
+            problem = (
+                f"the failed command wrote to another cluster or topic than this {topic}. Unless this topic has that "
+                "command's records, write the whole input without --resume or --resume-at, and ignore the advice below"
+            )
+            raise self._uncertain(Failure(problem))
         start, batches = ResumePoint.parse(self.resume_at), self.batches
         if batches:
             current().notice(f"Searching {count(len(batches), 'partition')} for the batches with an unknown outcome.")
@@ -117,7 +121,7 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
             raise Failure(
                 f"can't resume safely: {failure.problem}\nkraft: nothing more was written. Retry with the written "
                 "records unchanged and in the same places. If the source does not repeat its order, save its output to "
-                "a file, and load that file into an empty topic"
+                "a file, and load that file into an empty topic, without --resume"
             ) from None
         path.resolve().unlink()
         return chain(first, runs)

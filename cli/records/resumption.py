@@ -176,7 +176,8 @@ class Resumption:
     def _checked_runs(self, runs: Iterator[Run]) -> list[Run]:
         """Take the runs up to the last record that may be written, and return them unless the input has changed."""
         expected = self._expected
-        if not (last := max(self._last_written, expected.digest.last if expected else 0)):
+        last = max(self._last_written, expected.digest.last if expected else 0)
+        if not last and expected is None:
             return []
         taken = []
         for run in runs:

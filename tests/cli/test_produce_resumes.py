@@ -237,3 +237,15 @@ def test_a_signal_ends_a_waiting_import_with_its_report(cluster, away, number):
         process.send_signal(number)
         assert b"2 records acknowledged; resume at line 3 (--resume-at 3)" in process.stderr.read()
     assert 130 == process.returncode
+
+
+def test_p7_a_resume_skips_no_row_that_has_moved_into_the_place_of_blank_lines(kraft, cluster, monkeypatch, tmp_path):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    cluster.add_topic("a", 1)
+    Accidents(cluster, random.Random(SEED)).left_count = 0
+    assert "too large" in kraft("produce", "a", "--input", "csv", stdin=b"id,item\n\n\n1,OVERSIZED\n2,tea\n").err
+    (path,) = tmp_path.glob("kraft/resume/*")
+    resume = ("produce", "a", "--input", "csv", f"--resume={path}")
+    assert "the input has changed" in kraft(*resume, stdin=b"id,item\n1,soup\n2,tea\n").err
+    assert 0 == kraft(*resume, stdin=b"id,item\n\n\n1,soup\n2,tea\n").code
+    assert 2 == len(cluster.values("a"))

@@ -163,6 +163,7 @@ def test_a_resume_that_can_not_be_sure_lists_the_batches_and_writes_nothing(load
     before, ended = load.stored(), load.resume()
     assert "lines 41 to 80 may or may not have been written to partition 0" in ended.err
     assert "continue with --resume-at 81" in ended.err
+    assert (change == "topic") == ("write the whole input" in ended.err)
     assert "--resume-at does not check the lines that it skips" in ended.err
     assert ended.code
     assert before == load.stored()
