@@ -81,6 +81,8 @@ def find_shortening_point(log: PartitionLog, now_ms: int) -> ShorteningPoint | N
 
 def starts_within_segment(log: PartitionLog) -> bool:
     """Return whether the first segment may have trimmed batches, and could be shortened now. This reads no file."""
+    if log.waiting_starts:
+        return False  # the first segment may be about to go
     return len(log.segments) > 0 and log.segments[0].base_offset < log.log_start_offset and _is_usable(log)
 
 

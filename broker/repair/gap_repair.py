@@ -62,6 +62,8 @@ class GapRepair:
         if (patch := fit(log, gap, data, damaged)) is None:
             return
         is_kept = await self._writes.write(log, patch)
+        if self.is_open:
+            log.finish_trims()  # they count on a snapshot of the producers that the repair may discard (S13)
         if self.is_open and not is_kept:
             self._history.note_failure(log, f"has not kept a repair of {log.name}")
         elif self.is_open:

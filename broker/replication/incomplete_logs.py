@@ -18,8 +18,8 @@ def lacks_records_after_truncation(log: PartitionLog, offset: int, *, leader_sta
         return True
     if any(gap.offset < offset < gap.next_offset for gap in log.gaps):
         return True  # the whole gap would go, and the log would no longer know that it lacks the first batches (S3)
-    if offset >= log.high_watermark or not 0 <= leader_start_offset < log.log_start_offset:
+    if offset >= log.high_watermark or not 0 <= leader_start_offset < log.next_start_offset:
         return False
     # Each replica applies retention by itself, so a later start alone is normal and no reason to copy a large log.
     # But if the truncation takes most of the log, the records that made retention delete the older ones are gone.
-    return offset - log.log_start_offset <= log.log_end_offset - offset
+    return offset - log.next_start_offset <= log.log_end_offset - offset

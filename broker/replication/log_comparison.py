@@ -133,7 +133,7 @@ def _truncate_to_common(replica: Replica, common_end_offset: int, leader: Leader
     """Remove all records from the replica's log that may differ from those of the leader."""
     log = replica.log
     # If the logs share no batch, the leader's records before this log's start may be of another history too.
-    starts_too_late = common_end_offset == log.log_start_offset > leader.log_start_offset
+    starts_too_late = log.log_start_offset <= common_end_offset <= log.next_start_offset > leader.log_start_offset
     # The leader's basis counts too. The leader may have removed a key together with its tombstone since this log was
     # backed up, or it may have been elected while it was still copying a compacted log.
     if starts_too_late or common_end_offset < max(log.basis.end_offset, leader.basis_end_offset):

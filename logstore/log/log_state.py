@@ -531,6 +531,8 @@ class LogState:
     def finish_trims(self) -> None:
         """Block until `waiting_starts` are applied or refused. Call it before segments change (S28). Raises OSError."""
         if self.waiting_starts:
+            self.disk.finish_checkpoint()
+        if self.waiting_starts:  # the running checkpoint did not have them all
             self.disk.write_checkpoints(must_succeed=False)
 
     def finish_deletion(self) -> None:

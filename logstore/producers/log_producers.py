@@ -66,6 +66,7 @@ class LogProducers:
         "_due",
         "_folder",
         "_guessed_end_offset",
+        "_kept_from",
         "_known_from",
         "_saving",
         "_snapshots",
@@ -97,6 +98,8 @@ class LogProducers:
         self._state: ProducerState | None = None
         self._known_from = 0
         """The offset of the snapshot or segment from which the state in memory was built."""
+        self._kept_from = 0
+        """The offset below which segments are about to be deleted, or have been since the start."""
         self._unsaved_batches = 0
         self._due = NOTHING
         """The snapshots that the next checkpoint will write, by offset."""
@@ -234,7 +237,7 @@ class LogProducers:
         """
         state = self._state or self.state(segments)
         now_ms, young_bytes = self._disk.uptime_ms, state.entries.young_bytes
-        if not self.end_offset and segments[0].base_offset:
+        if not self.end_offset and (segments[0].base_offset or self._kept_from):
             # This is the first producer of a log whose first segments are deleted. Without a snapshot, a restart would
             # have to assume that those segments had producers, and would accept any sequence from unknown producers.
             self.take_snapshot(segments, placed[0].base_offset)
@@ -426,6 +429,7 @@ class LogProducers:
         The roll took such a snapshot, but a crash may have lost it. In that case the state is rebuilt here, and the
         next checkpoint writes it. Raise KAFKA_STORAGE_ERROR if the disk can't read the batches.
         """
+        self._kept_from = max(self._kept_from, base_offset)
         snapshots = [offset for offset in self._snapshots if offset <= base_offset]
         newest = max([0, *snapshots, *(offset for offset in (*self._saving, *self._due) if offset <= base_offset)])
         # The snapshot is needed even if no producer has written since `newest`. Once the segments are gone, nothing

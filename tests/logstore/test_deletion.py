@@ -7,11 +7,13 @@ from random import Random
 
 import pytest
 
+from broker.replication.incomplete_logs import lacks_records_after_truncation
 from logstore import tiered_log
 from logstore.compaction.cleaner import find_cleanable
 from logstore.files import deletion
 from logstore.log_config import LogConfig, Retention
-from logstore.shortening import find_shortening_point
+from logstore.shortening import find_shortening_point, starts_within_segment
+from tests.logstore import idempotent_writes as idempotent
 from tests.logstore.cleaning_harness import commit
 from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
 from tests.logstore.owner import TOPIC_ID, Owner, append, read_all
@@ -384,3 +386,26 @@ def test_s19_a_failed_step_takes_the_directory_offline_and_the_next_start_finish
     owner.close()
     assert list(range(4, SEGMENTS)) == bases(storage)
     assert [8, 9] == offsets(Owner(storage).open(CONFIG).log(0, CONFIG)) == bases(storage)
+
+
+def test_s25_a_waiting_start_counts_when_a_follower_decides_to_copy_its_leader():
+    _, _, log = history()
+    assert not lacks_records_after_truncation(log, START + 1, leader_start_offset=0)
+    log.begin_trim(START, bool)
+    assert lacks_records_after_truncation(log, START + 1, leader_start_offset=0)
+
+
+def test_e1_erasure_does_not_judge_a_tiered_log_by_a_segment_that_is_about_to_go():
+    _, _, log = history(config=replace(CONFIG, remote_storage_enable=True))
+    log.begin_trim(START, bool)
+    assert (START, False) == (log.log_start_offset, starts_within_segment(log))
+
+
+def test_s13_a_first_producer_during_a_trim_does_not_open_the_log_to_any_sequence():
+    storage, owner, log = history()
+    log.begin_trim(START, bool)
+    idempotent.send(log, idempotent.idempotent(0))
+    owner.settle()
+    storage.crash(Random(1))
+    log = Owner(storage).open(CONFIG).log(0, CONFIG)
+    assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER is idempotent.code_of(log, idempotent.idempotent(5, producer_id=8))
