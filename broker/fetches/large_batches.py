@@ -234,13 +234,16 @@ class Turn:
         if self.state in (TurnState.IDLE, TurnState.CLOSED):
             return
         size_bytes, self.held_bytes, self.used_bytes, self.subject = self.held_bytes, 0, 0, None
-        if self.state is TurnState.SLOW:
-            self._batches.change_slow(-size_bytes)
-            size_bytes = 0
+        was_slow = self.state is TurnState.SLOW
         self._enter(TurnState.IDLE)
         self._batches.waiting.pop(self, None)
         self._batches.sending.pop(self, None)
-        self._batches.free(size_bytes)
+        if was_slow:
+            self._batches.change_slow(-size_bytes)
+            for queue in self._batches.downloads.queues:  # readers of the other protocol may wait for this memory too
+                queue.free(0)
+        else:
+            self._batches.free(size_bytes)
 
     def _enter(self, state: TurnState) -> None:
         """Change the state, and end the timer and the wait of the former state."""

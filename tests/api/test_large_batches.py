@@ -282,6 +282,21 @@ async def test_a_batch_that_needs_most_of_the_memory_is_not_built_beside_slow_do
     assert other.take(50 * MIB)
 
 
+async def test_the_end_of_a_slow_download_wakes_a_reader_of_the_other_protocol(monkeypatch):
+    monkeypatch.setattr(large_batches, "SLOW_S", 0.0)
+    downloads = SlowDownloads(128 * MIB)
+    kafka, http = (LargeBatches(32 * MIB, lambda: 0, downloads) for _ in range(2))
+    staying, ending = Turn(kafka), Turn(http)
+    for turn in (staying, ending):
+        assert turn.take(30 * MIB)
+        turn.on_sending(Flow("Fetch", "far"))
+    await until(lambda: downloads.held_bytes == 60 * MIB)
+    granted = Turn(kafka).ask(30 * MIB)
+    assert not granted.done()
+    ending.end()
+    assert granted.done()
+
+
 async def test_a_granted_turn_that_is_not_used_goes_to_the_next_reader(monkeypatch):
     monkeypatch.setattr(large_batches, "UNUSED_S", 0.0)
     batches = LargeBatches(100, lambda: 0)
