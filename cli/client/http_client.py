@@ -34,6 +34,7 @@ from kraft_log.core.foreign_answers import is_from_node
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.requester import Requester, read_answer
 from kraft_log.core.retries import NoAnswerError, NotANodeError
+from kraft_log.core.routes import Routes
 from kraft_log.core.runtime import Attempt
 from runtime.tls.contexts import client_context, public_client_context
 
@@ -174,6 +175,7 @@ class HttpClient:
         """Create the client of the running command, which is closed at the command's end."""
         client = cls(servers(invocation), timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S)
         client.limits_whole_writes = invocation.timeout_s is not None
+        client._requester.opening_read = Routes().list_clusters()
         click.get_current_context().call_on_close(client.close)
         return client
 

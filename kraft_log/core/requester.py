@@ -108,6 +108,8 @@ class Requester(Generic[S]):
         self.warn: Callable[[str], None] = _log.warning
         self.new_refusal_pause: Callable[[], RefusalPause] | None = None
         self.has_connected = False
+        self.opening_read: Call[Any] | None = None
+        """The read that races in place of a first call that may not. A session needs none, as it begins with a read."""
         self.cluster = cluster
         self._changes_count = 0
         self._quickest_s = math.inf
@@ -150,8 +152,8 @@ class Requester(Generic[S]):
             began_s = monotonic()
             try:
                 answer = None
-                if not self.has_connected and early is None and (rivals := self._rivals(server, call)):
-                    server, answer = await self._race([server, *rivals], call, options, attempts)
+                if not self.has_connected and early is None:
+                    server, answer = await self._make_contact(server, call, options, attempts)
                 server = await self._find_port(server, attempts) if server.guesses_port else server
                 if early is not None and early.call == call:
                     server, first, early = early.server, early, None
@@ -175,6 +177,21 @@ class Requester(Generic[S]):
             if following.pause_s:
                 await self.runtime.sleep(following.pause_s)
         raise OutcomeUnknown("the caller has given the request up")
+
+    async def _make_contact(
+        self, first: S, call: Call[Any], options: Options, attempts: Attempts
+    ) -> tuple[S, Answer | None]:
+        """Return the server for a first call, and its answer if the call itself has raced. Raises NoAnswerError."""
+        if rivals := self._rivals(first, call):
+            return await self._race([first, *rivals], call, options, attempts)
+        if self.opening_read is None or not (rivals := self._rivals(first, self.opening_read)):
+            return first, None
+        try:
+            winner, _ = await self._race([first, *rivals], self.opening_read, {}, attempts)
+        except NoAnswerError as silence:
+            silence.is_sent = False  # the caller's request has not left
+            raise
+        return winner, None
 
     def _rivals(self, first: S, call: Call[Any]) -> list[S]:
         """Return the servers to ask too if `first` is silent. Only given addresses may decide on the cluster (N1)."""

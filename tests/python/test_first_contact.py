@@ -7,10 +7,12 @@ import socket
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+import click
 import pytest
 
 from cli.client.bootstrap import Server
 from cli.client.http_client import HttpClient
+from cli.terminal.invocation import Invocation
 from kraft_log import Client
 from kraft_log.core import retries, session
 from kraft_log.core.calls import Call
@@ -28,6 +30,7 @@ class Stand(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Responder)
         self.cluster, self.status, self.body, self.wakes = cluster, status, body, wakes
         self.requests, self.may_respond, self.address = [], threading.Event(), f"127.0.0.1:{self.server_port}"
+        self.writes_count = 0
         if not is_frozen:
             self.may_respond.set()
 
@@ -50,6 +53,7 @@ class Responder(BaseHTTPRequestHandler):
         self.wfile.write(stand.body)
 
     def do_POST(self):
+        self.server.writes_count += 1
         self.do_GET()
 
     def log_message(self, *_):
@@ -157,3 +161,25 @@ def test_writes_and_long_polls_never_race(stand, call):
     with command_client(slow, other) as client:
         client.request(call)
     assert [] == other.requests
+
+
+def write_by_command(*stands):
+    """Make a write that can't be repeated, and return how often each stand-in has got it."""
+    with click.Context(click.Command("write")):
+        client = HttpClient.of(Invocation(bootstrap_servers=",".join(one.address for one in stands)))
+        client.request(Call("POST", "/a", is_write=True), repeatable=False)
+    return [one.writes_count for one in stands]
+
+
+def test_the_first_write_of_a_command_goes_only_to_a_server_that_has_responded(stand):
+    assert [0, 1] == write_by_command(stand(is_frozen=True), stand())
+
+
+def test_a_lost_read_before_the_first_write_leaves_no_doubt_about_that_write(stand, monkeypatch):
+    monkeypatch.setattr(first_contact, "HEAD_START_S", LONG_S)
+    assert [0, 1] == write_by_command(stand(None, 502, b"Bad Gateway"), stand())
+
+
+def test_a_command_with_one_address_writes_at_once(stand):
+    write_by_command(node := stand())
+    assert 1 == len(node.requests)
