@@ -366,7 +366,7 @@ class Deliveries:
     async def _settle(self, intent: Intent, some: DueRecords, written: list[Due], batch_ms: int) -> None:
         """Commit the end of an intent, and the end or the next time of each schedule whose record was written."""
         if any(due.when.next_ms is not None for due in written):
-            await some.load()
+            await some.load_repaired()  # D2: a schedule that stayed due would be written again after its repair
             written = [due for due in written if due.when.next_ms is None or due.digest in some.schedules]
         else:
             some.drop()

@@ -4,6 +4,7 @@ A delivery that has to wait drops its records, so that an unavailable topic can'
 again when it continues. They are unchanged then, because the delivery holds its schedules.
 """
 
+import asyncio
 from contextlib import suppress
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -17,6 +18,7 @@ from broker.schedules.timing import Occurrence
 from broker.steps import Pace
 from wire.errors import RefusedError
 
+REPAIR_POLL_S: Final = 0.5
 SCHEDULE_BYTES: Final = 500
 """About what a schedule takes in memory besides its record."""
 
@@ -65,3 +67,15 @@ class DueRecords:
                     self.schedules[due.digest] = reader.read(entry.offset, Schedule)
                 await pace.pause_if_due()
             self.claim()
+
+    async def load_repaired(self) -> None:
+        """Do `load`, but wait for damaged schedules that another replica may still repair (S18)."""
+        await self.load()
+        while any(self._awaits_repair(due.digest) for due in self.due if due.digest not in self.schedules):
+            self.drop()
+            await asyncio.sleep(REPAIR_POLL_S)
+            await self.load()
+
+    def _awaits_repair(self, digest: bytes) -> bool:
+        entry = self._shard.core.entry(self._topic_id, digest)
+        return entry is not None and self._shard.replica.log.awaits_repair(entry.offset)

@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from broker.schedules.deliveries import Deliveries
 from tests.simulation.campaign import checked
 from tests.simulation.damage.course import fast_scrub
 from tests.simulation.damage.orders import VALUES, scenario
@@ -200,6 +201,28 @@ async def test_after_the_upgrade_the_kept_logs_of_unfinished_copies_repair_their
     await orders.restart(1, 2, 3)
     await orders.is_healthy_soon()
     assert [intact] * 3 == [orders.content(one) for one in (1, 2, 3)]
+
+
+@in_ci
+@scenario()
+async def test_d2_a_schedule_that_is_damaged_during_its_delivery_is_written_once(orders):
+    settle, batches_ms = Deliveries._settle, []
+
+    async def damage_and_settle(deliveries, intent, some, written, batch_ms):
+        log = deliveries._shard.replica.log
+        if not batches_ms:
+            offset = deliveries._core.entry(intent.topic_id, written[0].digest).offset
+            orders.damage(deliveries._node.broker_id, offset, name=log.name)
+            log.forget_reads()
+            some.drop()
+        batches_ms.append(batch_ms)
+        await settle(deliveries, intent, some, written, batch_ms)
+
+    with patch.object(Deliveries, "_settle", damage_and_settle):
+        await orders.run("schedule create orders tick --id clock --every 1h --delay 1s")
+        await orders.shows("log_repaired")
+        await orders.cluster.run_for(10)
+    assert [*VALUES, "tick"] == await orders.read()
 
 
 @in_ci
