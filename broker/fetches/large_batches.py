@@ -22,6 +22,7 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import Final
 
+from runtime.background.timer import Timer
 from runtime.background.work_queue import Flow
 
 UNUSED_S: Final = 2.0
@@ -143,7 +144,7 @@ class Turn:
     def __init__(self, batches: LargeBatches) -> None:
         self._batches = batches
         self._wait: asyncio.Future[None] | None = None
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: Timer | None = None
         self.state = TurnState.IDLE
         self.asked_s = 0.0
         self.held_bytes = 0
@@ -202,14 +203,14 @@ class Turn:
     def on_granted(self, size_bytes: int) -> None:
         self.held_bytes = size_bytes
         self._enter(TurnState.GRANTED)
-        self._timer = asyncio.get_running_loop().call_later(UNUSED_S, self._release)
+        self._set_timer(UNUSED_S, self._release)
 
     def on_sending(self, client: Flow, *, copies: int = 1) -> None:
         """Note that the response waits for its client, and that the reader keeps so many copies of it meanwhile."""
         if self.state is TurnState.BUILDING:
             self._enter(TurnState.SENDING)
             self._batches.sending[self] = client
-            self._timer = asyncio.get_running_loop().call_later(SLOW_S, self._become_slow, copies)
+            self._set_timer(SLOW_S, self._become_slow, copies)
 
     def end(self) -> None:
         """Give up the memory, because the reader holds no records any more. An `ask` with a subject stays."""
@@ -222,7 +223,7 @@ class Turn:
     def _become_slow(self, copies: int) -> None:
         downloads, size_bytes = self._batches.downloads, copies * self.used_bytes
         if downloads.held_bytes + size_bytes > downloads.bytes_max:
-            self._timer = asyncio.get_running_loop().call_later(SLOW_S, self._become_slow, copies)
+            self._set_timer(SLOW_S, self._become_slow, copies)
             return
         freed_bytes, self.held_bytes = self.held_bytes, size_bytes
         self._enter(TurnState.SLOW)
@@ -244,6 +245,10 @@ class Turn:
                 queue.free(0)
         else:
             self._batches.free(size_bytes)
+
+    def _set_timer(self, delay_s: float, callback: Callable[..., None], *arguments: object) -> None:
+        self._timer = self._timer or Timer(asyncio.get_running_loop())
+        self._timer.set_after(delay_s, callback, *arguments)
 
     def _enter(self, state: TurnState) -> None:
         """Change the state, and end the timer and the wait of the former state."""
