@@ -21,11 +21,13 @@ class DiskHistory:
 
     def __init__(self, node: NodeContext) -> None:
         self.repair_counts = Counter[str]()
+        self.has_entries = False
         self._node = node
         self._repairs = defaultdict[str, deque[tuple[float, str]]](lambda: deque(maxlen=FAILING_REPAIRS))
         self._failures: dict[str, tuple[float, str]] = {}
 
     def note_repair(self, log: PartitionLog) -> None:
+        self.has_entries = True
         self.repair_counts[log.disk.path] += 1
         repairs = self._repairs[log.disk.path]
         repairs.append((self._node.clock.monotonic_ms(), log.name))
@@ -34,6 +36,7 @@ class DiskHistory:
 
     def note_failure(self, log: PartitionLog, text: str) -> None:
         """Let the log's disk count as failing for a day. `text` says what the disk has done."""
+        self.has_entries = True
         self._failures[log.disk.path] = self._node.clock.monotonic_ms(), text
 
     def failures(self) -> dict[str, str]:

@@ -217,12 +217,16 @@ class Repairs:
         return [log for log in logs if not log.is_closed and log.damaged_from is not None]
 
     def report(self) -> DamageReport | None:
+        if not (self.damaged or self._opened_damaged or self.history.has_entries):
+            return None
         keys, paths = tuple(log.key for log in self._damaged_logs() if log.retained_gaps), (*self.history.failures(),)
         if not (keys or paths) or not self._is_upgraded:
             return None
         return DamageReport(broker_id=self._node.broker_id, partitions=keys[:NAMED_MAX], failing_paths=paths)
 
     def findings(self) -> Iterator[Finding]:
+        if not (self.damaged or self._opened_damaged or self.history.has_entries):
+            return
         node_id = self._node.broker_id
         for log in self._damaged_logs():
             if self._directories.existing_log(log.key) is not log:
