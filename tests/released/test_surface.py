@@ -85,7 +85,7 @@ def test_every_setting_is_known(surface):
 @pytest.mark.long
 @pytest.mark.ci
 async def test_every_metric_is_served(tmp_path):
-    async with RealCluster(tmp_path, http=HttpSettings()) as cluster:
+    async with RealCluster(tmp_path, settings=["node.memory.bytes=8GiB"], http=HttpSettings()) as cluster:
         client = await RawClient.connect(cluster.nodes[0].listener.port)
         await client.ask(ApiKey.METADATA, MetadataRequest())
         client.close()

@@ -257,7 +257,7 @@ async def test_backup_and_restore_name_a_memory_with_which_all_groups_fit(tmp_pa
     (tmp_path / "b").mkdir()
     offsets = [{"topic_name": "t", "partition_id": at, "offset": 0, "metadata": "x" * 4000} for at in range(5)]
     async with (
-        group_cluster(tmp_path / "a", size=1, replicas=-1) as source,
+        group_cluster(tmp_path / "a", size=1) as source,
         group_cluster(tmp_path / "b", size=1) as target,
     ):
 

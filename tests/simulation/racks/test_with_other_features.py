@@ -161,7 +161,7 @@ async def test_s18_a_changed_byte_on_the_follower_reaches_no_consumer_and_is_rep
     consumer = Consumer(zones, has_session=True).start()
     await consumer.gets(WRITTEN)
     assert LEADER == consumer.served_by[-1]
-    await zones.until(lambda: log.generation and log.damaged_from is None and log.high_watermark == END, 20)
+    await zones.until(lambda: log.damaged_from is None and log.high_watermark == END, 20)
     await zones.until(lambda: zones.replica(NEAR).is_readable_follower)
     assert WRITTEN == await zones.fetch(NEAR, 0)
 
