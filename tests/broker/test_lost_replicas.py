@@ -227,7 +227,9 @@ async def test_l1_s18_a_follower_that_finds_damage_while_it_catches_up_recovers(
         await leader.append(idempotent(10), acks=ACKS_ALL, timeout_ms=60_000)
         await three.start(away)
         await three.all_in_sync(topic_id)
-        assert values_of(leader) == values_of(await three.replica(away, topic_id))
+        returned = await three.replica(away, topic_id)
+        await until(lambda: returned.log.damaged_from is None)  # it may be in sync before the repair
+        assert values_of(leader) == values_of(returned)
 
 
 @pytest.mark.long
