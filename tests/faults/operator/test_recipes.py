@@ -234,7 +234,7 @@ def test_an_accepted_loss_costs_only_its_batch_also_after_a_restart(shell):
     shell("kraft up --any-port", "kraft topic create access -p 3", "kraft produce access -p 2 doomed")
     shell.write("access", "monday", "-p 2")
     shell("kraft down", "sed -i s/doomed/Doomed/ kraft-data/node-*/data/access-2.*/*.log", "kraft up")
-    shell("kraft log verify --replicas", may_fail=True)
+    shell("kraft consume access --from-beginning", may_fail=True)
     shell.await_status(quoted("Data corruption", "are damaged, and"))
     shell(recipe("Accept the loss of a batch"), "kraft down", "kraft up")
     shell.await_status()
