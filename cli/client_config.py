@@ -17,7 +17,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.output import print_data
 from kraft_log.api_types import ClusterData, ListenerData
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 from runtime.system.durable_files import PRIVATE, write_file
 
 MECHANISMS: Final = ("SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN")

@@ -14,8 +14,8 @@ import click
 from cli.client.completion import complete_groups, complete_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient
-from cli.records.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
-from cli.records.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template
+from cli.records.consuming.consumer import ISOLATIONS, READ_COMMITTED, TopicConsumer
+from cli.records.outputs.record_format import PLAIN, WIDE, ConsumedRecords, Formatter, json_documents, template
 from cli.terminal.durations import Duration
 from cli.terminal.failure import ExitCode, Failure, NoRecordFailure
 from cli.terminal.interruption import Interruption
@@ -24,9 +24,9 @@ from cli.terminal.offsets import END, START, Span, parse_span
 from cli.terminal.output import check_reader
 
 if TYPE_CHECKING:
-    from cli.records.command_member import CommandMember
-    from cli.records.decoded_records import DecodedRecords
-    from cli.records.table_output import CsvTable
+    from cli.records.consuming.command_member import CommandMember
+    from cli.records.consuming.decoded_records import DecodedRecords
+    from cli.records.outputs.table_output import CsvTable
 
 WAIT_MS: Final = 5_000
 WAIT_AMONG_TOPICS_MS: Final = 100
@@ -156,7 +156,7 @@ def consume(
     printer = Printer(invocation, template_text, table, json_values=json_values)
     is_default_start = span_text is None and not from_beginning
     if group_id is not None:
-        from cli.records.command_member import CommandMember  # noqa: PLC0415 - a read without a group starts sooner
+        from cli.records.consuming.command_member import CommandMember  # noqa: PLC0415 - a read without a group starts sooner
 
         start = _reset(span_text, partitions_text, from_beginning=from_beginning)
         member = CommandMember(
@@ -203,7 +203,7 @@ def _say_waiting(invocation: Invocation, hint: str | None) -> None:
 
 
 def _decoded_records(invocation: Invocation) -> "DecodedRecords":
-    from cli.records.decoded_records import DecodedRecords  # noqa: PLC0415 - other records are printed sooner without it
+    from cli.records.consuming.decoded_records import DecodedRecords  # noqa: PLC0415 - other records are printed sooner without it
 
     return DecodedRecords(invocation.notice)
 
@@ -324,7 +324,7 @@ class Printer:
         self._interruption = Interruption()
         self._format: Formatter
         if is_csv:
-            from cli.records import table_output  # noqa: PLC0415 - other formats are printed sooner without it
+            from cli.records.outputs import table_output  # noqa: PLC0415 - other formats are printed sooner without it
 
             self._table = table_output.CsvTable(
                 exact_cells=table.exact_cells,
@@ -342,7 +342,7 @@ class Printer:
             except ValueError as error:
                 raise click.UsageError(f"-f: {error}") from None
         if json_values:
-            from cli.records.table_output import with_json_values  # noqa: PLC0415 - as above
+            from cli.records.outputs.table_output import with_json_values  # noqa: PLC0415 - as above
 
             format_marked = self._format
             self._format = lambda records: format_marked(with_json_values(records))

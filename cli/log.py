@@ -20,9 +20,9 @@ from cli.diagnosis.replica_comparison import COLUMNS as COMPARISON_COLUMNS
 from cli.diagnosis.replica_comparison import compare_replicas, describe_problems, replicated_partitions
 from cli.local.data_directory import display_path, read_cluster
 from cli.local.node_process import running_pid
-from cli.records.log_dump import dump_batches
 from cli.records.log_export import Export
-from cli.records.record_format import json_document
+from cli.records.outputs.log_dump import dump_batches
+from cli.records.outputs.record_format import json_document
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current, data_directory_option
 from cli.terminal.lazy_group import LazyGroup

@@ -10,7 +10,7 @@ from cli.client.bootstrap import default_cluster, names_servers
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 from runtime.system import IS_MACOS
 
 

@@ -17,24 +17,24 @@ import click
 
 from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.records.file_kinds import file_name_advice
-from cli.records.line_runs import Run, RunScale
-from cli.records.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
-from cli.records.producer import Acks, ProduceOptions, Producer, Receipts
-from cli.records.resumption import ResumePoint, Resumption
-from cli.records.scheduling import parse_header, time_options, timing_of, with_distance
-from cli.records.text_encoding import check_encoding
+from cli.records.inputs.file_kinds import file_name_advice
+from cli.records.inputs.line_runs import Run, RunScale
+from cli.records.inputs.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
+from cli.records.inputs.text_encoding import check_encoding
+from cli.records.producing.producer import Acks, ProduceOptions, Producer, Receipts
+from cli.records.producing.resumption import ResumePoint, Resumption
+from cli.records.producing.scheduling import parse_header, time_options, timing_of, with_distance
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
 from cli.terminal.progress import StatusLine
 from cli.terminal.rendering import count, print_document, size
-from kraft_log.core.session import empty_write, lacks_right
+from kraft_log.core.requests.session import empty_write, lacks_right
 from wire.compression import Compression
 
 if TYPE_CHECKING:
-    from cli.records.resume_file import ResumeFile
-    from cli.records.schema_encoding import SchemaEncoder
+    from cli.records.producing.resume_file import ResumeFile
+    from cli.records.producing.schema_encoding import SchemaEncoder
 
 FILE_INPUTS: Final = ("csv", "json")
 TIME_NUMBERS: Final = ("seconds", "millis", "micros", "nanos", "yyyymmdd", "spreadsheet")
@@ -353,7 +353,7 @@ def _read_resume_file(path: Path | None, *, has_other_start: bool) -> "ResumeFil
         return None
     if has_other_start:
         raise click.UsageError("--resume can't be combined with --resume-at or --also-written: use one way to resume.")
-    from cli.records.resume_file import ResumeFile  # noqa: PLC0415 - plain lines start sooner without it
+    from cli.records.producing.resume_file import ResumeFile  # noqa: PLC0415 - plain lines start sooner without it
 
     return ResumeFile.read(path)
 
@@ -361,7 +361,7 @@ def _read_resume_file(path: Path | None, *, has_other_start: bool) -> "ResumeFil
 def _new_producer(client: HttpClient, options: ProduceOptions, start: ResumePoint, timing: dict[str, Any]) -> Producer:
     if not timing:
         return Producer(client, options, start)
-    from cli.records.later_producer import LaterProducer  # noqa: PLC0415 - plain lines start sooner without it
+    from cli.records.producing.later_producer import LaterProducer  # noqa: PLC0415 - plain lines start sooner without it
 
     return LaterProducer(client, options, start, timing)
 
@@ -439,7 +439,7 @@ def _source(
 
 def _file_source(reading: InputOptions, encoders: Mapping[str, "SchemaEncoder"], scale: RunScale) -> Source:
     """Return the source that reads CSV rows or JSON elements from stdin."""
-    from cli.records import csv_input, json_input, text_input  # noqa: PLC0415 - plain lines start sooner without them
+    from cli.records.inputs import csv_input, json_input, text_input  # noqa: PLC0415 - plain lines start sooner without them
 
     descriptor, notice = stdin_descriptor(), current().notice
     if os.isatty(descriptor):
@@ -478,7 +478,7 @@ def _encoders(
     encoders = {}
     for part, subject in subjects.items():
         if subject is not None:
-            from cli.records.schema_encoding import SchemaEncoder  # noqa: PLC0415 - plain lines start sooner without it
+            from cli.records.producing.schema_encoding import SchemaEncoder  # noqa: PLC0415 - plain lines start sooner without it
 
             encoders[part] = SchemaEncoder(client, options.topic, part=part, subject=subject, noun=options.noun)
     return encoders
@@ -489,7 +489,7 @@ def _parser(reading: InputOptions) -> Parser:
     if reading.input_format == "ndjson":
         if (key, key_separator, null_marker) != (None, None, None):
             raise click.UsageError("-k, -K and --null-marker are for plain lines: ndjson has a key in each line.")
-        from cli.records.record_documents import DocumentFormat  # noqa: PLC0415 - plain lines start sooner without it
+        from cli.records.inputs.record_documents import DocumentFormat  # noqa: PLC0415 - plain lines start sooner without it
 
         return DocumentFormat(current().notice)
     if key is not None and key_separator is not None:
@@ -515,7 +515,7 @@ def _write_all(
                 if status_line.is_due:
                     status_line.show(_progress(options.topic, receipts, time.monotonic() - began_s, source.descriptor))
     except BaseException as ended:
-        from cli.records.failure_report import failure_report  # noqa: PLC0415 - plain lines start sooner without it
+        from cli.records.producing.failure_report import failure_report  # noqa: PLC0415 - plain lines start sooner without it
 
         status_line.clear()
         state = failure_report(producer, resumption, options.noun, source.descriptor)

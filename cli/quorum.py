@@ -24,8 +24,8 @@ from cli.terminal.rendering import (
     table_lines,
 )
 from kraft_log.api_types import ObserverData, QuorumData, RecoveryData, VoterChangeData, VoterData
-from kraft_log.core.calls import Call
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.calls import Call
+from kraft_log.core.requests.session import CALLS
 
 COMMANDS: Final = {
     "status": ("cli.quorum:status", "Show the quorum's leader, and each node's position in its log."),

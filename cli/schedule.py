@@ -14,7 +14,7 @@ from cli.client.cluster_partitions import without_links
 from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient
 from cli.client.schedule_owners import warn_of_stranded_schedules
-from cli.records.scheduling import ask_once, entry_of, parse_header, time_options, timing_of, with_distance
+from cli.records.producing.scheduling import ask_once, entry_of, parse_header, time_options, timing_of, with_distance
 from cli.terminal.durations import Duration
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current
@@ -23,7 +23,7 @@ from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, json_text, print_document, print_rows, size
 from kraft_log.api_types import ScheduleData, TopicScheduleCounts
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 
 _HERE: Final = "cli.schedule"
 COMMANDS: Final = {

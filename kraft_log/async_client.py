@@ -9,20 +9,20 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
 from kraft_log._durations import in_seconds
 from kraft_log.api import AsyncApi
-from kraft_log.core import scheduler
-from kraft_log.core.batch import OpenBatch, check_commit
-from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
-from kraft_log.core.member import Member, check_max_records, checked_wait_s
+from kraft_log.core.access.settings import BaseClient
+from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
+from kraft_log.core.consuming.member import Member, check_max_records, checked_wait_s
+from kraft_log.core.consuming.reader import Item, Pages, Reader
 from kraft_log.core.parts import Parts, topic_names
+from kraft_log.core.producing import scheduler
+from kraft_log.core.producing.batch import OpenBatch, check_commit
 from kraft_log.core.queues.declaration import QueueSettings, declare
-from kraft_log.core.reader import Item, Pages, Reader
-from kraft_log.core.settings import BaseClient
-from kraft_log.core.worker import WorkOrder, work
+from kraft_log.core.queues.worker import WorkOrder, work
 from kraft_log.records import Message, Schedule, ScheduledMessage
 
 # Without aiohttp this module must still load, for `pydoc` and `import *`. The first call then says what to install.
 with suppress(ModuleNotFoundError):
-    import kraft_log.core.async_runtime  # noqa: F401 - loaded now, so that the first call does not block the loop
+    import kraft_log.core.runtimes.async_runtime  # noqa: F401 - loaded now, so that the first call does not block the loop
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -37,8 +37,8 @@ if TYPE_CHECKING:
         Sequence,
     )
 
-    from kraft_log.core.reader import OtherPartitions, Start
-    from kraft_log.core.worker import Stop
+    from kraft_log.core.consuming.reader import OtherPartitions, Start
+    from kraft_log.core.queues.worker import Stop
     from kraft_log.records import Job, JobCounts, Receipt, Record
 
 
@@ -75,7 +75,7 @@ class AsyncClient(BaseClient):
         owned, owner = self._parts_by_owner, (os.getpid(), asyncio.get_running_loop(), settings)
         parts: Parts | None = owned.get(owner)
         if parts is None:
-            from kraft_log.core.async_runtime import AsyncRuntime  # noqa: PLC0415 - see above
+            from kraft_log.core.runtimes.async_runtime import AsyncRuntime  # noqa: PLC0415 - see above
 
             # A program that runs a new loop for each call would otherwise keep the connections of all its loops.
             for pid, loop, former in list(owned):

@@ -9,23 +9,23 @@ from typing import TYPE_CHECKING, ClassVar, Generic, Literal, Self
 
 from kraft_log._durations import in_seconds
 from kraft_log.api import Api
-from kraft_log.core import scheduler
-from kraft_log.core.batch import OpenBatch, check_commit
-from kraft_log.core.blocking_runtime import BlockingRuntime, run
-from kraft_log.core.instance import REBALANCE_TIMEOUT_S, Reading
-from kraft_log.core.member import Member, check_max_records, checked_wait_s
+from kraft_log.core.access.settings import BaseClient
+from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
+from kraft_log.core.consuming.member import Member, check_max_records, checked_wait_s
+from kraft_log.core.consuming.reader import Item, Pages, Reader
 from kraft_log.core.parts import Parts, topic_names
+from kraft_log.core.producing import scheduler
+from kraft_log.core.producing.batch import OpenBatch, check_commit
 from kraft_log.core.queues.declaration import QueueSettings, declare
-from kraft_log.core.reader import Item, Pages, Reader
-from kraft_log.core.settings import BaseClient
+from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 from kraft_log.records import Message, Schedule, ScheduledMessage
 
 if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-    from kraft_log.core.reader import OtherPartitions, Start
-    from kraft_log.core.worker import Stop
+    from kraft_log.core.consuming.reader import OtherPartitions, Start
+    from kraft_log.core.queues.worker import Stop
     from kraft_log.records import Job, JobCounts, Receipt, Record
 
 
@@ -359,7 +359,7 @@ class Client(BaseClient):
 
         With `schema`, a key or value that was encoded with a schema arrives as JSON.
         """
-        from kraft_log.core.worker import WorkOrder, work  # noqa: PLC0415 - inspect and logging are slow to import
+        from kraft_log.core.queues.worker import WorkOrder, work  # noqa: PLC0415 - inspect and logging are slow to import
 
         order = WorkOrder(topic_names(topics), group, concurrency, drain, schema, in_seconds(time_limit_s), accept_late)
         return run(work(self._parts.lasting_session(), order, handler, stop))

@@ -24,7 +24,7 @@ from django.utils import timezone
 
 from kraft_log._django_modules import declares_tasks
 from kraft_log.client import Client
-from kraft_log.core.queues.task_calls import TaskRecord
+from kraft_log.core.tasks.task_calls import TaskRecord
 
 _CLIENT_OPTIONS = tuple(inspect.signature(Client).parameters)
 _clients: dict[str, tuple[dict[str, Any], Client]] = {}

@@ -26,8 +26,16 @@ from django.utils.module_loading import autodiscover_modules
 
 from kraft_log._django_jobs import call_as_request
 from kraft_log._django_modules import application_modules, declares_tasks
-from kraft_log.core.handlers import deciding_error, enable_log, escape_traceback, escaped, job_name, log, signature_of
-from kraft_log.core.queues.task_calls import SHOWN_LENGTH_MAX, bind_arguments, call_task, resolve_call
+from kraft_log.core.queues.handlers import (
+    deciding_error,
+    enable_log,
+    escape_traceback,
+    escaped,
+    job_name,
+    log,
+    signature_of,
+)
+from kraft_log.core.tasks.task_calls import SHOWN_LENGTH_MAX, bind_arguments, call_task, resolve_call
 from kraft_log.django_tasks import TaskCall, configured_imports, declared_task
 from kraft_log.errors import Reject, Retry
 from kraft_log.records import Job

@@ -28,13 +28,15 @@ from msgspec import Struct, structs
 from kraft_log._durations import in_seconds
 from kraft_log.client import Client, _OpenClient
 from kraft_log.core.access import redirection
-from kraft_log.core.blocking_runtime import BlockingRuntime, run
-from kraft_log.core.error_codes import TOPIC_NOT_FOUND
-from kraft_log.core.handlers import enable_log, log
+from kraft_log.core.producing.scheduler import zone_name
 from kraft_log.core.queues.declaration import QueueSettings
-from kraft_log.core.queues.task_arguments import Parameters
-from kraft_log.core.queues.task_calls import TaskRecord, is_django_set_up, resolve_call, running_job
-from kraft_log.core.queues.task_declaration import (
+from kraft_log.core.queues.handlers import enable_log, log
+from kraft_log.core.requests.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.requests.session import LastingSession, Session
+from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
+from kraft_log.core.tasks.task_arguments import Parameters
+from kraft_log.core.tasks.task_calls import TaskRecord, is_django_set_up, resolve_call, running_job
+from kraft_log.core.tasks.task_declaration import (
     DEFAULT_DELIVERIES,
     DELIVERY_LIMIT,
     Declaration,
@@ -43,9 +45,7 @@ from kraft_log.core.queues.task_declaration import (
     declare_tasks,
     warn_of_differences,
 )
-from kraft_log.core.queues.task_retries import RetryRule, check_error_types
-from kraft_log.core.scheduler import zone_name
-from kraft_log.core.session import LastingSession, Session
+from kraft_log.core.tasks.task_retries import RetryRule, check_error_types
 from kraft_log.errors import Refused
 from kraft_log.records import Job, JobCounts, Message
 
@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Callable, Mapping, Sequence
 
-    from kraft_log.core.worker import Stop
+    from kraft_log.core.queues.worker import Stop
 
 __all__ = ["Enqueued", "Queue", "Task", "current_job"]
 
@@ -219,8 +219,8 @@ class Queue:
         Unlike `kraft work --tasks`, this needs only the client package. But it can't end a job that hangs or has lost
         its lock, and a job that crashes the process ends the worker.
         """
-        from kraft_log.core.queues.task_loop import TaskLoop  # noqa: PLC0415 - asyncio is slow to import
-        from kraft_log.core.worker import WorkOrder, work  # noqa: PLC0415 - a producer does not need it
+        from kraft_log.core.queues.worker import WorkOrder, work  # noqa: PLC0415 - a producer does not need it
+        from kraft_log.core.tasks.task_loop import TaskLoop  # noqa: PLC0415 - asyncio is slow to import
 
         order = WorkOrder(self._wanted.topics, self._wanted.name, concurrency)
         handler = self._handler()
@@ -244,7 +244,7 @@ class Queue:
 
         A task's exception is logged, and not raised. Delayed jobs and retries stay until they are due.
         """
-        from kraft_log.core.queues.task_loop import TaskLoop  # noqa: PLC0415 - asyncio is slow to import
+        from kraft_log.core.tasks.task_loop import TaskLoop  # noqa: PLC0415 - asyncio is slow to import
 
         self.declare()
         with contextlib.closing(TaskLoop(self._run)) as loop:
@@ -354,7 +354,7 @@ class Task(Generic[P, R]):
         message, job_id = self._encode(args, kwargs)
         if not self._queue.eager:
             return self._store(message, job_id)
-        from kraft_log.core.queues.eager_calls import call_now, eager_job  # noqa: PLC0415 - asyncio is slow to import
+        from kraft_log.core.tasks.eager_calls import call_now, eager_job  # noqa: PLC0415 - asyncio is slow to import
 
         with eager_job(self.topic, message) as job:
             call_now(self._bind(job.json(_Call)), self.name)
@@ -372,7 +372,7 @@ class Task(Generic[P, R]):
         message, job_id = self._encode(args, kwargs)
         if not self._queue.eager:
             return await asyncio.to_thread(self._store, message, job_id)
-        from kraft_log.core.queues.eager_calls import await_now, eager_job  # noqa: PLC0415 - as above
+        from kraft_log.core.tasks.eager_calls import await_now, eager_job  # noqa: PLC0415 - as above
 
         with eager_job(self.topic, message) as job:
             await await_now(self._bind(job.json(_Call)))

@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 
 from kraft_log.client import Client, _OpenClient
-from kraft_log.core.session import setting_text
+from kraft_log.core.requests.session import setting_text
 from kraft_log.errors import KraftError
 
 __all__ = ["AsyncCluster", "Cluster", "ClusterError", "Node", "async_cluster", "cluster", "mend_all"]

@@ -153,7 +153,7 @@ def pytest_runtest_makereport(call: pytest.CallInfo[None]) -> None:
 def near_clusters():
     """A busy machine must not make a cluster on loopback far by chance. A test for far clusters sets FAR_S to 0."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kraft_log.core.requester.FAR_S", 1000)
+        patch.setattr("kraft_log.core.requests.requester.FAR_S", 1000)
         yield
 
 

@@ -7,8 +7,8 @@ from http import HTTPStatus
 
 from cli.client.http_client import HttpClient, RequestFailure
 from kraft_log.api_types import GroupOffsetReset, NewOffset, ResetOffsetData, RetryRequest
-from kraft_log.core.error_codes import TOPIC_NOT_FOUND
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.requests.session import CALLS
 
 
 def delete_topic(client: HttpClient, name: str) -> None:

@@ -9,10 +9,10 @@ import threading
 import time
 from typing import Final
 
-from kraft_log.core.blocking_runtime import BlockingRuntime, run
-from kraft_log.core.retries import CONNECT_S, NoAnswerError
-from kraft_log.core.routes import Routes
-from kraft_log.core.runtime import Attempt
+from kraft_log.core.requests.retries import CONNECT_S, NoAnswerError
+from kraft_log.core.requests.routes import Routes
+from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
+from kraft_log.core.runtimes.runtime import Attempt
 
 NOT_REACHED: Final = "this machine has not reached it yet"
 

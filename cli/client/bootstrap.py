@@ -17,7 +17,7 @@ from kraft_log.core.access import addresses
 from kraft_log.core.access.addresses import FIRST_HTTP_PORT
 from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS, LocalListener, default_folder
 from kraft_log.core.access.search import encrypted_listener, named_servers
-from kraft_log.core.cluster_check import ClusterCheck
+from kraft_log.core.requests.cluster_check import ClusterCheck
 from runtime.system.durable_files import PRIVATE, write_file
 
 

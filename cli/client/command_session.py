@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure, OutputClosed
-from kraft_log.core.blocking_runtime import BlockingRuntime, run
-from kraft_log.core.calls import Answer, Call, Options, T
 from kraft_log.core.links.quota_queue import QuotaQueue
-from kraft_log.core.retries import WRITE_ATTEMPT_S
+from kraft_log.core.requests.calls import Answer, Call, Options, T
+from kraft_log.core.requests.retries import WRITE_ATTEMPT_S
+from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 from kraft_log.errors import KraftError, Refused
 
 if TYPE_CHECKING:
-    from kraft_log.core.runtime import Runtime
+    from kraft_log.core.runtimes.runtime import Runtime
 
 
 class CommandSession:

@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection, Iterator
 from typing import Final, TypeVar
 
 from cli.client.http_client import HttpClient
-from kraft_log.core.blocking_runtime import run
 from kraft_log.core.links.sizes import TARGET_S
-from kraft_log.core.runtime import Background
+from kraft_log.core.runtimes.blocking_runtime import run
+from kraft_log.core.runtimes.runtime import Background
 
 AT_ONCE_FIRST: Final = 8
 AT_ONCE_MAX: Final = 64

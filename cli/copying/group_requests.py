@@ -6,8 +6,8 @@ from typing import Final
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 from kraft_log.api_types import AlteredConfig, GroupOffsetCommit, ShareGroupRestore
-from kraft_log.core.calls import Call, segment
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.calls import Call, segment
+from kraft_log.core.requests.session import CALLS
 from metadata.group_configs import SHARE_DECLARED
 
 OFFSETS_AT_ONCE: Final = 1_000

@@ -15,9 +15,9 @@ from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.smaller_requests import is_too_large_for_proxy
 from cli.copying.workers import ATTEMPT_S
 from cli.terminal.failure import Failure
-from kraft_log.core.calls import Answer, Call
-from kraft_log.core.runtime import jitter_s
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.calls import Answer, Call
+from kraft_log.core.requests.session import CALLS
+from kraft_log.core.runtimes.runtime import jitter_s
 from wire.record_batch import RecordBatch, iterate_batches
 
 if TYPE_CHECKING:

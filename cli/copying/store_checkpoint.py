@@ -8,7 +8,7 @@ from cli.terminal.failure import Failure
 from cli.terminal.invocation import current
 from cli.terminal.rendering import count, print_document, size
 from kraft_log.api_types import CheckpointData
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 
 CHECKPOINT_S: Final = 120.0
 

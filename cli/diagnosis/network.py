@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from broker.configuration.config_values import format_endpoint, is_loopback
 from cli.diagnosis.finding import RENEWAL, Finding
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 
 CONNECT_S: Final = 2.0
 CLOCKS_APART_S: Final = 2.0

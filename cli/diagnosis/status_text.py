@@ -20,7 +20,7 @@ from cli.terminal.invocation import wants_colour
 from cli.terminal.plain_text import styled
 from cli.terminal.rendering import Column, Columns, Document, count, fitting_columns, table_lines, terminal_columns
 from kraft_log.api_types import ConditionData, PartitionData
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 from runtime.manual import MANUAL
 
 _STATE_COLOURS: Final = {"ready": "green", "down": "red", OFFLINE: "red"}

@@ -12,7 +12,7 @@ from typing import Final
 
 from cli.jobs.error_output import STDERR
 from cli.terminal.failure import Failure
-from kraft_log.core.handlers import GIVE_BACK, Handler, JobOutcome, job_name
+from kraft_log.core.queues.handlers import GIVE_BACK, Handler, JobOutcome, job_name
 from kraft_log.records import Job
 
 STDOUT: Final = 1

@@ -35,8 +35,8 @@ import msgspec
 from msgspec import Struct
 
 from kraft_log._clock import monotonic
-from kraft_log.core.blocking_runtime import JobThreads
-from kraft_log.core.handlers import (
+from kraft_log.core.queues.delivery_log import JsonFormatter, application_prints_json, delivery_line, log_delivery
+from kraft_log.core.queues.handlers import (
     JobOutcome,
     await_function,
     call_function,
@@ -47,8 +47,8 @@ from kraft_log.core.handlers import (
     log,
     signature_of,
 )
-from kraft_log.core.queues.delivery_log import JsonFormatter, application_prints_json, delivery_line, log_delivery
-from kraft_log.core.queues.task_declaration import Declaration
+from kraft_log.core.runtimes.blocking_runtime import JobThreads
+from kraft_log.core.tasks.task_declaration import Declaration
 from kraft_log.records import Job
 
 SIZE_BYTES: Final = 4

@@ -34,13 +34,20 @@ from cli.jobs.function_host import (
 from cli.jobs.guarded_processes import GRACE_S, GuardedProcess, exit_text
 from cli.jobs.worker_pool import WorkerPool
 from cli.terminal.failure import ExitCode, Failure
-from kraft_log.core.handlers import GIVE_BACK, JobOutcome, UnusableHandlerError, fate_after_failure, job_name, log
-from kraft_log.core.worker import WATCH_S
+from kraft_log.core.queues.handlers import (
+    GIVE_BACK,
+    JobOutcome,
+    UnusableHandlerError,
+    fate_after_failure,
+    job_name,
+    log,
+)
+from kraft_log.core.queues.worker import WATCH_S
 from kraft_log.records import Job
 from runtime.system import IS_LINUX
 
 if TYPE_CHECKING:
-    from kraft_log.core.queues.task_declaration import Declaration
+    from kraft_log.core.tasks.task_declaration import Declaration
 
 FIRST_PAUSE_S: Final = 0.25
 PAUSE_S_MAX: Final = 30.0

@@ -16,7 +16,7 @@ from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, age, count, print_rows
 from kraft_log.api_types import FetchedData, JobData, JobList
-from kraft_log.core.queues.task_names import task_name_of
+from kraft_log.core.tasks.task_names import task_name_of
 
 LIMIT_MAX: Final = 10_000
 NAMED_MAX: Final = 5

@@ -27,7 +27,7 @@ from kraft_log.api_types import (
     RetryResponse,
     TaskFailures,
 )
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 
 CHOSEN_MAX: Final = 1_000
 SHOWN_LENGTH_MAX: Final = 40

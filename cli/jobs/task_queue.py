@@ -1,8 +1,8 @@
 """Declares the queue of `kraft work --tasks`, with the command's own login."""
 
 from cli.jobs.worker_sessions import ClusterAccess, WorkerSession
-from kraft_log.core.blocking_runtime import run
-from kraft_log.core.queues.task_declaration import Declaration, declare_for_worker
+from kraft_log.core.runtimes.blocking_runtime import run
+from kraft_log.core.tasks.task_declaration import Declaration, declare_for_worker
 
 
 def declare_task_queue(access: ClusterAccess, wanted: Declaration) -> None:

@@ -22,8 +22,8 @@ from cli.jobs.worker_sessions import access_of
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, KraftCommand, command, current, seconds
 from kraft_log.core.access.addresses import exact_address_text
-from kraft_log.core.settings import Settings
-from kraft_log.core.worker import WorkOrder
+from kraft_log.core.access.settings import Settings
+from kraft_log.core.queues.worker import WorkOrder
 
 SLOTS_MAX: Final = 256
 PROCESSES_MAX: Final = 256

@@ -26,11 +26,11 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
-from kraft_log.core.blocking_runtime import run
-from kraft_log.core.handlers import Handler, log
 from kraft_log.core.queues.delivery_log import JsonFormatter
-from kraft_log.core.queues.task_declaration import Declaration
-from kraft_log.core.worker import WATCH_S, Worker, WorkOrder
+from kraft_log.core.queues.handlers import Handler, log
+from kraft_log.core.queues.worker import WATCH_S, Worker, WorkOrder
+from kraft_log.core.runtimes.blocking_runtime import run
+from kraft_log.core.tasks.task_declaration import Declaration
 from kraft_log.errors import KraftError, Refused
 
 GIVING_BACK_S: Final = 3.0

@@ -11,11 +11,11 @@ from cli.client.http_client import HttpClient, trusting_context
 from cli.client.login import Login, TokenLogin
 from kraft_log.core.access import addresses
 from kraft_log.core.access.addresses import exact_address_text, parse_server
-from kraft_log.core.blocking_runtime import BlockingRuntime
-from kraft_log.core.calls import Answer
-from kraft_log.core.runtime import Address, Attempt
-from kraft_log.core.session import Session
-from kraft_log.core.settings import Settings
+from kraft_log.core.access.settings import Settings
+from kraft_log.core.requests.calls import Answer
+from kraft_log.core.requests.session import Session
+from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime
+from kraft_log.core.runtimes.runtime import Address, Attempt
 
 
 class ClusterAccess(NamedTuple):

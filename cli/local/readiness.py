@@ -32,10 +32,10 @@ def ask(node: LocalNode, timeout_s: float = TIMEOUT_S) -> Readiness:
     from http.client import HTTPException  # noqa: PLC0415 - see above
 
     from kraft_log.core.access.addresses import Server  # noqa: PLC0415 - see above
-    from kraft_log.core.blocking_runtime import BlockingRuntime, run  # noqa: PLC0415 - see above
-    from kraft_log.core.retries import NoAnswerError  # noqa: PLC0415 - see above
-    from kraft_log.core.runtime import Attempt  # noqa: PLC0415 - see above
-    from kraft_log.core.session import CALLS  # noqa: PLC0415 - see above
+    from kraft_log.core.requests.retries import NoAnswerError  # noqa: PLC0415 - see above
+    from kraft_log.core.requests.session import CALLS  # noqa: PLC0415 - see above
+    from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run  # noqa: PLC0415 - see above
+    from kraft_log.core.runtimes.runtime import Attempt  # noqa: PLC0415 - see above
 
     runtime, server = BlockingRuntime(), Server(node.http_scheme, HOST, node.http_port)
     try:

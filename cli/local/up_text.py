@@ -43,7 +43,7 @@ def report(
         }
         for node in cluster.nodes
     ]
-    from kraft_log.core.session import CALLS  # noqa: PLC0415 - slow to import, and `kraft up` starts its nodes first
+    from kraft_log.core.requests.session import CALLS  # noqa: PLC0415 - slow to import, and `kraft up` starts its nodes first
 
     console = cluster.nodes[0].http_url + CALLS.get_console().target
     document = {

@@ -9,7 +9,7 @@ from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import Failure
 from cli.terminal.rendering import count
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 from metadata.access.acl_filter import ANY, acl_of_codes
 from metadata.access.acls import ANY_NAME, Acl, Permission
 from wire.errors import ErrorCode, RefusedError

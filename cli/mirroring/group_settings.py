@@ -18,7 +18,7 @@ from cli.mirroring.source import Source, refusal
 from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 from metadata.group_configs import SHARE_START, find_config
 from metadata.topic_configs import ConfigSource
 from wire.errors import ErrorCode

@@ -29,9 +29,9 @@ from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.api_types import GroupOffsetsCopy, KeptOffset, OffsetCopy, OffsetToCommit, RestoredPartition
-from kraft_log.core.calls import Call
-from kraft_log.core.error_codes import GROUP_NOT_EMPTY
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.calls import Call
+from kraft_log.core.requests.error_codes import GROUP_NOT_EMPTY
+from kraft_log.core.requests.session import CALLS
 from metadata.group_configs import SHARE_START
 from metadata.image import METADATA_V5
 from wire.messages import ApiKey

@@ -27,7 +27,7 @@ from cli.mirroring.topics import MirroredTopic, TopicFollower
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.api_types import PartitionData
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 from metadata.broker_settings import PRESETS_FOR_ALL
 from runtime.background.backoff import wait_for_event
 from runtime.background.tasks import Tasks

@@ -24,8 +24,8 @@ from cli.terminal.compression_notice import COMPRESSION_NOTICE
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count
 from kraft_log.api_types import AlteredConfig, NewTopic, PartitionData, TopicData
-from kraft_log.core.calls import Call
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.calls import Call
+from kraft_log.core.requests.session import CALLS
 from metadata.topic_configs import MIRROR_SOURCE
 from wire.identifiers import uuid_to_text
 from wire.messages import ApiKey, config_resources

@@ -16,7 +16,7 @@ from cli.monitor.node_counts import NodeCounts, NodeRates, Traffic, parse_counts
 from cli.monitor.poller import Poller
 from cli.terminal.invocation import Invocation
 from kraft_log.api_types import BrokerData, HealthData
-from kraft_log.core.cluster_check import ClusterCheck
+from kraft_log.core.requests.cluster_check import ClusterCheck
 
 Row = dict[str, object]
 """A part of the report, as it is printed in JSON."""

@@ -34,14 +34,14 @@ from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient
 from cli.partitions.disk_space import crowded_brokers
 from cli.partitions.reassignment_watch import MoveRow, ReassignmentWatch
-from cli.records.line_source import stdin_descriptor
-from cli.records.record_documents import unique_fields
+from cli.records.inputs.line_source import stdin_descriptor
+from cli.records.inputs.record_documents import unique_fields
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.rendering import Column, Columns, count, print_rows, size
 from kraft_log.api_types import NamedPartition, PartitionData, PartitionFailure, Reassignment, Reassignments
 from kraft_log.core.access.saved_text import decode_text
-from kraft_log.core.error_codes import PARTITION_NOT_FOUND, TOPIC_NOT_FOUND
+from kraft_log.core.requests.error_codes import PARTITION_NOT_FOUND, TOPIC_NOT_FOUND
 from metadata.broker_settings import DISK_PERCENT_MAX
 from metadata.locations import location_of
 from metadata.reassignment_plan import Move, Placement, PlanError, move_away, spread_over

@@ -1,1 +1,5 @@
-"""Read, print and write records."""
+"""Reads, prints and writes records.
+
+- `kraft produce` parses its input in `inputs/`, and writes the records in `producing/`.
+- `kraft consume` fetches records in `consuming/`, and formats them in `outputs/`.
+"""

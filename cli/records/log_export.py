@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from cli.local.data_directory import display_path
-from cli.records.record_format import ConsumedRecord
+from cli.records.outputs.record_format import ConsumedRecord
 from cli.terminal.rendering import count
 from logstore.inspection import InspectedLog, iterate_folder
 from logstore.storage import Storage

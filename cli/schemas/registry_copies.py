@@ -17,8 +17,8 @@ from msgspec import Struct, structs
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.smaller_requests import ask_in_parts, is_too_large_for_proxy
 from cli.terminal.failure import Failure
-from kraft_log.core.calls import Call
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.calls import Call
+from kraft_log.core.requests.session import CALLS
 from schemas.copies import RegistryCopy, parts_of, single_versions
 from schemas.errors import RegistryError
 from schemas.foreign_settings import unapplied_settings

@@ -10,11 +10,11 @@ from kombu.utils.compat import detect_environment
 from kraft_log._clock import monotonic
 from kraft_log.celery import share_group
 from kraft_log.celery.application import Application, start_thread
-from kraft_log.core.blocking_runtime import ThreadSignal, run
-from kraft_log.core.handlers import GIVE_BACK, JobOutcome, log
-from kraft_log.core.job_locks import JOBS_MAX, HeldJob, JobLocks
+from kraft_log.core.queues.handlers import GIVE_BACK, JobOutcome, log
+from kraft_log.core.queues.job_locks import JOBS_MAX, HeldJob, JobLocks
 from kraft_log.core.queues.prefetch import Prefetch
-from kraft_log.core.worker import Worker, WorkOrder
+from kraft_log.core.queues.worker import Worker, WorkOrder
+from kraft_log.core.runtimes.blocking_runtime import ThreadSignal, run
 from kraft_log.records import Job
 
 LONG_LOCK_S: Final = 300.0

@@ -9,7 +9,7 @@ from typing import Final
 from kraft_log._clock import monotonic
 from kraft_log.celery.application import Application, start_thread, warn_once
 from kraft_log.client import Client
-from kraft_log.core.handlers import log
+from kraft_log.core.queues.handlers import log
 from kraft_log.errors import Refused
 
 DELIVERY_LIMIT: Final = "share.delivery.count.limit"

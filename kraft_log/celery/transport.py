@@ -17,10 +17,10 @@ from kraft_log.celery import worker_hooks
 from kraft_log.celery.channel import Channel, ClusterUnavailableError, ProcessState
 from kraft_log.celery.running_worker import pool_of, running_workers
 from kraft_log.celery.settings import DEFAULT_PORT, read_settings
-from kraft_log.core.blocking_runtime import ThreadSignal, run
-from kraft_log.core.handlers import enable_log
+from kraft_log.core.queues.handlers import enable_log
+from kraft_log.core.queues.worker import WATCH_S
 from kraft_log.core.release import VERSION
-from kraft_log.core.worker import WATCH_S
+from kraft_log.core.runtimes.blocking_runtime import ThreadSignal, run
 from kraft_log.errors import OutcomeUnknown, Refused, Unavailable
 
 _states: Final[dict[str, ProcessState]] = {}

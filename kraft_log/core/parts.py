@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kraft_log.core.producer import Producer
-from kraft_log.core.session import LastingSession, Session
-from kraft_log.core.writers import Writers
+from kraft_log.core.producing.producer import Producer
+from kraft_log.core.producing.writers import Writers
+from kraft_log.core.requests.session import LastingSession, Session
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kraft_log.core.runtime import Runtime
-    from kraft_log.core.settings import Settings
+    from kraft_log.core.access.settings import Settings
+    from kraft_log.core.runtimes.runtime import Runtime
 
 
 class Parts:

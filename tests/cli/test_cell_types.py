@@ -5,8 +5,8 @@ import json
 import msgspec
 import pytest
 
-from cli.records.cell_types import cell_types, typed_cell
-from cli.records.time_cells import TIME_TYPES
+from cli.records.inputs.cell_types import cell_types, typed_cell
+from cli.records.inputs.time_cells import TIME_TYPES
 
 AVRO = {
     "type": "record",

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from cli.records.record_format import ConsumedRecords, template
+from cli.records.outputs.record_format import ConsumedRecords, template
 from cli.terminal.offsets import Point, Span, parse_span
 
 NOW_MS = 1_700_000_000_000
@@ -266,7 +266,7 @@ def test_the_consumer_waits_for_a_new_leader_that_lags_and_prints_no_record_twic
 @pytest.mark.long
 @pytest.mark.ci
 def test_records_lost_in_an_unclean_election_are_reported_and_skipped(kraft, cluster, monkeypatch):
-    monkeypatch.setattr("cli.records.consumer.AHEAD_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("cli.records.consuming.consumer.AHEAD_TIMEOUT_S", 0.1)
     cluster.add_topic("a", 1)
     for i in range(3):
         cluster.add_record("a", 0, f"v{i}")

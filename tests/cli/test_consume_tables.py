@@ -6,8 +6,8 @@ import tracemalloc
 
 import pytest
 
-from cli.records.record_format import ConsumedRecords
-from cli.records.table_output import RECORD_COLUMNS, CsvTable, with_json_values
+from cli.records.outputs.record_format import ConsumedRecords
+from cli.records.outputs.table_output import RECORD_COLUMNS, CsvTable, with_json_values
 
 HEADER = ",".join(RECORD_COLUMNS)
 

@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from cli.records.line_runs import RunScale
-from cli.records.line_source import LineFormat, runs
+from cli.records.inputs.line_runs import RunScale
+from cli.records.inputs.line_source import LineFormat, runs
 
 
 def await_each_other(cluster, pattern, count):
@@ -48,7 +48,7 @@ def test_a_trim_that_fails_in_one_partition_names_those_that_were_trimmed_beside
 
 @pytest.mark.parametrize(("due_s", "lengths"), [(float("inf"), [4]), (0, [2, 2])])
 def test_an_enlarged_run_ends_in_time_although_its_input_never_pauses(tmp_path, monkeypatch, due_s, lengths):
-    monkeypatch.setattr("cli.records.line_source.READ_BYTES", 4)
+    monkeypatch.setattr("cli.records.inputs.line_source.READ_BYTES", 4)
     (tmp_path / "lines").write_text("a\nb\nc\nd\n")
     with (tmp_path / "lines").open() as file:
         assert lengths == [len(run) for run in runs(file.fileno(), LineFormat(), scale=RunScale(8, due_s))]
@@ -63,9 +63,9 @@ def test_the_offsets_of_a_time_are_asked_side_by_side(kraft, cluster):
 @pytest.mark.long
 @pytest.mark.ci
 def test_backlogs_that_are_fetched_side_by_side_are_printed_once_and_in_order(kraft, cluster, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.requester._LOOPBACK_PREFIXES", ())
-    monkeypatch.setattr("kraft_log.core.requester.FAR_S", 0)
-    monkeypatch.setattr("cli.records.consumer.BACKLOGS_RECORDS_MIN", 1)
+    monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", ())
+    monkeypatch.setattr("kraft_log.core.requests.requester.FAR_S", 0)
+    monkeypatch.setattr("cli.records.consuming.consumer.BACKLOGS_RECORDS_MIN", 1)
     cluster.add_topic("a", 4)
     expected = [f"{partition} {offset}" for partition in range(4) for offset in range(900)]
     for value in expected:
@@ -79,6 +79,6 @@ def test_a_follower_that_was_frozen_with_its_cluster_continues(kraft, cluster, m
     cluster.add_topic("a", 1)
     cluster.add_record("a", 0, "after the freeze")
     real, left = time.monotonic, [(503, {"error_code": 50003, "message": "no leader"}), "drop"]
-    monkeypatch.setattr("kraft_log.core.requester.monotonic", lambda: real() + (130 if len(left) < 2 else 0))
+    monkeypatch.setattr("kraft_log.core.requests.requester.monotonic", lambda: real() + (130 if len(left) < 2 else 0))
     cluster.rules.append(lambda _, target: left.pop() if "records:consume" in target and left else None)
     assert "after the freeze\n" == kraft("consume", "a", "--from-beginning", "--follow", "-n", "1").out

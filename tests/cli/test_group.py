@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka import Consumer
 
 from cli.main import run
-from cli.records.command_member import CommandMember
+from cli.records.consuming.command_member import CommandMember
 from kraft_bundle import testing
 from tests.cli.real_cluster import Cluster
 from tests.waiting import wait_until

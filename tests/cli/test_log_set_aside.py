@@ -7,7 +7,7 @@ from uuid import UUID
 
 import pytest
 
-from cli.records.record_documents import DocumentFormat
+from cli.records.inputs.record_documents import DocumentFormat
 from logstore.files.partition_folder import folder_name
 from wire.compression import Compression
 from wire.markers import Marker, build_marker

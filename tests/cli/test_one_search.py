@@ -9,7 +9,7 @@ import pytest
 from cli.jobs.work import _function_environment
 from cli.terminal.invocation import Invocation
 from kraft_log import Client
-from kraft_log.core.blocking_runtime import run
+from kraft_log.core.runtimes.blocking_runtime import run
 
 ALICE = "Basic " + base64.b64encode("alice:wörd".encode()).decode()
 BOB = "Basic " + base64.b64encode(b"bob:secret").decode()

@@ -18,9 +18,9 @@ from cli.monitor.cluster_view import ClusterView
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
 from kraft_log import AsyncClient, Unavailable
-from kraft_log.core import settings
-from kraft_log.core.blocking_runtime import run
-from kraft_log.core.session import CALLS
+from kraft_log.core.access import settings
+from kraft_log.core.requests.session import CALLS
+from kraft_log.core.runtimes.blocking_runtime import run
 from tests.cli.copying.sites import running_site
 from tests.cli.mirroring.conftest import running_mirror
 from tests.waiting import until
@@ -138,7 +138,7 @@ async def test_n1_a_worker_that_begins_after_the_tunnel_has_broken_skips_the_twi
 async def test_n1_the_async_client_skips_a_twin_and_follows_only_its_own_address(twins, monkeypatch, caplog):
     far, near, tunnel = twins
     advertised = {1: settings.Server("http", "127.0.0.1", port_of(near))}
-    monkeypatch.setattr("kraft_log.core.session.usable_nodes", lambda *_, **__: advertised)
+    monkeypatch.setattr("kraft_log.core.requests.session.usable_nodes", lambda *_, **__: advertised)
     for site in (far, near):
         await site.create("t")
     async with AsyncClient(f"127.0.0.1:{tunnel.port}") as client:

@@ -6,8 +6,8 @@ import threading
 
 import pytest
 
-from cli.records.line_runs import RUN_RECORDS
-from cli.records.line_source import LINE_BYTES_MAX, LineFormat, runs
+from cli.records.inputs.line_runs import RUN_RECORDS
+from cli.records.inputs.line_source import LINE_BYTES_MAX, LineFormat, runs
 from cli.terminal.failure import Failure
 from wire.partitioner import partition_for_key
 
@@ -185,8 +185,8 @@ def test_partitions_without_a_leader_get_no_records(kraft, cluster):
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("acks", ["all", "1"])
 def test_partitions_that_lose_their_leader_get_no_more_records(kraft, cluster, monkeypatch, acks):
-    monkeypatch.setattr("cli.records.producer.LEADERS_AGE_S_MIN", 0)
-    monkeypatch.setattr("cli.records.producer.LEADERS_AGE_S_MAX", 0)
+    monkeypatch.setattr("cli.records.producing.producer.LEADERS_AGE_S_MIN", 0)
+    monkeypatch.setattr("cli.records.producing.producer.LEADERS_AGE_S_MAX", 0)
     cluster.add_topic("a", 3)
     cluster.rules.append(lambda _, target: cluster.leaderless.update({0, 1}) if "/records" in target else None)
     assert 0 == kraft("produce", "a", "--acks", acks, stdin=b"x\n" * (2 * RUN_RECORDS + 1)).code

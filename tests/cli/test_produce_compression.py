@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
-from kraft_log.core.calls import Answer
-from kraft_log.core.requester import Requester
+from kraft_log.core.requests.calls import Answer
+from kraft_log.core.requests.requester import Requester
 from wire.record_batch import iterate_batches
 
 

@@ -6,10 +6,10 @@ import threading
 
 import pytest
 
-from cli.records import text_input
-from cli.records.csv_input import CsvOptions, CsvReader
-from cli.records.json_input import JsonReader
-from cli.records.text_input import TextInput, runs_of
+from cli.records.inputs import text_input
+from cli.records.inputs.csv_input import CsvOptions, CsvReader
+from cli.records.inputs.json_input import JsonReader
+from cli.records.inputs.text_input import TextInput, runs_of
 from cli.terminal.failure import Failure
 
 TABLE = 'id,name,total\n007,"Zoë ""Z"",\nBerlin",1.50\n8,,-5\n'
@@ -203,8 +203,8 @@ def test_json_keeps_its_spelling_as_an_array_or_as_lines(read):
 
 
 def test_a_fault_is_named_and_only_the_records_before_it_are_read(read, monkeypatch):
-    monkeypatch.setattr("cli.records.csv_input.RECORD_CHARACTERS_MAX", 100)
-    monkeypatch.setattr("cli.records.json_input.RECORD_CHARACTERS_MAX", 100)
+    monkeypatch.setattr("cli.records.inputs.csv_input.RECORD_CHARACTERS_MAX", 100)
+    monkeypatch.setattr("cli.records.inputs.json_input.RECORD_CHARACTERS_MAX", 100)
     for kind, content, options, records, cause in (
         ("csv", "a,b\n1,2\n3,4,5\n6,7\n", {}, 1, "line 3 does not have the header's 2 cells, but 3"),
         ("csv", "a,b\n1,2\n3,4,\n", {}, 1, "line 3 does not have the header's 2 cells, but 3"),

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli.records.line_runs import Line
-from cli.records.line_source import LineFormat, Splitter, runs
-from cli.records.record_documents import DocumentFormat
-from cli.records.record_format import ConsumedRecord, json_document
+from cli.records.inputs.line_runs import Line
+from cli.records.inputs.line_source import LineFormat, Splitter, runs
+from cli.records.inputs.record_documents import DocumentFormat
+from cli.records.outputs.record_format import ConsumedRecord, json_document
 from cli.terminal.failure import Failure
 from wire.record_batch import build_batch, iterate_batches
 

@@ -11,8 +11,8 @@ import threading
 
 import pytest
 
-from cli.records import line_runs, line_source
-from cli.records.resumption import ResumePoint, numbers_text
+from cli.records.inputs import line_runs, line_source
+from cli.records.producing.resumption import ResumePoint, numbers_text
 from tests.waiting import wait_until
 
 SEED = int(os.environ.get("KRAFT_TEST_SEED", "1"))
@@ -98,9 +98,9 @@ def test_an_import_that_is_stopped_at_random_rows_resumes_exactly(
     for module in (line_runs, line_source):
         monkeypatch.setattr(module, "RUN_RECORDS", 40)
     # For a far cluster, the runs grow to several batches for each partition.
-    monkeypatch.setattr("kraft_log.core.requester._LOOPBACK_PREFIXES", ())
-    monkeypatch.setattr("kraft_log.core.requester.FAR_S", 1000 if round_number == 2 else 0)
-    monkeypatch.setattr("cli.records.producer.RUN_RECORDS", 40)
+    monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", ())
+    monkeypatch.setattr("kraft_log.core.requests.requester.FAR_S", 1000 if round_number == 2 else 0)
+    monkeypatch.setattr("cli.records.producing.producer.RUN_RECORDS", 40)
     monkeypatch.setattr("kraft_log.core.links.sizes.BATCH_RECORDS_MAX", 12)
     cluster.add_topic("a", chance.randint(2, 5))
     accidents = Accidents(cluster, chance)

@@ -4,9 +4,9 @@ import pytest
 
 from cli.consume import Printer
 from cli.main import run
-from kraft_log.core.blocking_runtime import BlockingRuntime
-from kraft_log.core.calls import Answer
-from kraft_log.core.runtime import no_answer
+from kraft_log.core.requests.calls import Answer
+from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime
+from kraft_log.core.runtimes.runtime import no_answer
 
 COUNT = 6
 
@@ -29,11 +29,11 @@ def test_consume_prints_every_record_once(kraft_client, kraft_cluster, kraft_top
     restarts = iter([[Answer(404, {}, b"no route")] * 3 + [ConnectionRefusedError()] * 3])
     for number in range(COUNT):
         kraft_client.send(kraft_topic, str(number), partition=0)
-    monkeypatch.setattr("cli.records.consumer.POLL_RECORDS", 1)
+    monkeypatch.setattr("cli.records.consuming.consumer.POLL_RECORDS", 1)
     if has_backlog:
-        monkeypatch.setattr("cli.records.consumer.BACKLOG_BYTES", 1)
-        monkeypatch.setattr("cli.records.consumer.BACKLOG_RECORDS_MIN", 1)
-        monkeypatch.setattr("cli.records.consumer.BACKLOGS_RECORDS_MIN", 1)
+        monkeypatch.setattr("cli.records.consuming.consumer.BACKLOG_BYTES", 1)
+        monkeypatch.setattr("cli.records.consuming.consumer.BACKLOG_RECORDS_MIN", 1)
+        monkeypatch.setattr("cli.records.consuming.consumer.BACKLOGS_RECORDS_MIN", 1)
     monkeypatch.setattr(BlockingRuntime, "exchange", exchange_with_proxy)
     monkeypatch.setattr(Printer, "write", write_and_restart)
     monkeypatch.setattr("signal.signal", lambda *_: None)

@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from cli.records.failure_report import resume_command
-from cli.records.line_runs import Line, Run
-from cli.records.resume_file import ResumeFile
-from cli.records.resumption import InputDigest, ResumePoint
+from cli.records.inputs.line_runs import Line, Run
+from cli.records.producing.failure_report import resume_command
+from cli.records.producing.resume_file import ResumeFile
+from cli.records.producing.resumption import InputDigest, ResumePoint
 from cli.terminal.failure import Failure
-from kraft_log.core.calls import Answer
-from kraft_log.core.requester import Requester
+from kraft_log.core.requests.calls import Answer
+from kraft_log.core.requests.requester import Requester
 
 SEED = int(os.environ.get("KRAFT_TEST_SEED", "1"))
 COUNT = 120
@@ -65,9 +65,9 @@ def load(kraft, kraft_cluster, kraft_client, monkeypatch):
         return answer if fate == "fine" else error(500, outcome="unknown")
 
     monkeypatch.setattr(Requester, "_send", send_with_fate)
-    monkeypatch.setattr("cli.records.resume_file.SETTLING_S", 0)
+    monkeypatch.setattr("cli.records.producing.resume_file.SETTLING_S", 0)
     for module in ("line_runs", "line_source"):
-        monkeypatch.setattr(f"cli.records.{module}.RUN_RECORDS", 40)
+        monkeypatch.setattr(f"cli.records.inputs.{module}.RUN_RECORDS", 40)
     return load
 
 
@@ -89,7 +89,7 @@ def test_the_printed_command_resumes_exactly_after_repeated_failures(load, parti
 @pytest.mark.ci
 @pytest.mark.parametrize("partitions", [1, 3])
 def test_grown_runs_with_several_batches_for_a_partition_resume_exactly(load, monkeypatch, partitions):
-    monkeypatch.setattr("cli.records.line_runs.RunScale.factor", property(lambda _: 3, lambda *_: None))
+    monkeypatch.setattr("cli.records.inputs.line_runs.RunScale.factor", property(lambda _: 3, lambda *_: None))
     monkeypatch.setattr("kraft_log.core.links.sizes.BATCH_RECORDS_MAX", 7)
     ended = load.begin(*["fine", "fine", "written", "fine", "lost"] * 2, partitions=partitions)
     for _ in range(4):

@@ -12,9 +12,9 @@ import pytest
 
 from cli import consume
 from cli.client.http_client import HttpClient
-from cli.records.line_runs import Line, Run
-from cli.records.producer import ProduceOptions, Producer
-from cli.records.resumption import ResumePoint
+from cli.records.inputs.line_runs import Line, Run
+from cli.records.producing.producer import ProduceOptions, Producer
+from cli.records.producing.resumption import ResumePoint
 from cli.terminal.invocation import Invocation
 from tests.cli.real_cluster import KRAFT
 from tests.waiting import wait_until
@@ -24,7 +24,7 @@ from wire.partitioner import partition_for_key
 @pytest.fixture
 def growing(cluster, monkeypatch):
     """The topic `a`, which gets a second partition with a record at the first poll, and then a record in the first."""
-    monkeypatch.setattr("cli.records.consumer.COUNT_AGE_S", 0)
+    monkeypatch.setattr("cli.records.consuming.consumer.COUNT_AGE_S", 0)
     cluster.add_topic("a", 1)
     cluster.add_record("a", 0, "old")
     polls = []
@@ -56,8 +56,8 @@ def test_consume_reads_an_added_partition_from_its_start_unless_its_range_is_fix
 
 @pytest.mark.parametrize("has_keys", [True, False])
 def test_produce_uses_added_partitions(away, cluster, monkeypatch, has_keys):
-    monkeypatch.setattr("cli.records.producer.COUNT_AGE_S", 0)
-    monkeypatch.setattr("cli.records.producer.LEADERS_AGE_S_MIN", 0)
+    monkeypatch.setattr("cli.records.producing.producer.COUNT_AGE_S", 0)
+    monkeypatch.setattr("cli.records.producing.producer.LEADERS_AGE_S_MIN", 0)
     cluster.add_topic("a", 1)
     keys = [b"k%d" % number for number in range(6)]
     with click.Context(click.Command("produce")):

@@ -5,9 +5,9 @@ import random
 
 import pytest
 
-from cli.records.batch_reads import UnreadableBatchError, records_in
-from cli.records.line_source import LineFormat, runs
-from cli.records.record_format import ConsumedRecord, ConsumedRecords, json_document, json_documents, template
+from cli.records.consuming.batch_reads import UnreadableBatchError, records_in
+from cli.records.inputs.line_source import LineFormat, runs
+from cli.records.outputs.record_format import ConsumedRecord, ConsumedRecords, json_document, json_documents, template
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable_lines
 from wire.compression import Compression
@@ -42,10 +42,10 @@ def test_runs_and_failures_are_those_of_reading_line_by_line(tmp_path, monkeypat
     chance = random.Random(1)
     for _ in range(300):
         records_max, bytes_max = chance.choice([1, 3, 10, 100]), chance.choice([1, 20, 100, 10_000])
-        monkeypatch.setattr("cli.records.line_source.READ_BYTES", chance.choice([7, 50, 10_000]))
-        monkeypatch.setattr("cli.records.line_source.RUN_RECORDS", records_max)
-        monkeypatch.setattr("cli.records.line_runs.RUN_RECORDS", records_max)
-        monkeypatch.setattr("cli.records.line_runs.RUN_BYTES", bytes_max)
+        monkeypatch.setattr("cli.records.inputs.line_source.READ_BYTES", chance.choice([7, 50, 10_000]))
+        monkeypatch.setattr("cli.records.inputs.line_source.RUN_RECORDS", records_max)
+        monkeypatch.setattr("cli.records.inputs.line_runs.RUN_RECORDS", records_max)
+        monkeypatch.setattr("cli.records.inputs.line_runs.RUN_BYTES", bytes_max)
         key, separator = chance.choice([(None, None), (b"", None), (b"k", None), (None, b":"), (None, b"::")])
         parser = LineFormat(key, separator, chance.choice([None, None, b"-", b"k"]))
         usual, rare = [b"a::b", b"::", b"key::" + b"v" * 30, b"a:::b::"], [b"", b" ", b"-", b"-::v", b"a::-", b"bad"]
@@ -110,7 +110,7 @@ def test_batches_of_all_sizes_give_their_records_in_order_up_to_an_invalid_one()
 @pytest.fixture
 def backlog(cluster, monkeypatch):
     """Topic `a` with two partitions of 1,000 records, which count as a backlog."""
-    monkeypatch.setattr("cli.records.consumer.BACKLOGS_RECORDS_MIN", 300)
+    monkeypatch.setattr("cli.records.consuming.consumer.BACKLOGS_RECORDS_MIN", 300)
     cluster.add_topic("a", 2)
     for number in range(2000):
         cluster.add_record("a", number % 2, f"v{number}", key=f"k{number}")

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import kraft_log
-from kraft_log.core import instance
+from kraft_log.core.consuming import instance
 
 STYLES = ("loop", "async", "batches", "by-hand")
 INSTANCE_TIMEOUT_MS = 8_000

@@ -216,7 +216,7 @@ for name in {[*declarations, "outside"]}:
     (warning,) = [line for line in project("enqueue.py").stderr.splitlines() if "Warning" in line]
     assert re.search(r"enqueue.py.*Workers do not import outside,", warning)
     # The task that no worker finds would otherwise wait for a newer worker.
-    write(tmp_path, {"shop/apps.py": "from kraft_log.core.queues import task_calls\ntask_calls.DEPLOYMENT_S = -1"})
+    write(tmp_path, {"shop/apps.py": "from kraft_log.core.tasks import task_calls\ntask_calls.DEPLOYMENT_S = -1"})
     worker = project()
     assert sorted(declarations.keys() - {"outside"}) == sorted(worker.stdout.split())
     assert not (tmp_path / "sprung").exists()

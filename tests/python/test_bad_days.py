@@ -18,9 +18,9 @@ from cli.client.http_client import HttpClient
 from cli.client.login import Login, ServerAccess
 from cli.jobs.worker_sessions import access_of
 from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
-from kraft_log.core.blocking_runtime import BlockingRuntime, JobThreads
-from kraft_log.core.calls import Call
-from kraft_log.core.retries import Attempts, NoAnswerError
+from kraft_log.core.requests.calls import Call
+from kraft_log.core.requests.retries import Attempts, NoAnswerError
+from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, JobThreads
 from tests.python.both_clients import values
 
 BROKEN = NoAnswerError("b", "broken", is_sent=True)
@@ -53,8 +53,8 @@ async def test_a_send_does_not_overtake_one_that_waits_for_the_topics_size(kraft
 
 
 async def test_sends_that_wait_for_the_topics_size_count_against_the_memory(monkeypatch):
-    monkeypatch.setattr("kraft_log.core.producer.WAITING_BYTES_MAX", 2**20)
-    monkeypatch.setattr("kraft_log.core.producer.STALLED_S", -1, raising=False)
+    monkeypatch.setattr("kraft_log.core.producing.producer.WAITING_BYTES_MAX", 2**20)
+    monkeypatch.setattr("kraft_log.core.producing.producer.STALLED_S", -1, raising=False)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         async with AsyncClient(f"127.0.0.1:{silent.getsockname()[1]}", timeout_s=0.2) as kraft:
             errors = await asyncio.gather(*(kraft.send("t", bytes(600_000)) for _ in range(3)), return_exceptions=True)
@@ -80,7 +80,7 @@ def test_a_failing_token_does_not_hide_that_a_record_may_be_written(connect, pro
         if any("/records" in request for request in proxy.requests):
             raise ConnectionError("the issuer of tokens is away")
 
-    monkeypatch.setattr("kraft_log.core.settings.Settings.authorization", authorization)
+    monkeypatch.setattr("kraft_log.core.access.settings.Settings.authorization", authorization)
     proxy.losses.append("/records")
     with pytest.raises(OutcomeUnknown, match="ConnectionError"):
         connect(proxy.address, timeout_s=2).send(topic, "a")
@@ -133,7 +133,7 @@ def test_a_read_goes_on_after_an_error_and_does_not_seem_to_be_at_its_end(kraft,
     kraft.send_many(topic, list("ab"))
     records = kraft.read(topic)
     with monkeypatch.context() as patch:
-        patch.setattr("kraft_log.core.session.Session.request", fail)
+        patch.setattr("kraft_log.core.requests.session.Session.request", fail)
         with pytest.raises(Unavailable):
             next(records)
     assert ["a", "b"] == values(records)
@@ -194,13 +194,13 @@ def test_after_a_timeout_no_other_connection_to_the_frozen_node_is_used(connect,
             self.is_frozen = True
             self.wfile.write(b'HTTP/1.1 200 OK\r\nContent-Length: 15\r\n\r\n{"status":"up"}')
 
-    monkeypatch.setattr("kraft_log.core.settings.BaseClient._finds_nodes", False)
+    monkeypatch.setattr("kraft_log.core.access.settings.BaseClient._finds_nodes", False)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Freezing) as server, ThreadPoolExecutor(4) as threads:
         threads.submit(server.serve_forever, 0.01)
         try:
             api = connect(f"127.0.0.1:{server.server_port}").api
             list(threads.map(lambda _: api.using(attempt_s=30).get_liveness(), range(3)))
-            monkeypatch.setattr("kraft_log.core.retries.CONNECT_S", 0.2)
+            monkeypatch.setattr("kraft_log.core.requests.retries.CONNECT_S", 0.2)
             api.using(attempt_s=0.2).get_liveness()
         finally:
             server.shutdown()

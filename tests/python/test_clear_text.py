@@ -21,9 +21,9 @@ from cli.security.authority import Authority
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
 from kraft_log import Client, KraftError, Refused
-from kraft_log.core import blocking_runtime
 from kraft_log.core.access.client_properties import read_client_properties
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
+from kraft_log.core.runtimes import blocking_runtime
 
 PASSWORD = "made-up-sesame"
 NODE_ERROR = json.dumps({"error_code": 42101, "message": "another cluster"})

@@ -6,10 +6,10 @@ import math
 import pytest
 
 from kraft_log import Client, Refused, Unavailable
-from kraft_log.core.blocking_runtime import BlockingRuntime, run
-from kraft_log.core.calls import Answer, Call
-from kraft_log.core.retries import NoAnswerError
-from kraft_log.core.session import Session
+from kraft_log.core.requests.calls import Answer, Call
+from kraft_log.core.requests.retries import NoAnswerError
+from kraft_log.core.requests.session import Session
+from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 
 WRITE = Call("POST", "/records", is_write=True, is_repeatable=False)
 OURS, TWIN, OTHER = "shop/first", "shop/second", "other/third"

@@ -10,7 +10,7 @@ import time
 import pytest
 
 from kraft_log import AsyncClient, KraftError, Message, Refused
-from kraft_log.core.instance import Instance
+from kraft_log.core.consuming.instance import Instance
 from kraft_log.testing import cluster
 from tests.python.both_clients import values
 from tests.waiting import wait_until
@@ -39,8 +39,8 @@ def test_a_record_whose_handler_raises_comes_again(kraft, topic):
 
 @pytest.mark.sampled(1)
 def test_a_slow_handler_stays_a_member_and_its_record_stays_uncommitted(connect, proxy, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.instance.INSTANCE_TIMEOUT_MS", 1_000)
-    monkeypatch.setattr("kraft_log.core.member.HEARTBEAT_S", 0.1)
+    monkeypatch.setattr("kraft_log.core.consuming.instance.INSTANCE_TIMEOUT_MS", 1_000)
+    monkeypatch.setattr("kraft_log.core.consuming.member.HEARTBEAT_S", 0.1)
     kraft = connect(proxy.address)
     kraft.send_many(topic, list("abc"))
     with kraft.consume(topic, group=topic) as records:
@@ -349,7 +349,7 @@ def test_polled_records_are_held_back_while_the_coordinator_does_not_confirm_the
     with contextlib.suppress(KraftError), kraft.consume(topic, group=topic, auto_commit=False) as records:
         next(records)
         proxy.close()
-        monkeypatch.setattr("kraft_log.core.member.CONFIRMED_S", 0)
+        monkeypatch.setattr("kraft_log.core.consuming.member.CONFIRMED_S", 0)
         polled = records.poll(0.1)
         records.stop()
     assert polled is None

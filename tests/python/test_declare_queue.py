@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from kraft_log import Refused, Reject
-from kraft_log.core.session import Session
+from kraft_log.core.requests.session import Session
 
 
 def test_a_declared_queue_has_its_topics_settings_and_presets_before_any_worker(kraft, topic, caplog):

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from kraft_log import JobCounts, Message, Reject
-from kraft_log.core.blocking_runtime import run
 from kraft_log.core.queues.draining import is_drained
+from kraft_log.core.runtimes.blocking_runtime import run
 from tests.python.both_clients import configure
 
 
@@ -20,7 +20,7 @@ def handle(job):
 
 @pytest.fixture
 def drain(kraft_client, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.worker.DRAIN_WAIT_MS", 10)
+    monkeypatch.setattr("kraft_log.core.queues.worker.DRAIN_WAIT_MS", 10)
     configure(kraft_client, topic, share_retry_delays_ms=3_600_000)
     return lambda client=kraft_client: client.work(topic, handle, group=topic, drain="ready")
 

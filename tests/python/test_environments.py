@@ -102,7 +102,7 @@ with Client(servers) as kraft:
 
 
 def test_a_client_that_is_dropped_without_close_ends_its_threads(kraft_cluster, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.blocking_runtime.IDLE_THREAD_S", 3600)
+    monkeypatch.setattr("kraft_log.core.runtimes.blocking_runtime.IDLE_THREAD_S", 3600)
     before = set(threading.enumerate())
     client = Client(kraft_cluster.http_servers)
     client.send(topic, "tea")

@@ -9,11 +9,11 @@ import msgspec
 import pytest
 
 from kraft_log import KraftError, Message, Refused
-from kraft_log.core.calls import Answer
 from kraft_log.core.links import sizes, uploads_ahead
-from kraft_log.core.producer import Producer
-from kraft_log.core.requester import _LOOPBACK_PREFIXES, Requester
-from kraft_log.core.retries import NoAnswerError
+from kraft_log.core.producing.producer import Producer
+from kraft_log.core.requests.calls import Answer
+from kraft_log.core.requests.requester import _LOOPBACK_PREFIXES, Requester
+from kraft_log.core.requests.retries import NoAnswerError
 
 SEED = int(os.environ.get("KRAFT_TEST_SEED", "1"))
 BATCH = 10
@@ -23,15 +23,15 @@ BATCH = 10
 def far(monkeypatch):
     """Every cluster is far, and a few records fill a request or a page."""
     for name, value in {
-        "requester.FAR_S": 0,
-        "requester._LOOPBACK_PREFIXES": (),
-        "producer.REQUEST_RECORDS_MAX": BATCH,
-        "producer.GATHERING_S": 60,
-        "producer.RUN_TARGET_S": 60,
-        "partition_writer.BATCH_RECORDS_MAX": BATCH,
+        "requests.requester.FAR_S": 0,
+        "requests.requester._LOOPBACK_PREFIXES": (),
+        "producing.producer.REQUEST_RECORDS_MAX": BATCH,
+        "producing.producer.GATHERING_S": 60,
+        "producing.producer.RUN_TARGET_S": 60,
+        "producing.partition_writer.BATCH_RECORDS_MAX": BATCH,
         "links.sizes.BATCH_RECORDS_MAX": BATCH,
-        "reader.PAGE_BYTES": 100,
-        "reader.FAR_PAGE_BYTES_MAX": 400,
+        "consuming.reader.PAGE_BYTES": 100,
+        "consuming.reader.FAR_PAGE_BYTES_MAX": 400,
     }.items():
         monkeypatch.setattr(f"kraft_log.core.{name}", value)
 
@@ -113,7 +113,7 @@ def test_runs_grow_only_on_a_direct_link_without_timeouts(connect, proxy, topic,
 
     monkeypatch.setattr(Producer, "write_rows", count_rows)
     if link == "tunnel":
-        monkeypatch.setattr("kraft_log.core.requester._LOOPBACK_PREFIXES", _LOOPBACK_PREFIXES)
+        monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", _LOOPBACK_PREFIXES)
     connect(proxy.address, timeout_s=600).send_many(topic, range(80))
     assert expected == counts
 
@@ -132,8 +132,8 @@ def test_a_large_batch_is_not_uploaded_again_while_its_quota_is_used_up(kraft, k
         return await send(requester, attempt)
 
     monkeypatch.setattr(Requester, "_send", send_within_quota)
-    monkeypatch.setattr("kraft_log.core.retries.retry_after_s", lambda _: 0.001)
-    monkeypatch.setattr("kraft_log.core.runtime.JITTER_S_MAX", 0)
+    monkeypatch.setattr("kraft_log.core.requests.retries.retry_after_s", lambda _: 0.001)
+    monkeypatch.setattr("kraft_log.core.runtimes.runtime.JITTER_S_MAX", 0)
     kraft.send_many(topic, range(50))
     assert 20 == len(refusals)
     assert len(uploads) <= 1 + 2 * 4

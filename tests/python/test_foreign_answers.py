@@ -8,11 +8,11 @@ from unittest.mock import Mock
 import pytest
 
 from kraft_log import Client, OutcomeUnknown, Refused, ScheduledMessage, Unavailable
-from kraft_log.core.blocking_runtime import BlockingRuntime, run
-from kraft_log.core.calls import MSGPACK, Answer, Call
-from kraft_log.core.job_locks import HeldJob, JobLocks
-from kraft_log.core.runtime import no_answer
-from kraft_log.core.session import CALLS, Session
+from kraft_log.core.queues.job_locks import HeldJob, JobLocks
+from kraft_log.core.requests.calls import MSGPACK, Answer, Call
+from kraft_log.core.requests.session import CALLS, Session
+from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
+from kraft_log.core.runtimes.runtime import no_answer
 
 READ = Call("GET", "/")
 WRITE = Call("POST", "/", b"content", is_write=True, is_repeatable=False)

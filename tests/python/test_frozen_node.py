@@ -4,10 +4,10 @@ import msgspec
 import pytest
 
 from kraft_log import OutcomeUnknown, Unavailable
-from kraft_log.core.blocking_runtime import run
-from kraft_log.core.calls import Answer
-from kraft_log.core.instance import Instance, Reading
-from kraft_log.core.retries import Attempts, NoAnswerError
+from kraft_log.core.consuming.instance import Instance, Reading
+from kraft_log.core.requests.calls import Answer
+from kraft_log.core.requests.retries import Attempts, NoAnswerError
+from kraft_log.core.runtimes.blocking_runtime import run
 
 
 class Balancer:
@@ -43,7 +43,7 @@ class Balancer:
 @pytest.fixture
 def balancer(monkeypatch):
     balancer = Balancer()
-    monkeypatch.setattr("kraft_log.core.instance.monotonic", lambda: balancer.now_s)
+    monkeypatch.setattr("kraft_log.core.consuming.instance.monotonic", lambda: balancer.now_s)
     return balancer
 
 

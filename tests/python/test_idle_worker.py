@@ -7,8 +7,8 @@ from contextlib import contextmanager
 import pytest
 
 from kraft_log import Refused
-from kraft_log.core import worker
-from kraft_log.core.session import Session
+from kraft_log.core.queues import worker
+from kraft_log.core.requests.session import Session
 from tests.python.refusing_proxy import RefusingProxy
 from tests.waiting import wait_until
 

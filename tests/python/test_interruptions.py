@@ -15,8 +15,8 @@ import pytest
 from kraft_log import AsyncClient, Client, Unavailable
 from kraft_log._mutex import _Mutex, new_mutex
 from kraft_log.celery.feed import Feed, Pool
-from kraft_log.core.blocking_runtime import run
-from kraft_log.core.partition_writer import PartitionWriter, PendingWrite
+from kraft_log.core.producing.partition_writer import PartitionWriter, PendingWrite
+from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.testing import async_cluster
 from tests.python.both_clients import values
 
@@ -262,7 +262,7 @@ async def test_closing_waits_for_sends_that_no_task_awaits(kraft_client, kraft_c
 
 @pytest.mark.long
 async def test_memory_and_time_are_bounded_while_the_cluster_is_away(monkeypatch):
-    monkeypatch.setattr("kraft_log.core.producer.WAITING_BYTES_MAX", 2**20)
+    monkeypatch.setattr("kraft_log.core.producing.producer.WAITING_BYTES_MAX", 2**20)
     async with async_cluster() as cluster, AsyncClient(cluster.http_servers, timeout_s=4) as kraft:
         topic = await cluster.create_topic()
         await kraft.send(topic, "a")

@@ -9,7 +9,7 @@ from confluent_kafka import Consumer
 
 from broker.groups.shard import GroupShard
 from kraft_log import AsyncClient
-from kraft_log.core.instance import Instance
+from kraft_log.core.consuming.instance import Instance
 from kraft_log.testing import cluster
 from tests.api.http.instance_client import reload_coordinator
 from tests.api.http.real_groups import group_cluster
@@ -19,7 +19,7 @@ from tests.waiting import until, wait_until
 
 @pytest.fixture
 async def api(tmp_path, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.member.POLL_RECORDS", 3)
+    monkeypatch.setattr("kraft_log.core.consuming.member.POLL_RECORDS", 3)
     async with group_cluster(tmp_path, size=1) as made:
         await made.ready("t", 1)
         await made.produce("t", 0, *"abcdef")
@@ -59,7 +59,7 @@ async def test_no_record_comes_twice_although_the_coordinator_changes_at_each(ap
 @pytest.mark.long
 @pytest.mark.ci
 async def test_a_stopped_consumer_commits_although_the_successor_loads_for_long(api, client, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.member.LEAVE_S", 2.0)
+    monkeypatch.setattr("kraft_log.core.consuming.member.LEAVE_S", 2.0)
     load, probe, probed_s = GroupShard._load_until, Instance.probe, []
 
     async def note_probe(instance):

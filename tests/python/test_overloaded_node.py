@@ -4,11 +4,12 @@ import pytest
 
 from cli.main import run
 from kraft_log import Client, Unavailable
-from kraft_log.core import retries, runtime
 from kraft_log.core.access.addresses import parse_server
-from kraft_log.core.calls import Answer
-from kraft_log.core.retries import Attempts
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests import retries
+from kraft_log.core.requests.calls import Answer
+from kraft_log.core.requests.retries import Attempts
+from kraft_log.core.requests.session import CALLS
+from kraft_log.core.runtimes import runtime
 from tests.python.both_clients import values
 from tests.python.refusing_proxy import BODY, RefusingProxy
 

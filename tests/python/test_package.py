@@ -15,12 +15,12 @@ import pytest
 import kraft_log
 from kraft_log import AsyncClient, Client, Message, OutcomeUnknown, Refused, Unavailable
 from kraft_log.core.access.addresses import parse_server
-from kraft_log.core.async_runtime import AsyncRuntime
-from kraft_log.core.calls import Answer, Call
-from kraft_log.core.producer import Producer
-from kraft_log.core.requester import read_answer
-from kraft_log.core.retries import Attempts, NoAnswerError
-from kraft_log.core.session import Session, usable_nodes
+from kraft_log.core.producing.producer import Producer
+from kraft_log.core.requests.calls import Answer, Call
+from kraft_log.core.requests.requester import read_answer
+from kraft_log.core.requests.retries import Attempts, NoAnswerError
+from kraft_log.core.requests.session import Session, usable_nodes
+from kraft_log.core.runtimes.async_runtime import AsyncRuntime
 from scripts.python_api import generated
 
 

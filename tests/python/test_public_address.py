@@ -60,7 +60,7 @@ def public(kraft_cluster, tmp_path, monkeypatch):
         server.node, server.logins = kraft_cluster.http_url.removeprefix("http://"), []
         server.ca_file = tmp_path / "ca.pem"
         monkeypatch.setattr("kraft_log.core.access.addresses.FIRST_HTTP_PORT", closed_port())
-        monkeypatch.setattr("kraft_log.core.requester.PUBLIC_PORT", server.server_port)
+        monkeypatch.setattr("kraft_log.core.requests.requester.PUBLIC_PORT", server.server_port)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield server
         server.shutdown()
@@ -89,7 +89,7 @@ def test_the_usual_port_comes_first_and_a_given_port_is_final(public, connect, m
         connect(f"https://127.0.0.1:{closed_port()}/kafka", ca_file=public.ca_file).api.list_topics()
     assert [] == public.logins
     monkeypatch.setattr("kraft_log.core.access.addresses.FIRST_HTTP_PORT", public.server_port)
-    monkeypatch.delattr("kraft_log.core.requester.PUBLIC_PORT")
+    monkeypatch.delattr("kraft_log.core.requests.requester.PUBLIC_PORT")
     assert "data" in connect(URL, ca_file=public.ca_file).api.list_topics()
 
 

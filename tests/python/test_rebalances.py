@@ -17,7 +17,7 @@ COUNT = 10
 @pytest.fixture
 def topic(kraft_client, kraft_cluster, monkeypatch):
     """Two partitions, each with the numbers below `COUNT`."""
-    monkeypatch.setattr("kraft_log.core.member.HEARTBEAT_S", 0.1)
+    monkeypatch.setattr("kraft_log.core.consuming.member.HEARTBEAT_S", 0.1)
     name = kraft_cluster.create_topic(partitions=2)
     kraft_client.send_many(name, [Message(n, partition=partition) for partition in (0, 1) for n in range(COUNT)])
     return name

@@ -8,7 +8,7 @@ import pytest
 from cli.consume import Printer
 from cli.main import run
 from kraft_log import Message, Refused
-from kraft_log.core.instance import Instance
+from kraft_log.core.consuming.instance import Instance
 from tests.python.both_clients import values
 
 NEW = [f"new {number}" for number in range(5)]
@@ -76,7 +76,7 @@ def test_a_reader_with_follow_starts_again(kraft_client, topic, caplog, old_coun
 
 
 def test_a_reader_with_an_end_raises(kraft_client, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.reader.PAGE_BYTES", 1)
+    monkeypatch.setattr("kraft_log.core.consuming.reader.PAGE_BYTES", 1)
     fill(kraft_client, topic, 0)
     for number in range(4):
         kraft_client.send(topic, f"old {number}")
@@ -116,7 +116,7 @@ def test_the_command_starts_again(kraft_client, topic, consume, old_count, has_g
 
 
 def test_the_command_fails_if_its_range_has_an_end(kraft_client, topic, consume, monkeypatch):
-    monkeypatch.setattr("cli.records.consumer.POLL_RECORDS", 1)
+    monkeypatch.setattr("cli.records.consuming.consumer.POLL_RECORDS", 1)
     fill(kraft_client, topic, 3)
     code, new, err = consume("--from-beginning")
     assert (1, []) == (code, new)

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from kraft_log import Refused, ScheduledMessage
-from kraft_log.core import scheduler
+from kraft_log.core.producing import scheduler
 from tests.python.both_clients import values
 from tests.waiting import wait_until
 

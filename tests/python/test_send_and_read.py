@@ -276,7 +276,7 @@ def test_a_read_from_offsets_reads_the_other_partitions_or_warns_of_them(kraft, 
 
 
 def test_a_following_read_from_offsets_notices_added_partitions(kraft_client, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.session.TOPIC_AGE_S", 0)
+    monkeypatch.setattr("kraft_log.core.requests.session.TOPIC_AGE_S", 0)
     kraft_client.send(topic, "a")
     whole, part = (kraft_client.read(topic, start={0: 0}, other_partitions=to, follow=True) for to in ("latest", None))
     assert "a" == next(whole).text == next(part).text

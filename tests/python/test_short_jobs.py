@@ -1,7 +1,7 @@
 """A worker asks for many short jobs at once, because the requests are nearly their whole cost."""
 
 from kraft_log import AsyncClient
-from kraft_log.core import worker
+from kraft_log.core.queues import worker
 from kraft_log.core.queues.acquire_size import AcquireSize
 
 

@@ -13,14 +13,14 @@ import pytest
 
 from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
 from kraft_log._clock import monotonic_with_sleep
-from kraft_log.core.calls import Answer, Call
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.links.transfer import Transfer
 from kraft_log.core.queues.acquire_size import AcquireSize
-from kraft_log.core.requester import Requester
-from kraft_log.core.retries import Attempts, NoAnswerError
-from kraft_log.core.runtime import Attempt
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.calls import Answer, Call
+from kraft_log.core.requests.requester import Requester
+from kraft_log.core.requests.retries import Attempts, NoAnswerError
+from kraft_log.core.requests.session import CALLS
+from kraft_log.core.runtimes.runtime import Attempt
 from tests.distance.slow_proxy import SlowProxy
 from tests.python.refusing_proxy import MESSAGE
 from tests.waiting import wait_until
@@ -39,7 +39,7 @@ def link(kraft_cluster):
 @pytest.fixture
 def short_attempts(monkeypatch):
     for name in ("retries.READ_ATTEMPT_S", "retries.CONNECT_S", "session.WRITE_ATTEMPT_S"):
-        monkeypatch.setattr(f"kraft_log.core.{name}", SILENCE_S)
+        monkeypatch.setattr(f"kraft_log.core.requests.{name}", SILENCE_S)
 
 
 @pytest.fixture
@@ -78,8 +78,8 @@ def test_an_upload_outlasts_the_limit_of_its_attempt(connect, link, topic):
 @pytest.mark.ci
 @pytest.mark.usefixtures("short_attempts")
 def test_a_download_outlasts_the_timeout_also_if_it_was_asked_ahead(connect, link, kraft_client, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.reader.PAGE_BYTES", 1)
-    monkeypatch.setattr("kraft_log.core.reader.FAR_PAGE_BYTES_MAX", 1)
+    monkeypatch.setattr("kraft_log.core.consuming.reader.PAGE_BYTES", 1)
+    monkeypatch.setattr("kraft_log.core.consuming.reader.FAR_PAGE_BYTES_MAX", 1)
     kraft_client.send_many(topic, ["first", VALUE, VALUE])
     link.bytes_per_s = SLOW_BYTES_PER_S
     assert 3 == len(list(connect(link.servers, timeout_s=1.8 * SILENCE_S).read(topic)))
@@ -112,10 +112,10 @@ def test_a_transfer_that_stalls_halfway_is_retried(connect, link, topic):
 @pytest.mark.long
 @pytest.mark.ci
 def test_a_run_that_has_grown_survives_a_link_that_slows_down(connect, link, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.requester._LOOPBACK_PREFIXES", ())
-    monkeypatch.setattr("kraft_log.core.requester.FAR_S", 0)
-    monkeypatch.setattr("kraft_log.core.producer.REQUEST_BYTES_MAX", 50_000)
-    monkeypatch.setattr("kraft_log.core.producer.FAR_RUN_BYTES_MAX", 400_000)
+    monkeypatch.setattr("kraft_log.core.requests.requester._LOOPBACK_PREFIXES", ())
+    monkeypatch.setattr("kraft_log.core.requests.requester.FAR_S", 0)
+    monkeypatch.setattr("kraft_log.core.producing.producer.REQUEST_BYTES_MAX", 50_000)
+    monkeypatch.setattr("kraft_log.core.producing.producer.FAR_RUN_BYTES_MAX", 400_000)
 
     def messages():
         yield from [bytes(10_000)] * 150
@@ -173,7 +173,7 @@ def test_ctrl_c_stops_the_upload_of_send_many(link, topic, request):
 @pytest.mark.long
 @pytest.mark.ci
 def test_a_send_times_out_while_a_grown_run_is_still_moving(connect, link, topic, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.producer.REQUEST_BYTES_MAX", 10_000)
+    monkeypatch.setattr("kraft_log.core.producing.producer.REQUEST_BYTES_MAX", 10_000)
     kraft, link.bytes_per_s = connect(link.servers, timeout_s=2), 60_000
     with ThreadPoolExecutor() as threads:
         bulk = threads.submit(kraft.send_many, topic, [VALUE * 2])
@@ -192,7 +192,9 @@ def test_connections_are_kept_but_not_over_a_sleep(connect, link, topic, monkeyp
     assert 1 == link.connections_count
     link.forget_connections()
     for module in ("blocking_runtime", "async_runtime"):
-        monkeypatch.setattr(f"kraft_log.core.{module}.monotonic_with_sleep", lambda: monotonic_with_sleep() + 61)
+        monkeypatch.setattr(
+            f"kraft_log.core.runtimes.{module}.monotonic_with_sleep", lambda: monotonic_with_sleep() + 61
+        )
     kraft.create_topic(f"{topic}-after-sleep")  # it is never retried
 
 

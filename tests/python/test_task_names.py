@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kraft_log.core.queues.task_names import task_name_of
+from kraft_log.core.tasks.task_names import task_name_of
 
 
 @settings(max_examples=30)

@@ -10,8 +10,8 @@ from uuid import UUID
 import pytest
 
 from kraft_log import Client, Job, Reject, Retry
-from kraft_log.core import worker
-from kraft_log.core.handlers import await_function, call_function
+from kraft_log.core.queues import worker
+from kraft_log.core.queues.handlers import await_function, call_function
 from kraft_log.tasks import Queue, current_job
 from tests.waiting import wait_until
 

@@ -11,7 +11,7 @@ from datetime import UTC
 import pytest
 
 from kraft_log import AsyncClient, Client, Job, Refused, Reject, Retry
-from kraft_log.core.handlers import call_function
+from kraft_log.core.queues.handlers import call_function
 from kraft_log.tasks import Queue, current_job
 from tests.waiting import wait_until
 

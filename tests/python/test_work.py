@@ -15,14 +15,14 @@ from urllib.parse import quote, quote_plus
 import pytest
 
 from kraft_log import AsyncClient, Client, Refused, Reject, Retry, Unavailable
-from kraft_log.core import job_locks
-from kraft_log.core.blocking_runtime import BlockingRuntime, run
-from kraft_log.core.calls import Answer
-from kraft_log.core.handlers import ACCEPT
-from kraft_log.core.job_locks import HeldJob, JobLocks
+from kraft_log.core.queues import job_locks
 from kraft_log.core.queues.failure_texts import stored_reason, stored_traceback
-from kraft_log.core.session import Session
-from kraft_log.core.worker import LoneJobWait
+from kraft_log.core.queues.handlers import ACCEPT
+from kraft_log.core.queues.job_locks import HeldJob, JobLocks
+from kraft_log.core.queues.worker import LoneJobWait
+from kraft_log.core.requests.calls import Answer
+from kraft_log.core.requests.session import Session
+from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 from tests.python.both_clients import configure
 from tests.waiting import wait_until
 
@@ -302,7 +302,7 @@ async def test_a_cancelled_worker_gives_its_jobs_back_at_once(kraft_cluster, top
 
 def test_an_idle_worker_keeps_its_threads_until_it_ends(kraft_client, topic, monkeypatch):
     """A thread that ends leaves its database connection open, and its successor opens another."""
-    monkeypatch.setattr("kraft_log.core.blocking_runtime.IDLE_THREAD_S", 0)
+    monkeypatch.setattr("kraft_log.core.runtimes.blocking_runtime.IDLE_THREAD_S", 0)
     kraft_client.send_many(topic, range(12))
     together, threads = threading.Barrier(2, timeout=30), set()
 

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from kraft_log import KraftError, OutcomeUnknown, Refused, ScheduledMessage
-from kraft_log.core.calls import Answer
-from kraft_log.core.requester import Requester
+from kraft_log.core.requests.calls import Answer
+from kraft_log.core.requests.requester import Requester
 from tests.python.both_clients import values
 
 

@@ -47,7 +47,7 @@ async def test_a_time_that_is_missing_or_unclear_is_a_usage_error(kraft, options
 @pytest.mark.long
 @pytest.mark.ci
 async def test_produce_schedules_its_records_and_names_the_line_that_is_refused(site, kraft, tmp_path, monkeypatch):
-    monkeypatch.setattr("cli.records.later_producer.SCHEDULES_MAX", 2)
+    monkeypatch.setattr("cli.records.producing.later_producer.SCHEDULES_MAX", 2)
     await site.configure(max_message_bytes="1000")
     for name, content in (("a", "1"), ("b", "2"), ("c", "3"), ("d", "x" * 1_000)):
         (tmp_path / name).write_text(content)

@@ -8,7 +8,7 @@ from api.http.protocol.answers import Answer
 from api.http.protocol.errors import bad_request
 from broker.shares.calls import LetterContent
 from broker.shares.dead_letters import CANCELLED, CANCELLED_BY, REASON_LENGTH_MAX, SHOWN_BYTES_MAX
-from kraft_log.core.queues.task_names import task_name_of
+from kraft_log.core.tasks.task_names import task_name_of
 
 KIND_LENGTH_MAX: Final = 100
 NO_TASK: Final = "-"

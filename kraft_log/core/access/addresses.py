@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from kraft_log.core.runtime import Address
+    from kraft_log.core.runtimes.runtime import Address
 
 FIRST_HTTP_PORT: Final = 8082
 PUBLIC_PORT: Final = 443

@@ -11,14 +11,14 @@ import math
 from typing import TYPE_CHECKING, Any
 
 from kraft_log._clock import monotonic
-from kraft_log.core.retries import ABOVE_QUOTA
+from kraft_log.core.requests.retries import ABOVE_QUOTA
 from kraft_log.errors import Refused, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from kraft_log.core.calls import Answer, Call, Options
-    from kraft_log.core.runtime import Runtime
+    from kraft_log.core.requests.calls import Answer, Call, Options
+    from kraft_log.core.runtimes.runtime import Runtime
 
 
 class QuotaQueue:

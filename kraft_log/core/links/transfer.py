@@ -14,10 +14,10 @@ import sys
 from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log._clock import monotonic
-from kraft_log.core.runtime import PartialTransferError
+from kraft_log.core.runtimes.runtime import PartialTransferError
 
 if TYPE_CHECKING:
-    from kraft_log.core.runtime import Attempt
+    from kraft_log.core.runtimes.runtime import Attempt
 
 CHECK_INTERVAL_S: Final = 0.5
 IDLE_CONNECTION_S: Final = 60.0

@@ -12,14 +12,14 @@ import contextlib
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 
-from kraft_log.core.retries import NoAnswerError
-from kraft_log.core.runtime import Background
+from kraft_log.core.requests.retries import NoAnswerError
+from kraft_log.core.runtimes.runtime import Background
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from kraft_log.core.calls import Answer, Call
-    from kraft_log.core.runtime import Attempt, Runtime
+    from kraft_log.core.requests.calls import Answer, Call
+    from kraft_log.core.runtimes.runtime import Attempt, Runtime
 
 HOLD_S_MAX: Final = 5.0
 """How long an upload waits for its turn. It is then dropped, because it holds memory of the node."""

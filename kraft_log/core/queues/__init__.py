@@ -1,1 +1,5 @@
-"""What the client needs for queues besides the worker's loops: declarations, draining, tasks and texts of failures."""
+"""Declares queues, and runs their jobs.
+
+`worker.py` acquires jobs and gives each to a handler (`handlers.py`). `job_locks.py` renews their locks meanwhile, and
+sends their verdicts.
+"""

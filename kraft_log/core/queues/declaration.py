@@ -9,9 +9,9 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from kraft_log._durations import in_seconds
-from kraft_log.core.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.parts import topic_names
-from kraft_log.core.session import CALLS, setting_text
+from kraft_log.core.requests.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.requests.session import CALLS, setting_text
 from kraft_log.errors import Refused
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from kraft_log.api_types import DeclaredQueue, QueueDeclaration
-    from kraft_log.core.session import Session
+    from kraft_log.core.requests.session import Session
 
 log: Final = logging.getLogger("kraft_log")
 

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from kraft_log.core.handlers import escaped, job_name, jobs_log
+from kraft_log.core.queues.handlers import escaped, job_name, jobs_log
 from kraft_log.records import Job
 
 FIELD_LENGTH_MAX: Final = 200

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
     from kraft_log.api_types import SharePartitionData
-    from kraft_log.core.session import Session
+    from kraft_log.core.requests.session import Session
 
 ORDERED_JOBS_MAX: Final = 9_900
 """The most unfinished jobs in a partition of an ordered queue of release 0.7.0, whatever its setting allows."""

@@ -14,7 +14,7 @@ from archive.folder_store import FolderStore
 from archive.store import StoreError
 from broker.node import Node
 from cli.client.http_client import HttpClient
-from kraft_log.core.session import CALLS
+from kraft_log.core.requests.session import CALLS
 from tests.cli.copying.failures import fail_after, files_in, interrupt_after
 from tests.cli.copying.sites import records, running_site
 

@@ -14,7 +14,7 @@ from cli.jobs import guarded_processes
 from cli.jobs.command_handler import CommandHandler
 from cli.jobs.guarded_processes import GuardedProcesses
 from kraft_log import Job
-from kraft_log.core.handlers import JobOutcome
+from kraft_log.core.queues.handlers import JobOutcome
 from tests.cli.jobs.workers import is_running
 
 STUBBORN = "sh -c 'trap \"\" TERM; echo $$ >> pids; exec sleep 60'"

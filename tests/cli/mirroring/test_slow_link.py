@@ -5,8 +5,8 @@ import socket
 import pytest
 
 from cli.mirroring.source_connection import Address, _DistantConnection
-from kraft_log.core.calls import Answer
-from kraft_log.core.requester import Requester
+from kraft_log.core.requests.calls import Answer
+from kraft_log.core.requests.requester import Requester
 from tests.cli.copying.sites import records
 from tests.distance.slow_proxy import SlowProxy
 

@@ -5,9 +5,9 @@ import itertools
 import pytest
 
 from kraft_log import Client, KraftError
-from kraft_log.core import requester
-from kraft_log.core.instance import Instance
-from kraft_log.core.write_rules import Sequencer
+from kraft_log.core.consuming.instance import Instance
+from kraft_log.core.producing.write_rules import Sequencer
+from kraft_log.core.requests import requester
 from tests.faults.proxies.faulty_proxy import Fault, FaultyProxy, at_random
 from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
 from tests.python.both_clients import clients_of_kind

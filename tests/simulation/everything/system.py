@@ -27,7 +27,8 @@ from kraft import threaded_quorum
 from kraft.files.disk import PosixDisk
 from kraft.peers.transport import PeerTransport
 from kraft.threaded_quorum import ThreadedQuorum, settle
-from kraft_log.core import async_runtime, blocking_runtime, requester
+from kraft_log.core.requests import requester
+from kraft_log.core.runtimes import async_runtime, blocking_runtime
 from tests.simulation.everything.programs import RUNNING, ProgramSocket, current_program
 from tests.simulation.virtual_loop import MACHINE_EPOCH_MS, VirtualLoop, current_process
 

@@ -1,0 +1,138 @@
+"""Runs the client's group member (`kraft_log/core/consuming/member.py`) for `kraft consume -g`.
+
+The member sends its requests with the command's login, its warnings become the command's notices, and its errors become
+the command's failures. Its records are converted to the columns that the formatters take.
+"""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from itertools import groupby
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final, Self
+
+from cli.client.command_session import CommandSession, run_or_fail
+from cli.client.http_client import HttpClient
+from cli.records.consuming.skipped_records import SkippedRecords
+from cli.records.outputs.record_format import ConsumedRecords
+from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
+from kraft_log.core.consuming.member import Member
+from kraft_log.core.consuming.member_notices import Notices
+from kraft_log.core.runtimes.blocking_runtime import run
+from kraft_log.records import Header, Record
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from cli.records.consuming.decoded_records import DecodedRecords
+    from cli.terminal.invocation import Invocation
+    from kraft_log.api_types import Error
+
+ATTEMPT_S: Final = 5.0
+"""How long the member waits beyond a long poll's own timeout before it gives up on the node."""
+POLL_BYTES: Final = 2 << 20
+PRINTED_AT_ONCE: Final = 1_000
+"""How many records are printed in one step. A rebalance waits for one such step, even if the output is slow."""
+
+
+class CommandMember:
+    """A group member that joins its group at the start of a `with` block, and commits and leaves at the block's end."""
+
+    def __init__(
+        self,
+        invocation: Invocation,
+        group_id: str,
+        topics: Sequence[str],
+        *,
+        start: str,
+        isolation: str,
+        rebalance_timeout_s: float | None,
+        decoded: DecodedRecords | None,
+    ) -> None:
+        """Prepare the member. `start` is `earliest` or `latest`: where to start without a committed offset."""
+        self.skipped = SkippedRecords()
+        reading = Reading(
+            list(dict.fromkeys(topics)),
+            group_id,
+            start,
+            isolation,
+            rebalance_timeout_s or REBALANCE_TIMEOUT_S,
+            poll_bytes=POLL_BYTES,
+            name_prefix="kraft-consume",
+        )
+        if decoded is not None:
+            reading = reading._replace(schema=True, decode_json=partial(_decode, decoded))
+        if not group_id:
+            raise Failure("-g needs the name of a group", ExitCode.USAGE)
+        self._cluster = CommandSession(HttpClient.of(invocation), ATTEMPT_S)
+        notices = _Notices(group_id, invocation.notice, self.skipped)
+        self._member = Member(self._cluster, reading, skip_damaged=True, notices=notices)
+
+    def __enter__(self) -> Self:
+        run_or_fail(self._member.enter())
+        return self
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        try:
+            run_or_fail(self._member.exit(is_clean=error_type is None))
+        finally:
+            run(self._cluster.runtime.close())
+
+    def take(self, max_records: int | None, timeout_s: float | None) -> list[ConsumedRecords]:
+        """Return the next records, by partition. The list is empty only if no record has come within `timeout_s`."""
+        self._member.poll_records = max_records
+        count = min(max_records or PRINTED_AT_ONCE, PRINTED_AT_ONCE)
+        records = run_or_fail(self._member.take(count, timeout_s=timeout_s or math.inf, awaits_answer=True))
+        return [_columns(*partition, list(some)) for partition, some in groupby(records, _partition_of)]
+
+    def mark_printed(self) -> None:
+        """Let the member commit the records of the last `take`."""
+        self._member.finish()
+
+
+class _Notices(Notices):
+    def __init__(self, group: str, notice: Callable[[str], None], skipped: SkippedRecords) -> None:
+        super().__init__(group)
+        self._notice = notice
+        self._skipped = skipped
+
+    def warn(self, text: str, error: BaseException | None = None) -> None:  # noqa: ARG002 - only tasks have such errors
+        self._notice(f"kraft: group {self.group}: {text}")
+
+    def warn_of_damage(self, error: Error) -> None:
+        words = self._skipped.add(error["offset"], error)
+        self._notice(f"kraft: {error['topic']} partition {error['partition']}: {words}")
+
+
+_partition_of: Final = attrgetter("topic", "partition")
+
+
+def _columns(topic: str, partition: int, records: Sequence[Record]) -> ConsumedRecords:
+    offsets, timestamps_ms, keys, values, headers = (
+        list(map(attrgetter(name), records)) for name in ("offset", "timestamp", "key", "value", "all_headers")
+    )
+    if any(headers):
+        headers = [[(header.name, header.value) for header in some] for some in headers]
+    return ConsumedRecords(topic, partition, offsets, timestamps_ms, keys, values, headers)
+
+
+def _decode(decoded: DecodedRecords, body: bytes) -> list[Record]:
+    """Parse a poll's answer for `--decode`. A decoded key or value stays marked as JSON, which the formatters need."""
+    records = []
+    for part in decoded.document(body)["partition_data_list"]:
+        columns = decoded.parse(part["topic_name"], part["partition_id"], part["records"])
+        for one in map(columns.record, range(len(columns))):
+            records.append(  # noqa: PERF401 - a comprehension would be harder to read
+                Record(
+                    topic=one.topic,
+                    partition=one.partition,
+                    offset=one.offset,
+                    timestamp=one.timestamp_ms,
+                    key=one.key,
+                    value=one.value,
+                    all_headers=tuple(Header(name, value) for name, value in one.headers),
+                )
+            )
+    return records

@@ -1,0 +1,480 @@
+"""Reads a range of offsets from a topic's partitions, with one long poll for all of them.
+
+A partition with a backlog is fetched as record batches instead, so that neither the node nor the command has to convert
+each record to or from JSON. If such a fetch fails, the error is ignored, because the next poll meets and reports it.
+
+Invariants: only records within the range are returned. A position moves only past records that were returned, or past
+records that the cluster has deleted or lost, which is reported. Positions are not stored, because there is no group.
+They belong to the topic's id, and never apply to a recreated topic (S17). A consumer of all partitions whose range has
+no end also reads the partitions that are added later, from their start.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import time
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Final, Literal
+
+from cli.client.concurrent_requests import ConcurrentRequests, ask_each
+from cli.client.http_client import HttpClient, NoAnswer, RequestFailure
+from cli.records.consuming.skipped_records import SkippedRecords
+from cli.records.outputs.record_format import ConsumedRecords, parse_records
+from cli.terminal.failure import ExitCode, Failure
+from cli.terminal.offsets import START, Span
+from kraft_log.core.consuming.reader import MAY_BE_RECREATED, TOPIC_ID
+from kraft_log.core.links.sizes import TransferSize
+from kraft_log.core.requests.error_codes import DAMAGED
+from kraft_log.core.requests.session import CALLS
+
+if TYPE_CHECKING:
+    from cli.records.consuming.decoded_records import DecodedRecords
+    from cli.terminal.offsets import Point
+    from kraft_log.api_types import ConsumedPartition, ConsumeRequest, ConsumeResponse, Error, PartitionData
+    from kraft_log.core.requests.calls import Answer
+
+POLL_RECORDS: Final = 20_000
+POLL_BYTES: Final = 2 << 20
+BACKLOG_RECORDS_MIN: Final = 250
+"""A partition with this many unread records has a backlog: a request for its batches costs less than a JSON poll."""
+BACKLOGS_RECORDS_MIN: Final = 10_000
+"""Batches are fetched only once all backlogs add up to this many records, which repays the import of their parser."""
+BACKLOG_BYTES: Final = 1 << 20
+FAR_BACKLOG_BYTES: Final = 2 << 20
+"""The largest fetch from a far cluster. It is the most that a node returns of one partition."""
+FAR_FETCHES_MAX: Final = 16
+RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
+ATTEMPT_S: Final = 5.0
+"""How long the client waits beyond a long poll's own timeout before it tries the next node."""
+STAY_S: Final = 3.0
+"""How long the command stays with a node that serves some partitions but not others."""
+AHEAD_TIMEOUT_S: Final = 10.0
+COUNT_AGE_S: Final = 2.0
+"""After this time, the consumer asks again how many partitions the topic has, between two polls."""
+OUT_OF_RANGE: Final = 416
+SERVER_ERROR: Final = 500
+READ_COMMITTED: Final = "read_committed"
+ISOLATIONS: Final = (READ_COMMITTED, "read_uncommitted")
+Notice = Callable[[str], None]
+
+
+class _RecreatedError(Exception):
+    """The topic has another id than the one to which the consumer's positions belong."""
+
+
+class TopicConsumer:
+    """Reads one topic without a group. `positions` has the next offset of each partition that is not finished."""
+
+    def __init__(
+        self,
+        client: HttpClient,
+        topic: str,
+        span: Span,
+        partitions: Collection[int] | None,
+        *,
+        waits: bool,
+        isolation: str = READ_COMMITTED,
+        decoded: DecodedRecords | None = None,
+    ) -> None:
+        """Look up where `span` begins and ends in each partition. `partitions` None means all partitions.
+
+        With `waits`, the consumer waits for future records up to the span's end. Otherwise the span's end is capped at
+        the records that exist.
+        """
+        self.topic = topic
+        self.skipped = SkippedRecords()
+        self._client = client
+        self._api = client.api
+        self._partitions = partitions
+        self._waits = waits
+        # A release without transactions refuses the parameter, so the default is left out.
+        self._isolation: Literal["read_uncommitted"] | None = (
+            None if isolation == READ_COMMITTED else "read_uncommitted"
+        )
+        self._decoded = decoded
+        self._fetches = ConcurrentRequests(client, first=1, most=FAR_FETCHES_MAX)
+        self._fetch_size = TransferSize(least=BACKLOG_BYTES // 4, first=BACKLOG_BYTES, most=FAR_BACKLOG_BYTES)
+        self._begin(span)
+        # A wrong address has failed by now. One that has worked is worth waiting for, because a proxy may restart (P1).
+        self._api = client.api.using(patient=True)
+
+    def _begin(self, span: Span) -> None:
+        """Set all the state that belongs to the topic's present id."""
+        topic, partitions = self.topic, self._partitions
+        self._span = span
+        self._topic_id = self._api.get_topic(topic).get("topic_id")
+        self.positions: dict[int, int] = {}
+        self.unreadable: dict[int, str] = {}  # partitions that can't be read at the moment, and why
+        self._failing_since_s = math.inf  # since when the present node fails to read some partition
+        self.outside: dict[int, str] = {}  # partitions without records in the span, and why
+        self._has_read: set[int] = set()  # partitions that have returned records
+        self._ahead_since_s: dict[int, float] = {}
+        self._floors: dict[int, int] = {}  # the first offset to return
+        self._ends: dict[int, int] = {}
+        self._readable_ends: dict[int, int] = {}  # as the last answer had them; none after a failed fetch of batches
+        self._fetches_batches = False
+        listed = self._list_partitions()
+        self._first_count = self._partitions_count = len(listed)
+        self._count_due_s = time.monotonic() + COUNT_AGE_S
+        wrong = [partition for partition in partitions or () if partition not in listed]
+        if wrong:
+            raise Failure(
+                f"topic {topic} has no partition {wrong[0]}: it has 0 to {len(listed) - 1}", ExitCode.NOT_FOUND
+            )
+        self._without_position = set(
+            listed if partitions is None else partitions
+        )  # partitions whose first position is not known yet
+        self._set_positions(listed)
+
+    @property
+    def is_outside(self) -> bool:
+        """Whether the span lies outside all chosen partitions, so that there is nothing to read."""
+        return bool(self.outside) and self.outside.keys() >= self._floors.keys() and not self._without_position
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether all partitions were read to their end."""
+        return not self.positions and not self._without_position
+
+    def pull(self, *, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
+        """Yield the next records of each partition, waiting up to `wait_ms` for the first record.
+
+        `max_records` is the most records that the caller wants. It is only a hint, so the caller may get more. If
+        the topic was recreated, a consumer without an end starts again, and any other raises Failure.
+        """
+        try:
+            yield from self._pull(wait_ms, max_records, notice)
+        except _RecreatedError:
+            event = f"topic {self.topic} was deleted and recreated"
+            if self._span.until is not None:
+                raise Failure(f"{event} before all records of the range were read") from None
+            notice(f"kraft: {event}; reading the new topic from its start")
+            self._begin(Span(START))
+
+    def _check_topic_id(self, topic_id: str | None) -> None:
+        if self._topic_id is not None and topic_id not in (None, self._topic_id):
+            raise _RecreatedError
+
+    def _pull(self, wait_ms: int, max_records: int | None, notice: Notice) -> Iterator[ConsumedRecords]:
+        if self._without_position:
+            self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
+            self._set_positions(self._list_partitions(), notice)
+        if self._partitions is None and self._span.until is None and time.monotonic() >= self._count_due_s:
+            self._add_new_partitions()
+        has_moved = set[int]()
+        behind = self._with_backlog(max_records)
+        for partition, answer in zip(behind, self._fetches.map(self._fetch_batches, behind), strict=True):
+            position = self.positions[partition]
+            yield from filter(None, self._take_batches(partition, answer))
+            if self.positions[partition] == position:
+                # The partition's leader may be gone. Leave the rest to the poll, which waits for all partitions of that
+                # leader at once instead of one after another.
+                break
+            has_moved.add(partition)
+        self._drop_finished()
+        if others := [partition for partition in self.positions if partition not in has_moved]:
+            yield from filter(None, self._poll(others, None if has_moved else wait_ms, max_records, notice))
+
+    def _add_new_partitions(self) -> None:
+        """Start to read the partitions that were added to the topic. If the request fails, the poll reports why."""
+        with contextlib.suppress(Failure):
+            topic = self._api.using(retry=False, attempt_s=ATTEMPT_S).get_topic(self.topic)
+            self._check_topic_id(topic.get("topic_id"))
+            if added := range(self._partitions_count, topic["partitions_count"]):
+                self._partitions_count = added.stop
+                self._without_position.update(added)
+                self._set_positions(self._list_partitions())
+        self._count_due_s = time.monotonic() + COUNT_AGE_S
+
+    def _with_backlog(self, max_records: int | None) -> list[int]:
+        """Return the partitions that have so many unread records that fetching batches is cheaper than polling JSON."""
+        backlogs: dict[int, int] = {}
+        for partition, position in self.positions.items():
+            end = self._readable_ends.get(partition, position)
+            unread = min(end, self._ends.get(partition, end), position + (max_records or end)) - position
+            if unread >= BACKLOG_RECORDS_MIN and partition not in self.unreadable:
+                backlogs[partition] = unread
+        total = sum(backlogs.values())
+        self._fetches_batches |= min(total, max_records or total) >= BACKLOGS_RECORDS_MIN
+        return list(backlogs) if self._fetches_batches and self._decoded is None else []
+
+    def _fetch_batches(self, partition: int) -> Answer | None:
+        """Fetch one partition's next records as record batches, in any thread. Leave refusals to the next poll."""
+        call = CALLS.fetch_records(
+            self.topic,
+            partition,
+            offset=str(self.positions[partition]),
+            max_bytes=self._fetch_size.bytes if self._client.is_far else BACKLOG_BYTES,
+            isolation=self._isolation,
+        )
+        try:
+            call = call._replace(accept=RECORD_BATCH)
+            return self._client.request(call, retry=False, patient=True, attempt_s=ATTEMPT_S)
+        except (RequestFailure, NoAnswer):
+            return None
+
+    def _take_batches(self, partition: int, answer: Answer | None) -> Iterator[ConsumedRecords]:
+        """Yield the records that `_fetch_batches` has got, and move the partition's position."""
+        from cli.records.consuming.batch_reads import UnreadableBatchError, records_in  # noqa: PLC0415 - slow, and only for this
+
+        # Only a successful answer sets the end again. So after a failure the partition has no backlog, and is polled.
+        del self._readable_ends[partition]
+        if answer is None:
+            return
+        self._check_topic_id(answer.headers.get(TOPIC_ID))
+        self._fetch_size.note(len(answer.body), answer.download_s)
+        try:
+            for records in records_in(answer.body, self.topic, partition):
+                yield self._take(records, records.offsets[-1] + 1)
+                if self.positions[partition] >= self._ends.get(partition, self.positions[partition] + 1):
+                    return
+        except UnreadableBatchError:
+            return
+        headers = answer.headers
+        self.positions[partition] = max(self.positions[partition], int(headers["stream-next-offset"]))
+        self._note_end(partition, int(headers["high-watermark"]), int(headers.get("last-stable-offset", -1)))
+
+    def _note_end(self, partition: int, high_watermark: int, last_stable_offset: int) -> None:
+        """Remember up to which offset the partition can be read at the consumer's isolation level.
+
+        `last_stable_offset` is -1 if the node runs a release without transactions.
+        """
+        is_stable = self._isolation is None and last_stable_offset >= 0
+        self._readable_ends[partition] = last_stable_offset if is_stable else high_watermark
+
+    def _list_partitions(self) -> dict[int, PartitionData]:
+        return {entry["partition_id"]: entry for entry in self._api.list_partitions(self.topic)["data"]}
+
+    def _handle_refusal(self, failure: RequestFailure, notice: Notice, *, retry: bool) -> bool:
+        """Skip the records or the partition for which a poll was refused. Return False if it had another reason."""
+        if failure.error_code in MAY_BE_RECREATED:  # an error has no header with the id
+            self._check_topic_id(self._api.get_topic(self.topic).get("topic_id"))
+        if failure.error_code == DAMAGED and "partition_id" in failure.document:
+            self._skip_damaged(failure.document, notice)
+        elif failure.status == OUT_OF_RANGE:
+            self._skip_deleted(notice)
+        elif not retry and failure.status >= SERVER_ERROR and "partition_id" in failure.document:
+            self._mark_unreadable(failure.document["partition_id"], failure.message, notice)
+        else:
+            return False
+        return True
+
+    def _poll(
+        self, partitions: list[int], wait_ms: int | None, max_records: int | None, notice: Notice
+    ) -> list[ConsumedRecords]:
+        """Read the partitions with one request, and return their records.
+
+        `wait_ms` is None if other partitions have a backlog. The request then neither waits nor is retried, so that it
+        does not delay them.
+        """
+        request: ConsumeRequest = {
+            "offsets": [{"partition_id": partition, "offset": self.positions[partition]} for partition in partitions],
+            "max_poll_records": min(POLL_RECORDS, max_records or POLL_RECORDS),
+            "fetch_max_bytes": self._fetch_size.bytes if self._client.is_far else POLL_BYTES,
+        }
+        decoded, retry = self._decoded, wait_ms is not None
+        call = CALLS.consume_records(
+            self.topic,
+            "-",
+            request,
+            timeout=wait_ms or 0,
+            format=None if decoded is None else "schema",
+            isolation=self._isolation,
+        )
+        try:
+            answer = self._client.request(call, retry=retry, patient=True, attempt_s=ATTEMPT_S)
+        except (RequestFailure, NoAnswer) as failure:
+            is_handled = isinstance(failure, RequestFailure) and self._handle_refusal(failure, notice, retry=retry)
+            if retry and not is_handled:
+                raise
+            return []
+        self._check_topic_id(answer.headers.get(TOPIC_ID))
+        self._fetch_size.note(len(answer.body), answer.download_s)
+        pulled: list[ConsumedRecords] = []
+        parse = parse_records if decoded is None else decoded.parse
+        document: ConsumeResponse = answer.document() if decoded is None else decoded.document(answer.body)
+        for part in document["partition_data_list"]:
+            if "records" in part:
+                records = parse(self.topic, part["partition_id"], part["records"])
+                pulled.append(self._take(records, part["next_offset"]))
+                self._note_end(records.partition, part["high_watermark"], part.get("last_stable_offset", -1))
+            elif part["error_code"] == DAMAGED:
+                self._skip_damaged(part, notice)
+            else:
+                self._mark_unreadable(part["partition_id"], part["message"], notice)
+        self._drop_finished()
+        return pulled
+
+    def _take(self, records: ConsumedRecords, next_offset: int) -> ConsumedRecords:
+        """Advance the partition's position to `next_offset`, and return the new records that lie in the range."""
+        partition, offsets = records.partition, records.offsets
+        floor, end = max(self._floors[partition], self.positions[partition]), self._ends.get(partition)
+        self.unreadable.pop(partition, None)
+        self._ahead_since_s.pop(partition, None)
+        self._has_read.update([partition] if records else [])
+        self.positions[partition] = max(self.positions[partition], next_offset)
+        return records[bisect_left(offsets, floor) : None if end is None else bisect_left(offsets, end)]
+
+    def _set_positions(self, listed: Mapping[int, PartitionData], notice: Notice | None = None) -> None:
+        """Set the first position of each partition whose leader has reported its offsets."""
+        readable: dict[int, tuple[int, int]] = {}
+        # A node that the command has just switched to may not list an added partition yet.
+        for partition in sorted(self._without_position & listed.keys()):
+            entry = listed[partition]
+            earliest, latest = entry["log_start_offset"], entry["high_watermark"]
+            if self._isolation is None:
+                latest = entry.get("last_stable_offset", latest)
+            if earliest is None or latest is None:
+                if notice is not None:  # at the first attempt the leader may just be busy
+                    self._mark_unreadable(partition, _why_without_offsets(entry), notice)
+                continue
+            readable[partition] = int(earliest), int(latest)
+        for (partition, bounds), (start, end) in zip(readable.items(), self._ranges(listed, readable), strict=True):
+            entry = listed[partition]
+            self._readable_ends[partition] = bounds[1]
+            self._floors[partition] = max(bounds[0], start)
+            # If `start` is deleted, the first poll is refused, and `_skip_deleted` tells the user.
+            self.positions[partition] = min(start, bounds[1])
+            if start > max(entry["log_end_offset"] or 0, bounds[1]):  # a new leader may still raise its high watermark
+                self.outside[partition] = f"{self.topic}-{partition} ends at {bounds[1]}, before offset {start}"
+            if end is not None:
+                self._ends[partition] = end if self._waits else min(end, bounds[1])
+                if end < start:
+                    self.outside.setdefault(partition, f"{self.topic}-{partition}: from {start} to {end}")
+            self._without_position.discard(partition)
+            self.unreadable.pop(partition, None)
+        self._drop_finished()
+
+    def _ranges(
+        self, listed: Mapping[int, PartitionData], bounds: Mapping[int, tuple[int, int]]
+    ) -> Iterator[tuple[int, int | None]]:
+        """Yield the offsets at which the span starts and ends in each partition of `bounds`."""
+        start, until = self._span.start, self._span.until
+
+        def find(partition: int) -> tuple[int, int | None]:
+            known = listed[partition], bounds[partition]
+            first = self._offset(start if partition < self._first_count else START, *known)
+            return first, None if until is None else self._offset(until, *known)
+
+        may_ask = any(point.kind == "timestamp" or point.value < 0 for point in (start, until or start))
+        return ask_each(self._client, find, bounds) if may_ask else map(find, bounds)
+
+    def _mark_unreadable(self, partition: int, reason: str, notice: Notice) -> None:
+        if not self.unreadable:
+            self._failing_since_s = math.inf
+        if partition not in self.unreadable:
+            notice(f"kraft: {self.topic} partition {partition}: {reason}; retrying")
+        self.unreadable[partition] = reason
+        # This node's link to the partition's leader may be blocked, while another node reaches the leader.
+        self._failing_since_s = min(self._failing_since_s, time.monotonic())
+        if time.monotonic() > self._failing_since_s + STAY_S:
+            self._client.next_server()
+            self._failing_since_s = math.inf
+
+    def _offset(self, point: Point, entry: PartitionData, bounds: tuple[int, int]) -> int:
+        partition = entry["partition_id"]
+        earliest, latest = bounds
+        if point.kind == "offset":
+            return point.value
+        if point.kind == "timestamp":
+            return self._api.list_partition_offsets(
+                self.topic, partition, timestamp=point.value, isolation=self._isolation
+            )["offset"]
+        if point.kind == "end" and point.value < 0 and entry.get("has_transactions"):
+            return self._count_back(partition, bounds, -point.value)
+        return max(earliest, min(latest, (earliest if point.kind == "start" else latest) + point.value))
+
+    def _count_back(self, partition: int, bounds: tuple[int, int], count: int) -> int:
+        """Return where the last `count` records begin, in a log where markers and aborted records use up offsets."""
+        earliest, end = bounds
+        window = count
+        while end - count > earliest:
+            start = max(earliest, end - window)
+            offsets = deque(self._record_offsets(partition, start, end), maxlen=count)
+            if len(offsets) == count:
+                return offsets[0]
+            end, count, window = start, count - len(offsets), 2 * window
+        return earliest
+
+    def _record_offsets(self, partition: int, start: int, end: int) -> Iterator[int]:
+        """Yield the offsets of the readable records from `start` up to `end`.
+
+        Damaged or deleted records are skipped silently, because `pull` reports them later.
+        """
+        while start < end:
+            try:
+                page = self._api.fetch_records(
+                    self.topic,
+                    partition,
+                    offset=str(start),
+                    max_records=min(end - start, POLL_RECORDS),
+                    max_value_bytes=1,
+                    isolation=self._isolation,
+                )
+            except RequestFailure as failure:
+                if failure.error_code != DAMAGED and failure.status != OUT_OF_RANGE:
+                    raise
+                error = failure.document
+                following = error["next_offset"] if "next_offset" in error else error["earliest_offset"]
+            else:
+                yield from (record["offset"] for record in page["records"] if record["offset"] < end)
+                following = page["next_offset"]
+            start = following if following > start else end
+
+    def _drop_finished(self) -> None:
+        for partition, end in self._ends.items():
+            if self.positions.get(partition, end) >= end:
+                self.positions.pop(partition, None)
+
+    def _skip_damaged(self, part: Error | ConsumedPartition, notice: Notice) -> None:
+        partition, next_offset = part["partition_id"], part["next_offset"]
+        assert next_offset > self.positions[partition], part
+        notice(f"kraft: {self.topic} partition {partition}: {self.skipped.add(self.positions[partition], part)}")
+        self.positions[partition] = next_offset
+        self._drop_finished()
+
+    def _skip_deleted(self, notice: Notice) -> None:
+        """Handle an "out of range" answer by moving each invalid position to the nearest offset that exists.
+
+        A position that retention has deleted moves to the oldest offset. A position beyond the end first gets
+        AHEAD_TIMEOUT_S to appear, because a new leader may be behind the previous leader for a moment, and reading
+        from its end would print records twice. After an unclean election the offset never appears.
+        """
+        moved = False
+        positions = dict(self.positions)
+        ask = partial(self._api.list_partition_offsets, self.topic, isolation=self._isolation)
+        for (partition, offset), bounds in zip(positions.items(), ask_each(self._client, ask, positions), strict=True):
+            allowed = max(bounds["earliest_offset"], min(offset, bounds["latest_offset"]))
+            if allowed < offset and self._may_still_appear(partition):
+                self._mark_unreadable(partition, f"offset {offset} does not exist yet", notice)
+                moved = True
+            elif allowed != offset:
+                notice(
+                    f"kraft: {self.topic} partition {partition}: offset {offset} does not exist, continuing at "
+                    f"{allowed}"
+                )
+                self.positions[partition] = allowed
+                moved = True
+        self._drop_finished()
+        if not moved:
+            raise Failure(f"topic {self.topic}: the cluster refuses offsets that it lists; try again")
+
+    def _may_still_appear(self, partition: int) -> bool:
+        since_s = self._ahead_since_s.setdefault(partition, time.monotonic())
+        return partition in self._has_read and time.monotonic() - since_s < AHEAD_TIMEOUT_S
+
+
+def _why_without_offsets(entry: PartitionData) -> str:
+    """Return why the cluster does not say up to which offset this partition can be read."""
+    if entry["leader_id"] is None:
+        return "it has no leader"
+    if entry["log_end_offset"] is None:
+        return "its leader does not respond"
+    if entry.get("is_under_min_isr"):
+        present, needed = len(entry["in_sync_replica_ids"]), entry["min_in_sync_replicas"]
+        return f"it waits for in-sync replicas: it has {present}, and min.insync.replicas is {needed}"
+    return "its new leader waits for its followers to confirm which records are committed"

@@ -1,0 +1,352 @@
+"""`kraft produce --input csv`: converts each row to a JSON object whose field names come from the header.
+
+Only a piece of the file is in memory at a time. Invariant: a cell keeps its exact text unless a schema gives its column
+a type. A row whose number of cells does not match the header is refused, because its cells may have moved into the
+wrong columns.
+"""
+
+import csv
+import io
+import re
+from collections import deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from cli.records.inputs.cell_types import CellTypes, typed_cell
+from cli.records.inputs.csv_layout import (
+    BLANKS,
+    Row,
+    check_for_title,
+    choose_separator,
+    column_names,
+    extent,
+    sample_rows,
+)
+from cli.records.inputs.later_headers import HeaderWatch, Likeness
+from cli.records.inputs.line_runs import Line
+from cli.records.inputs.text_encoding import BYTE_ORDER_MARK
+from cli.records.inputs.text_input import RECORD_CHARACTERS_MAX, Records, TextInput
+from cli.terminal.failure import Failure
+
+SAMPLE_LINES: Final = 100
+FAINT_HEADERS_MAX: Final = 5
+INDEX_NAME: Final = "column_1"
+"""The field name for the first column if the header leaves it empty, as pandas does for its index."""
+_SEPARATOR_LINE: Final = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*\s*')
+"""Matches a first line such as `sep=;`, with which a file declares its separator to Excel."""
+_NUMBER: Final = re.compile(r"-?\d[\d.,]*")
+_NEEDLESS_QUOTES: Final = re.compile(r'(?:^|\t)"[^"\t,]+"(?:\t|\r?$)')
+"""Matches a cell between tabs whose quotes a spreadsheet would not have written, so they may belong to the text."""
+_NO_QUOTES: Final = "If quotes are ordinary characters in this file, add --no-quotes"
+_EXPORT_SIGNS: Final = frozenset({"topic_name", "partition_id", "offset", "key", "value"})
+"""The columns by which a file of `kraft consume --format csv` is recognised, even after it was edited."""
+_TOTAL: Final = re.compile(r"\s*(grand )?(totals?|sum|summe|gesamt):?\s*", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CsvOptions:
+    separator: str | None
+    skip_lines: int
+    decimal: str | None
+    time_numbers: str | None
+    quotes: bool | None
+    """Whether quotes enclose cells. With None they do, but quotes that may be ordinary characters are reported."""
+    header_lines: frozenset[int]
+    has_one_header: bool
+    """Whether a row that looks like a header is read as a row all the same, unless it is in `header_lines`."""
+    null_marker: str | None
+    key_field: str | None
+    value_types: CellTypes | None
+    key_types: CellTypes | None
+
+
+class _Lines:
+    """The lines of the input with their ends, which may be LF, CRLF or CR."""
+
+    def __init__(self, source: TextInput) -> None:
+        self.waiting: deque[str] = deque()
+        self.taken = 0
+        self.row_lines: list[str] = []
+        """The lines that the present row has so far."""
+        self.has_byte_order_mark = False
+        """Whether the present row began with a byte-order mark, as a further file in the input may."""
+        self._source = source
+        self._rest = ""
+        self._row_number, self._row_characters = 1, 0
+
+    def fill(self) -> None:
+        """Wait for the next piece of the input, and add its complete lines to `waiting`."""
+        lines = io.StringIO(self._rest + self._source.read(), newline="").readlines()
+        # A CR at the end of a piece may be the first half of a CRLF.
+        self._rest = lines.pop() if lines and not lines[-1].endswith("\n") and not self._source.is_over else ""
+        if len(self._rest) > RECORD_CHARACTERS_MAX:
+            raise Failure(f"line {self.taken + len(self.waiting) + 1} is longer than {RECORD_CHARACTERS_MAX >> 20} MiB")
+        self.waiting += lines
+
+    def begin_row(self) -> int:
+        """Start a new row, whose length is counted from 0, and return the number of its first line."""
+        self._row_number, self._row_characters = self.taken + 1, 0
+        self.row_lines = []
+        self.has_byte_order_mark = bool(self.waiting) and self.waiting[0].startswith(BYTE_ORDER_MARK)
+        if self.has_byte_order_mark:
+            self.waiting[0] = self.waiting[0][1:]
+        return self._row_number
+
+    def __iter__(self) -> Iterator[str]:
+        return self
+
+    def __next__(self) -> str:
+        while not self.waiting:
+            if self._source.is_over:
+                raise StopIteration
+            self.fill()
+        line = self.waiting.popleft()
+        self.taken += 1
+        self.row_lines.append(line)
+        self._row_characters += len(line)
+        if self._row_characters > RECORD_CHARACTERS_MAX:
+            limit = f"{RECORD_CHARACTERS_MAX >> 20} MiB"
+            raise Failure(
+                f"line {self._row_number}: the row is longer than {limit}: is a quote in it never closed? {_NO_QUOTES}"
+            )
+        return line
+
+
+class CsvReader:
+    """Converts one CSV input to records. Each record gets the number of the line in which its row begins."""
+
+    def __init__(self, source: TextInput, options: CsvOptions, notice: Callable[[str], None]) -> None:
+        self._source = source
+        self._options = options
+        self._notice = notice
+        self._lines = _Lines(source)
+        self._separator = ","
+        self._names: list[str] = []
+        self._has_quotes = options.quotes is not False
+        self._watch: HeaderWatch | None = None
+        self._header_width = self._width_max = 0
+        self._header_has_quotes = False
+        self._noticed: set[str] = set()
+        self._faint_headers_count = 0
+
+    def records(self) -> Records:
+        csv.field_size_limit(2**31 - 1)  # `_Lines` has the limit
+        sample = self._read_sample()
+        rows = sample_rows(sample, self._lines.taken + 1, self._separator, has_quotes=self._has_quotes)
+        if rows:
+            check_for_title(self._of_first_file(rows))
+        # People who type a blank after each comma do so in the header too. In other files blanks belong to the cell.
+        header_text = sample[rows[0].number - self._lines.taken - 1].rstrip() if rows else ""
+        has_blanks = 0 < header_text.count(self._separator) == header_text.count(self._separator + " ")
+        last = None
+        for row in self._rows(skips_blanks=has_blanks):
+            if row is None:
+                yield None
+            elif not self._is_header(row):
+                self._check_width(row)
+                yield self._record(row)
+                last = row
+        if last is not None and _TOTAL.fullmatch(last.cells[0]):
+            self._notice(f"line {last.number} looks like a row of totals, and becomes a record like the others")
+
+    def _read_sample(self) -> list[str]:
+        """Skip the lines above the header, choose the separator, and return the next lines without consuming them."""
+        lines, source, separator = self._lines, self._source, self._options.separator
+        while lines.taken < self._options.skip_lines:
+            lines.begin_row()
+            if next(lines, None) is None:
+                raise Failure(f"--skip-lines {self._options.skip_lines}: the input has only {lines.taken} lines")
+        # A pipe that pauses is judged by the lines that it has sent so far.
+        while not source.is_over and len(lines.waiting) < SAMPLE_LINES and (len(lines.waiting) < 2 or source.has_more):
+            lines.fill()
+        if lines.waiting and (declared := _SEPARATOR_LINE.fullmatch(lines.waiting[0])):
+            separator = separator or declared[1]
+            next(lines)
+        sample = list(lines.waiting)[:SAMPLE_LINES]
+        if re.match(r'\s*(\[\s*)?\{\s*"', "".join(sample)):
+            raise Failure("the input is JSON, not CSV: use --input json")
+        self._separator = separator or choose_separator(sample, lines.taken + 1, has_quotes=self._has_quotes)
+        return sample
+
+    def _of_first_file(self, rows: list[Row]) -> list[Row]:
+        """Return the rows above the next header, because a wider file below would make the first look like a title."""
+        watch = HeaderWatch([cell.strip(BLANKS) for cell in rows[0].cells[: extent(rows[0].cells)]])
+        for index, row in enumerate(rows[1:], 1):
+            has_mark = row.cells[0].startswith(BYTE_ORDER_MARK)
+            is_header = watch.likeness(row.cells, has_byte_order_mark=has_mark) is Likeness.STRONG and index > 1
+            if is_header or row.number in self._options.header_lines:
+                return rows[:index]
+        return rows
+
+    def _rows(self, *, skips_blanks: bool) -> Iterator[Row | None]:
+        """Yield the rows that are not empty, and None before each wait for input."""
+        lines = self._lines
+        quoting: Final = csv.QUOTE_MINIMAL if self._has_quotes else csv.QUOTE_NONE
+        reader = csv.reader(
+            lines, delimiter=self._separator, skipinitialspace=skips_blanks, strict=True, quoting=quoting
+        )
+        checks_quotes = self._options.quotes is None
+        while lines.waiting or not self._source.is_over:
+            if not lines.waiting:
+                yield None
+                lines.fill()
+                continue
+            number = lines.begin_row()
+            try:
+                cells = next(reader)
+            except csv.Error as error:
+                cause = "is never closed" if "end of data" in str(error) else "has more text after its closing quote"
+                raise Failure(
+                    f'line {number}: a cell in quotes {cause}; a quote inside such a cell is "". {_NO_QUOTES}'
+                ) from None
+            if not extent(cells):
+                continue
+            if checks_quotes and self._names and (len(lines.row_lines) > 1 or self._separator == "\t"):
+                self._check_quotes(Row(number, cells))
+            yield Row(number, cells)
+
+    def _check_quotes(self, row: Row) -> None:
+        """Report quotes that may be ordinary characters, as they are in many files with tabs or `|`.
+
+        Two such quotes would merge all rows between them into one cell. With commas and semicolons, quotes are the
+        rule, so a cell that only resembles several rows gets a notice and not a refusal.
+        """
+        texts, separator = self._lines.row_lines, self._separator
+        choice = "--no-quotes reads quotes as ordinary characters, and --quotes as the ends of a cell"
+        if len(texts) == 1:
+            if '"' in texts[0] and not self._header_has_quotes and _NEEDLESS_QUOTES.search(texts[0]):
+                self._notice_once("quotes", f"line {row.number}: the quotes around a cell are removed. {choice}")
+            return
+        location = f"line {row.number}: a quote joins the lines up to {row.number + len(texts) - 1} into one row"
+        widths = {text.count(separator) + 1 for text in texts if text.strip(BLANKS)}
+        if separator not in ",;" and any(separator in cell for cell in row.cells):
+            if min(widths) >= len(self._names):
+                raise Failure(f"{location}, but they look like rows of their own. {choice}")
+            self._notice_once("joined", f"{location}, and a cell has the separator in it. {choice}")
+        elif widths == {len(self._names)}:
+            self._notice_once("joined", f"{location}, although each has the header's number of cells. {choice}")
+
+    def _notice_once(self, subject: str, text: str) -> None:
+        if subject not in self._noticed:
+            self._noticed.add(subject)
+            self._notice(text)
+
+    def _notice_faint_header(self, text: str) -> None:
+        """Print the first few of these notices, so that an ordinary row does not hide a header below it."""
+        self._faint_headers_count += 1
+        if self._faint_headers_count < FAINT_HEADERS_MAX:
+            self._notice(text)
+        elif self._faint_headers_count == FAINT_HEADERS_MAX:
+            self._notice(f"{text}. Further such lines are not named")
+
+    def _is_header(self, row: Row) -> bool:
+        """Return whether the row is a header, and if so use it for the next rows. Raise Failure if that is unclear."""
+        options, number = self._options, row.number
+        if self._watch is None or number in options.header_lines:
+            self._take_header(row)
+            return True
+        if options.has_one_header:
+            return False
+        likeness = self._watch.likeness(row.cells, has_byte_order_mark=self._lines.has_byte_order_mark)
+        if likeness is Likeness.NONE:
+            return False
+        choice = f"--header-at {number} reads it as the header of the rows below, and --one-header as a row"
+        if likeness is Likeness.STRONG:
+            raise Failure(f"line {number} looks like the header of another file, with other columns. {choice}")
+        if likeness is Likeness.FAINT:
+            if len(row.cells) >= len(self._names) >= extent(row.cells):  # otherwise its width is refused
+                self._notice_faint_header(f"line {number} becomes a record, but may be another header. {choice}")
+            return False
+        how = "and is skipped" if likeness is Likeness.SAME else "in another order, which the rows below it follow"
+        title = "; --skip-lines does not skip a title above it" if options.skip_lines else ""
+        self._notice(f"line {number} repeats the header, {how}{title}")
+        self._take_header(row)
+        return True
+
+    def _take_header(self, header: Row) -> None:
+        self._names = column_names(header)
+        self._watch = HeaderWatch(self._names)
+        self._header_width, self._width_max = len(header.cells), 0
+        self._header_has_quotes = '"' in self._lines.row_lines[0]
+        key_field, listed = self._options.key_field, ", ".join(filter(None, self._names))[:200]
+        if key_field is not None and key_field not in (self._names[0] or INDEX_NAME, *filter(None, self._names)):
+            raise Failure(f"--key-field {key_field}: the header in line {header.number} has only {listed}")
+        if any(map(_NUMBER.fullmatch, self._names)):
+            self._notice_once(
+                "numbers", f"line {header.number} is taken for the header, although it has numbers: {listed!r}"
+            )
+        if set(self._names) >= _EXPORT_SIGNS:
+            export = (
+                f"line {header.number} is the header of kraft consume --format csv, and each row would become a new "
+                "value, in JSON. For an exact copy, use --format ndjson and --input ndjson"
+            )
+            if key_field is None:
+                raise Failure(f"{export}. To write the rows all the same, with their keys, add --key-field key")
+            self._notice_once("export", export.replace("would become", "becomes"))
+
+    def _check_width(self, row: Row) -> None:
+        cells, columns = len(row.cells), len(self._names)
+        # Some programs end each row with a separator, but not the header.
+        self._width_max = self._width_max or max(self._header_width, cells)
+        if columns <= cells <= self._width_max and (cells == columns or extent(row.cells) <= columns):
+            return
+        cause = "some are missing" if cells < columns else f"a cell with {self._separator!r} in it needs quotes"
+        if self._has_quotes and cells < columns and '"' in self._lines.row_lines[0]:
+            cause += f". {_NO_QUOTES}"
+        elif cells > columns > 1 and row.cells[-1] == self._names[-1]:
+            cause = "it ends like the header, so a line break may be missing between two files that were joined"
+        elif not any(map(_NUMBER.match, row.cells)):
+            cause += f". If it is the header of another file, add --header-at {row.number}"
+        raise Failure(f"line {row.number} does not have the header's {columns} cells, but {cells}: {cause}")
+
+    def _record(self, row: Row) -> Line:
+        options = self._options
+        cells: dict[str, str | None] = dict(zip(self._names, row.cells, strict=False))
+        if "" in cells:
+            cells = self._without_unnamed(row, cells)
+        if options.null_marker is not None:
+            cells = {name: None if cell == options.null_marker else cell for name, cell in cells.items()}
+        key = None
+        if options.key_field is not None and (key_cell := cells.get(options.key_field)):
+            key = key_cell.encode()
+            if options.key_types is not None:
+                typed = self._typed(row, options.key_field, key_cell, options.key_types.whole)
+                key = None if typed is None or typed is msgspec.UNSET else msgspec.json.encode(typed)
+        fields: dict[str, Any] = cells
+        if (types := options.value_types) is not None:
+            pairs = ((name, self._typed(row, name, cell, types.fields.get(name))) for name, cell in cells.items())
+            fields = {name: content for name, content in pairs if content is not msgspec.UNSET}
+        return Line(row.number, key, msgspec.json.encode(fields))
+
+    def _without_unnamed(self, row: Row, cells: dict[str, str | None]) -> dict[str, str | None]:
+        """Return the cells without the columns that the header leaves unnamed.
+
+        A value in an unnamed first column is kept as INDEX_NAME. A value in any other unnamed column raises Failure.
+        """
+        del cells[""]
+        for index, name in enumerate(self._names):
+            if name or not row.cells[index].strip(BLANKS):
+                continue
+            if index or INDEX_NAME in cells:
+                raise Failure(f"line {row.number} has a value in column {index + 1}: give it a name in the header")
+            self._notice_once("index", f"the first column has no name, so its field is {INDEX_NAME}")
+            cells = {INDEX_NAME: row.cells[0], **cells}
+        return cells
+
+    def _typed(self, row: Row, name: str, cell: str | None, kinds: frozenset[str] | None) -> Any:
+        if cell is None or kinds is None:
+            return cell
+        options = self._options
+        try:
+            return typed_cell(
+                cell,
+                kinds,
+                decimal=options.decimal,
+                doubts_points=self._separator != ",",
+                time_numbers=options.time_numbers,
+            )
+        except ValueError as error:
+            raise Failure(f"line {row.number}, column {name}: {error}") from None

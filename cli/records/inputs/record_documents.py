@@ -1,0 +1,219 @@
+"""Converts lines of JSON back to records, as `kraft consume --format ndjson`, `kcat -J` or `records:stream` print them.
+
+Invariants: a record that any of these has printed comes back byte for byte. A key or value that is JSON keeps its
+spelling.
+"""
+
+import base64
+import binascii
+import json
+import re
+from collections.abc import Callable, Collection
+from typing import Any, Final
+
+from cli.records.inputs.line_runs import Line
+from cli.records.inputs.text_encoding import BYTE_ORDER_MARK
+from cli.terminal.failure import Failure
+
+_OWN_FIELDS: Final = frozenset({"topic_name", "partition_id", "offset", "timestamp", "key", "value", "headers"})
+_STREAM_FIELDS: Final = _OWN_FIELDS | {"timestamp_type"}
+_KCAT_FIELDS: Final = frozenset({"topic", "partition", "offset", "tstype", "ts", "broker", "headers", "key", "payload"})
+_KCAT_LINE: Final = re.compile(rb'\{"topic":"[\w.-]+","partition":\d')
+_SERVER_SENT: Final = re.compile(r"(?P<field>retry|id|event|data): ?(?P<text>.*)|:.*")
+_NOTICES: Final = ("start", "progress", "gap", "end")
+_TYPES: Final = ("STRING", "JSON", "BINARY")
+_MEMBER: Final = re.compile(r'\s*[{,]\s*(?P<name>"(?:[^"\\]|\\.)*")\s*:\s*')
+_LEAVE_OUT: Final = "to write each line as a value, leave out --input ndjson"
+_TIMESTAMP_MS_MAX: Final = 1 << 61
+"""How far a timestamp may lie before or after 1970, so that the difference of any two fits into a record batch."""
+
+
+class DocumentFormat:
+    """The `Parser` of `--input ndjson`, which converts a JSON document to a record. Only the value is required.
+
+    If the input comes from a stream that reports missing records, `notice` is called with that report.
+    """
+
+    def __init__(self, notice: Callable[[str], None] = lambda _: None) -> None:
+        self._notice = notice
+        self._event: str | None = None
+        """The name of the Server-Sent Event that the next `data:` line belongs to. None if that line is a record."""
+
+    def parse(self, number: int, text: bytes) -> Line | None:
+        """Return the record of one line, or None if the line has none. Raise Failure for an invalid document."""
+        try:
+            errors = "surrogateescape" if _KCAT_LINE.match(text) else "strict"  # kcat prints any bytes as they are
+            return self._parse(number, text.decode(errors=errors).removeprefix(BYTE_ORDER_MARK).strip(), errors)
+        except UnicodeDecodeError:
+            raise Failure(f"line {number} is not UTF-8: name the --encoding that it has, such as utf-16") from None
+        except json.JSONDecodeError as error:
+            if text.lstrip().startswith(b"["):
+                raise Failure(
+                    f"line {number} begins an array: expected documents of kraft consume --format ndjson"
+                ) from None
+            raise Failure(f"line {number} is not JSON: {error.msg} at character {error.pos + 1}") from None
+        except RecursionError:
+            raise Failure(f"line {number} is nested too deeply") from None
+        except ValueError as error:
+            raise Failure(f"line {number}: {error}") from None
+
+    def advice(self, first: bytes, delimiter: bytes, encoding: str | None) -> str | None:  # noqa: ARG002 - a Parser's
+        """Return None, because JSON documents never need a hint at another option."""
+        return None
+
+    def _parse(self, number: int, text: str, errors: str) -> Line | None:
+        if (sent := _SERVER_SENT.fullmatch(text)) is not None:
+            self._event = sent["text"] if sent["field"] == "event" else self._event
+            text = sent["text"] if sent["field"] == "data" else ""
+        if not text:
+            return None
+        document = _decoder.decode(text)
+        if not isinstance(document, dict):
+            raise ValueError(f'expected an object a line, as {{"key":"k","value":"v"}}; {_LEAVE_OUT}')  # noqa: TRY004 - bad input
+        event, self._event = self._event, None
+        if event is not None or _is_notice(document):
+            if "message" in document or document.get("reason", "finished") != "finished":
+                self._notice(
+                    f"line {number}: the stream lacks records: {document.get('message') or document['reason']}"
+                )
+            return None
+        if "payload" in document:
+            return _kcat_line(number, document, text, errors)
+        if "timestamp_type" in document or any(_is_typed(document.get(name)) for name in ("key", "value")):
+            return _stream_line(number, document, text)
+        _check_fields(document, _OWN_FIELDS)
+        key, value = (_own_content(name, document.get(name), text) for name in ("key", "value"))
+        headers = tuple((name, _own_content("the value of a header", one, None)) for name, one in _headers(document))
+        return Line(number, key, value, headers, *_metadata(document, "timestamp", "partition_id"))
+
+
+def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """An `object_pairs_hook` that raises ValueError for a name that occurs twice."""
+    found: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in found:
+            raise ValueError(f"{name[:60]} is given twice")
+        found[name] = value
+    return found
+
+
+_decoder: Final = json.JSONDecoder(object_pairs_hook=unique_fields)
+
+
+def _is_notice(document: dict[str, Any]) -> bool:
+    """Return whether the document is a status line of a stream, and not a record. Such a line has offsets as its id."""
+    offsets = document.get("id")
+    return document.get("event") in _NOTICES and isinstance(offsets, str) and not offsets.strip("0123456789,-")
+
+
+def _is_typed(content: Any) -> bool:
+    return isinstance(content, dict) and content.keys() - {"size"} == {"type", "data"} and content["type"] in _TYPES
+
+
+def _check_fields(document: dict[str, Any], known: Collection[str]) -> None:
+    if unknown := sorted(name for name in document if name not in known):
+        raise ValueError(f"{unknown[0][:60]} is none of {', '.join(sorted(known))}; {_LEAVE_OUT}")
+    if "value" in known and "value" not in document:
+        raise ValueError(f"value is missing: null writes a tombstone; {_LEAVE_OUT}")
+
+
+def _member_text(text: str, name: str) -> str:
+    """Return the original text of the member `name` in the JSON object `text`, so that `1.50` stays `1.50`."""
+    end = 0
+    while member := _MEMBER.match(text, end):
+        _, end = _decoder.raw_decode(text, member.end())
+        if json.loads(member["name"]) == name:
+            return text[member.end() : end]
+    raise AssertionError("the caller has found it in the decoded object")
+
+
+def _own_content(name: str, content: Any, document_text: str | None) -> bytes | None:
+    """Return the bytes of a key, value or header value in a document of `kraft consume`. This reverses `json_value`.
+
+    Any other JSON is copied from `document_text` with its spelling. If `document_text` is None, such JSON is an error.
+    """
+    if content is None or isinstance(content, str):
+        return _encode(name, content)
+    if isinstance(content, dict) and content.keys() == {"base64"}:
+        return _from_base64(name, content["base64"])
+    if document_text is None:
+        raise ValueError(f'{name} must be text, null or {{"base64":"..."}}')
+    return _encode(name, _member_text(document_text, name))
+
+
+def _stream_line(number: int, document: dict[str, Any], text: str) -> Line:
+    def content(name: str) -> bytes | None:
+        if (typed := document.get(name)) is None:
+            return None
+        if not _is_typed(typed):
+            raise ValueError(f'{name} must be null or {{"type":"STRING","data":"..."}}, as in a stream')
+        if "size" in typed:
+            raise ValueError(f"{name} is only the beginning of the record's: read the stream without max_value_bytes")
+        if typed["type"] == "JSON":
+            return _encode(name, _member_text(_member_text(text, name), "data"))
+        return (_encode if typed["type"] == "STRING" else _from_base64)(name, typed["data"])
+
+    _check_fields(document, _STREAM_FIELDS)
+    headers = tuple((name, _from_base64("the value of a header", one)) for name, one in _headers(document))
+    return Line(number, content("key"), content("value"), headers, *_metadata(document, "timestamp", "partition_id"))
+
+
+def _kcat_line(number: int, document: dict[str, Any], text: str, errors: str) -> Line:
+    def content(name: str) -> bytes | None:
+        found = document.get(name)
+        return _encode(name, found if found is None or isinstance(found, str) else _member_text(text, name), errors)
+
+    _check_fields(document, _KCAT_FIELDS)
+    if "partition" not in document and "key" not in document:  # many events have a payload and a topic
+        raise ValueError(f"a line of kcat -J has a key or a partition beside its payload; {_LEAVE_OUT}")
+    flat = document.get("headers") or []
+    if not isinstance(flat, list) or len(flat) % 2:
+        raise ValueError('headers must be a list of names and values, as ["n","v"]')
+    headers = tuple(
+        (_header_name(name), _encode("the value of a header", value, errors))
+        for name, value in zip(flat[::2], flat[1::2], strict=True)
+    )
+    return Line(number, content("key"), content("payload"), headers, *_metadata(document, "ts", "partition"))
+
+
+def _headers(document: dict[str, Any]) -> list[tuple[str, Any]]:
+    headers = document.get("headers") or []
+    if not isinstance(headers, list):
+        raise ValueError('headers must be a list of {"name":"n","value":"v"}')  # noqa: TRY004 - bad input
+    if not all(isinstance(header, dict) and header.keys() == {"name", "value"} for header in headers):
+        raise ValueError('a header must be {"name":"n","value":"v"}')
+    return [(_header_name(header["name"]), header["value"]) for header in headers]
+
+
+def _header_name(name: Any) -> str:
+    if not isinstance(name, str):
+        raise ValueError("a header must be named by a text")  # noqa: TRY004 - bad input
+    _encode("the name of a header", name)
+    return name
+
+
+def _encode(name: str, text: Any, errors: str = "strict") -> bytes | None:
+    if text is None:
+        return None
+    if not isinstance(text, str):
+        raise ValueError(f"{name} must be text")  # noqa: TRY004 - bad input
+    try:
+        return text.encode(errors=errors)
+    except UnicodeEncodeError:
+        raise ValueError(f"{name} holds half of a surrogate pair") from None
+
+
+def _from_base64(name: str, text: Any) -> bytes | None:
+    try:
+        return None if text is None else base64.b64decode(text, validate=True)
+    except (binascii.Error, TypeError):
+        raise ValueError(f"{name} is not valid base64") from None
+
+
+def _metadata(document: dict[str, Any], timestamp: str, partition: str) -> tuple[int | None, int | None]:
+    """Return the record's timestamp and partition, read from the document's fields with these names, and check them."""
+    limits = {timestamp: (-_TIMESTAMP_MS_MAX, _TIMESTAMP_MS_MAX), partition: (0, 2**31 - 1)}
+    for name, (minimum, maximum) in limits.items():
+        if (value := document.get(name)) is not None and not (type(value) is int and minimum <= value <= maximum):
+            raise ValueError(f"{name} must be a whole number{' of milliseconds' if name == timestamp else ''}")
+    return document.get(timestamp), document.get(partition)

@@ -1,0 +1,109 @@
+"""What the readers of CSV and JSON share: reading stdin as pieces of text, and collecting their records into runs.
+
+A reader is a generator of records. It yields None before it waits for input, so that the records of a slow pipe are
+written without delay. Invariant: all records before a fault in the input are written, and none after it.
+"""
+
+import codecs
+import os
+import select
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from cli.records.inputs.file_kinds import binary_advice
+from cli.records.inputs.line_runs import Line, Run, RunScale
+from cli.records.inputs.line_source import LINGER_S, READ_BYTES
+from cli.records.inputs.text_encoding import Converter
+from cli.terminal.failure import Failure
+from cli.terminal.plain_text import printable
+
+RECORD_CHARACTERS_MAX: Final = 16 << 20
+"""The longest row or element. It keeps an unclosed quote or bracket from pulling a whole large file into memory."""
+_HEAD_BYTES: Final = 4
+_BYTE_ORDER_MARKS: Final = {codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
+
+Records = Iterator[Line | None]
+
+
+class TextInput:
+    """Reads the input as text, piece by piece.
+
+    Without a given encoding, it follows a byte-order mark or assumes UTF-8.
+    """
+
+    def __init__(self, descriptor: int, encoding: str | None) -> None:
+        self.is_over = False
+        self._descriptor = descriptor
+        self._encoding = encoding
+        self._converter: Converter | None = None
+        self._line_ends = 0
+
+    @property
+    def has_more(self) -> bool:
+        """Whether the next `read` would return within LINGER_S."""
+        return not self.is_over and bool(select.select([self._descriptor], [], [], LINGER_S)[0])
+
+    def read(self) -> str:
+        """Wait for the next piece of text and return it.
+
+        It may be empty. Raise Failure if the input can't be decoded.
+        """
+        if self._converter is not None and self._converter.is_broken:
+            raise self._undecodable(self._converter)
+        piece = os.read(self._descriptor, READ_BYTES)
+        is_first = self._converter is None
+        if self._converter is None:
+            while 0 < len(piece) < _HEAD_BYTES and (more := os.read(self._descriptor, READ_BYTES)):
+                piece += more
+            self._converter = Converter(self._choose_encoding(piece))
+        text = self._converter.convert(piece).decode()
+        self._line_ends += text.count("\n") or text.count("\r")
+        # A wrong encoding concerns the whole file, so nothing is written if the first piece already shows it.
+        if self._converter.is_broken and (is_first or not piece):
+            raise self._undecodable(self._converter)
+        self.is_over = not piece
+        return text
+
+    def _choose_encoding(self, head: bytes) -> str:
+        if (advice := binary_advice(head)) is not None:
+            raise Failure(advice)
+        if self._encoding is not None:
+            return self._encoding
+        for mark, encoding in _BYTE_ORDER_MARKS.items():
+            if head.startswith(mark):
+                return encoding
+        if 0 in head[:_HEAD_BYTES]:
+            name = "utf-16-le" if head[0] else "utf-16-be"
+            raise Failure(f"the input is not text in UTF-8: if it is UTF-16, add --encoding {name}")
+        return "utf-8"
+
+    def _undecodable(self, converter: Converter) -> Failure:
+        return Failure(
+            f"line {self._line_ends + 1} is not text in {converter.encoding}: name the file's encoding, such as "
+            "--encoding cp1252 for Excel in Western Europe and America"
+        )
+
+
+def runs_of(records: Records, source: TextInput, scale: RunScale | None = None) -> Iterator[Run]:
+    """Yield the records in runs. A run ends when it fills a batch, when the input pauses, and before a Failure."""
+    lines: list[Line] = []
+    size_bytes, failure, scale = 0, None, scale or RunScale()
+    bytes_max, records_max = scale.limits()
+    try:
+        for line in records:
+            if line is not None:
+                lines.append(line)
+                size_bytes += len(line.value or b"") + len(line.key or b"")
+            is_full = size_bytes >= bytes_max or len(lines) >= records_max
+            if is_full or (line is None and lines and (time.monotonic() > scale.due_s or not source.has_more)):
+                yield Run.of(lines)
+                lines, size_bytes = [], 0
+                bytes_max, records_max = scale.limits()
+    except Failure as raised:
+        # The message may quote the input, which can contain control characters.
+        failure = Failure(printable(raised.message), raised.exit_code)
+    if lines:
+        yield Run.of(lines)
+    if failure is not None:
+        raise failure

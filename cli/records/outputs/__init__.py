@@ -1,0 +1,1 @@
+"""Formats records for `kraft consume` and `kraft log`."""

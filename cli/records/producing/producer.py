@@ -1,0 +1,421 @@
+"""Writes records to a topic in record batches, and keeps track of which records were acknowledged.
+
+It builds the batches itself, as a Kafka client does, so that it controls keys, partitions and compression. They are
+numbered, repeated and halved by `kraft_log/core/producing/write_rules.py`. Only batches with acks=all have numbers.
+
+The partitions of a run are written side by side, and the next run begins when all have ended. So each key keeps its
+order, and each partition has at most one batch in doubt. For a far cluster, the size of the runs follows the link.
+
+Invariants:
+- A numbered batch that was sent never goes to another partition, because only its own partition can recognize a copy
+  that a proxy has delivered (P2).
+- A batch without numbers is never sent again if it may have reached a leader (S15).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import threading
+import time
+from bisect import bisect_left
+from collections import defaultdict
+from dataclasses import dataclass, field
+from functools import partial
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+
+from cli.client.command_session import CommandSession, failure_of, run_or_fail
+from cli.client.concurrent_requests import AT_ONCE_FIRST, AT_ONCE_MAX, ConcurrentRequests
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.records.inputs.line_runs import RUN_BYTES, RUN_RECORDS, Run, RunScale
+from cli.records.producing.resumption import ResumePoint
+from cli.terminal.failure import ExitCode, Failure
+from kraft_log.core.links.sizes import RUN_TARGET_S, TransferSize, batch_slices
+from kraft_log.core.links.uploads_ahead import pays_to_upload_ahead
+from kraft_log.core.producing.write_rules import Identities, Sequencer, Stamp, is_about_records, send_batches
+from kraft_log.core.requests.foreign_answers import unconfirmed_write
+from kraft_log.core.requests.session import CALLS
+from kraft_log.errors import Refused, Unavailable
+from wire.compression import Compression
+from wire.partitioner import partition_for_key, partitions_for_keys
+from wire.record_batch import assemble_batch, build_batch
+from wire.record_columns import encode_columns
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from cli.records.inputs.line_runs import Line
+    from kraft_log.api_types import PartitionData, RecordBatchResponse
+    from kraft_log.core.requests.calls import Answer, Call
+
+Acks = Literal["all", "-1", "0", "1"]
+
+RECORD_BATCH: Final = "application/vnd.kafka.recordbatch"
+NO_ROUTE: Final = 404
+LEADERS_AGE_S_MIN: Final = 0.2
+LEADERS_AGE_S_MAX: Final = 5.0
+LOOK_UP_SHARE: Final = 0.03
+"""The share of its time that the command may spend on asking which partitions take records, within these two ages."""
+COUNT_AGE_S: Final = 1.0
+"""After this time, the producer asks again how many partitions the topic has, before its next write."""
+FAR_RUN_BYTES_MIN: Final = 128 * 1024
+BATCH_BYTES_MIN: Final = 16 * 1024
+"""A run does not shrink below this size for each partition, because the requests themselves would fill the link."""
+FAR_RUN_BYTES_MAX: Final = 16 << 20
+GATHERING_S: Final = 1.0
+"""How long an enlarged run waits for its input."""
+RECORD_OVERHEAD_BYTES: Final = 12
+
+
+@dataclass(frozen=True, slots=True)
+class ProduceOptions:
+    """The options for all records."""
+
+    topic: str
+    partition: int | None = None
+    acks: Acks = "all"
+    compression: Compression | None = None
+    """The codec of the batches, or None for that of the topic."""
+    headers: tuple[tuple[str, bytes | None], ...] = ()
+    """The headers that are added to every record, after the record's own headers."""
+    by_key: bool = False
+    """Whether to choose partitions by key even if the input names a partition for a record."""
+    noun: str = "line"
+    """What messages call one record of the input, such as "line", "element" or "file"."""
+    run_scale: RunScale = field(default_factory=RunScale)
+    """The scale by which the input is divided into runs."""
+
+
+@dataclass(slots=True)
+class PartitionReceipt:
+    """The acknowledged records of one partition."""
+
+    records: int = 0
+    first_offset: int = -1
+    last_offset: int = -1
+
+
+@dataclass(slots=True)
+class Receipts:
+    """Counts of the acknowledged records."""
+
+    partitions: dict[int, PartitionReceipt] = field(default_factory=dict)
+    records: int = 0
+    bytes: int = 0
+
+    def add(self, partition: int, lines: Run, offsets: tuple[int, int] | None) -> None:
+        """Count an acknowledged batch. `offsets` are its first and its last offset, if they are known."""
+        receipt = self.partitions.setdefault(partition, PartitionReceipt())
+        if offsets is not None:
+            if receipt.first_offset < 0:
+                receipt.first_offset = offsets[0]
+            receipt.last_offset = offsets[1]
+        receipt.records += len(lines)
+        self.records += len(lines)
+        self.bytes += sum(lines.sizes())
+
+
+class SentBatch(NamedTuple):
+    """What a later command needs to find a batch in its partition."""
+
+    partition: int
+    stamp: Stamp
+    records_count: int
+    offset_min: int
+    """All offsets below this one were committed before the batch was sent."""
+
+
+class _RecordRefusal(Failure):
+    """The cluster has refused the record with this line number, and would take others."""
+
+    def __init__(self, number: int, noun: str, failure: Failure) -> None:
+        super().__init__(f"{noun} {number}: {failure.message}", failure.exit_code)
+        self.number = number
+
+
+class Producer:
+    """Writes the records of one `kraft produce` command to its topic, and counts them in `receipts`."""
+
+    def __init__(self, client: HttpClient, options: ProduceOptions, start: ResumePoint) -> None:
+        """`start` names the records that an earlier command has written, and which the caller leaves out."""
+        self.receipts = Receipts()
+        self.is_resumed = start != ResumePoint()
+        self.doubts: dict[int, Run] = {}
+        """The batch of each partition that is under way, or that may have been written when `write` failed.
+
+        Either all of its records are in the partition, or none is. For scheduled records the partition is negative,
+        and any of them may be stored.
+        """
+        self._finished = start
+        """The point after the last run that was written completely."""
+        self._unfinished: Run | None = None
+        self._client = client
+        self._session = CommandSession(client)
+        self._options = options
+        listed = client.api.list_partitions(options.topic)["data"]
+        described = client.api.get_topic(options.topic)
+        self.ids = described["cluster_id"], described["topic_id"]
+        self._first_offsets = {entry["partition_id"]: entry["high_watermark"] or 0 for entry in listed}
+        self._stamps: dict[tuple[int, int], Stamp | None] = {}
+        """The numbers of each batch of the unfinished run, by its partition and its first line."""
+        self._partitions_count = len(listed)
+        self._count_due_s = time.monotonic() + COUNT_AGE_S
+        self._partitions = self._choose(listed)
+        self._look_up_due_s = time.monotonic() + LEADERS_AGE_S_MIN
+        # start at a random partition: small inputs must not all go to partition 0
+        self._rotation = time.monotonic_ns() // 1000 % len(self._partitions)
+        self._acknowledged: list[Run] = []  # the parts of the unfinished run
+        self._compression = self._topic_compression() if options.compression is None else options.compression
+        self._identities = self._get_identities()
+        self._sequencers: dict[int, Sequencer] = {}
+        self._concurrent = ConcurrentRequests(
+            client, first=AT_ONCE_MAX if client.is_far else AT_ONCE_FIRST, slow_s=RUN_TARGET_S
+        )
+        self._run_size = TransferSize(least=FAR_RUN_BYTES_MIN, first=RUN_BYTES, most=FAR_RUN_BYTES_MAX)
+        self._uploads_ahead = False
+        self._refusals: list[_RecordRefusal] = []
+        self._failures: list[Failure] = []
+        self._mutex = threading.Lock()
+        self._is_abandoned = False
+        """Whether `write` has raised. Threads that still run then begin no batch, and change nothing in the report."""
+
+    def _choose(self, listed: Sequence[PartitionData]) -> list[int]:
+        """Return the partitions for records without a key: the partition of `-p`, or else all that take records."""
+        requested = self._options.partition
+        if requested is None:
+            # A partition's end is unknown if it has no leader, or if its leader does not answer.
+            led = [entry for entry in listed if entry["log_end_offset"] is not None]
+            led = led or [entry for entry in listed if entry["leader_id"] is not None]
+            in_sync = [entry for entry in led if not entry.get("is_under_min_isr")]
+            return [entry["partition_id"] for entry in in_sync or led or listed]
+        if requested >= len(listed):
+            last = len(listed) - 1
+            raise Failure(
+                f"topic {self._options.topic} has no partition {requested}: it has 0 to {last}", ExitCode.NOT_FOUND
+            )
+        return [requested]
+
+    def write(self, run: Run) -> None:
+        """Write one run; its batches are acknowledged when this returns.
+
+        If one record is refused, all records before it are written before its Failure is raised.
+        """
+        self._acknowledged.clear()
+        self._stamps.clear()
+        self._unfinished = run
+        earlier_bytes, began_s, parts = self.receipts.bytes, time.monotonic(), self._split_by_partition(run)
+        self._uploads_ahead = pays_to_upload_ahead(self._options.run_scale.factor, len(parts))
+        try:
+            list(self._concurrent.map(lambda part: self._send(*part), parts.items()))
+        except BaseException:
+            with self._mutex:
+                self._is_abandoned = True
+            raise
+        if self._failures or self._refusals:
+            raise self._failures[0] if self._failures else min(self._refusals, key=lambda refusal: refusal.number)
+        self._finished = ResumePoint.from_line(run.numbers[-1] + 1, self._finished.later)
+        self._unfinished = None
+        if self._client.is_far or self._options.run_scale.factor > 1:
+            # A run that is full of tiny records counts like any other full run.
+            size_bytes = max(self.receipts.bytes - earlier_bytes, len(run) * RUN_BYTES // RUN_RECORDS)
+            self._scale_runs(size_bytes, time.monotonic() - began_s)
+
+    def _scale_runs(self, size_bytes: int, seconds: float) -> None:
+        """Adapt the next run to the size and the duration of the last one."""
+        self._run_size.note(size_bytes, seconds, min(RUN_TARGET_S, self._session.timeout_s / 8))
+        if self._client.needs_small_writes:
+            self._run_size.bytes = min(self._run_size.bytes, RUN_BYTES)
+        scale = self._options.run_scale
+        scale.factor = max(self._run_size.bytes, min(RUN_BYTES, self._partitions_count * BATCH_BYTES_MIN)) / RUN_BYTES
+        scale.due_s = time.monotonic() + GATHERING_S if scale.factor > 1 else math.inf
+
+    def resume_point(self, *, with_doubtful: bool = False) -> ResumePoint:
+        """Return which records of the input are acknowledged. With `with_doubtful`, those in `doubts` count too."""
+        if self._unfinished is None:
+            return self._finished
+        parts = [*self._acknowledged, *(self.doubts.values() if with_doubtful else ())]
+        return self._finished.after(self._unfinished.numbers, (number for part in parts for number in part.numbers))
+
+    def sent_batches(self) -> list[SentBatch] | None:
+        """Return the batches in `doubts` that may have left, or None if they have no numbers by which to find them."""
+        if self.doubts and self._identities is None:
+            return None
+        batches = []
+        for partition, lines in sorted(self.doubts.items()):
+            if stamp := self._stamps.get((partition, lines.numbers[0])):
+                receipt = self.receipts.partitions.get(partition, PartitionReceipt())
+                offset_min = max(self._first_offsets.get(partition, 0), receipt.last_offset + 1)
+                batches.append(SentBatch(partition, stamp, len(lines), offset_min))
+        return batches
+
+    def _split_by_partition(self, run: Run) -> dict[int, Run]:
+        """Divide the run by partition."""
+        if self._options.partition is not None:
+            return {self._options.partition: run}
+        is_unkeyed = run.keys is None and run.others is None
+        # An old number misplaces no record without a key, so a far cluster is asked less often.
+        if time.monotonic() >= self._count_due_s + (LEADERS_AGE_S_MAX if is_unkeyed and self._client.is_far else 0):
+            self._count_partitions()
+        partitions: Sequence[int]
+        if run.others is not None:
+            named = list(map(self._partition_of, run.others))
+            in_turn = iter(self._partitions_in_turn(named.count(None), run) if None in named else ())
+            partitions = [next(in_turn) if partition is None else partition for partition in named]
+        elif run.keys is not None:
+            partitions = partitions_for_keys(run.keys, self._partitions_count)
+        elif (partitions := self._partitions_in_turn(len(run), run))[0] == partitions[-1]:
+            return {partitions[0]: run}
+        indexes: defaultdict[int, list[int]] = defaultdict(list)
+        for index, partition in enumerate(partitions):
+            indexes[partition].append(index)
+        return {partition: run.select(some) for partition, some in indexes.items()}
+
+    def _count_partitions(self) -> None:
+        """Ask how many partitions the topic has now, so that a key goes where other producers send it.
+
+        The request is retried like a write, and raises Failure, because an old number would misplace keys silently.
+        """
+        topic = self._client.api.using(patient=True).get_topic(self._options.topic)
+        self._partitions_count, self._count_due_s = topic["partitions_count"], time.monotonic() + COUNT_AGE_S
+
+    def _partition_of(self, line: Line) -> int | None:
+        if line.partition is not None and not self._options.by_key:
+            return self._check_partition(line.partition, line)
+        return None if line.key is None else partition_for_key(line.key, self._partitions_count)
+
+    def _check_partition(self, partition: int, line: Line) -> int:
+        if partition >= self._partitions_count:  # it may have just been added
+            self._count_partitions()
+        if partition < self._partitions_count:
+            return partition
+        options, last = self._options, self._partitions_count - 1
+        raise Failure(
+            f"{options.noun} {line.number} is of partition {partition}, but topic {options.topic} has only 0 to {last}:"
+            " --by-key chooses others",
+            ExitCode.NOT_FOUND,
+        )
+
+    def _partitions_in_turn(self, count: int, run: Run) -> list[int]:
+        """Return a partition for each of `count` records without a key. A larger run is spread over more partitions."""
+        if self._partitions_count > 1 and time.monotonic() >= self._look_up_due_s:
+            self._look_up_leaders()
+        chosen: list[int] = []
+        is_enlarged = self._options.run_scale.factor > 1
+        wanted_count = max(1, sum(run.sizes()) // RUN_BYTES, len(run) // RUN_RECORDS) if is_enlarged else 1
+        for left_count in range(min(wanted_count, len(self._partitions), count), 0, -1):
+            self._rotation = (self._rotation + 1) % len(self._partitions)
+            chosen += [self._partitions[self._rotation]] * ((count - len(chosen)) // left_count)
+        return chosen
+
+    def _look_up_leaders(self) -> None:
+        """Find out again which partitions take records, because a batch can't change its partition once it is sent."""
+        began_s, api = time.monotonic(), self._client.api.using(retry=False, timeout_s=self._session.attempt_s)
+        with contextlib.suppress(Failure):  # the write reports the failure if it lasts
+            self._partitions = self._choose(api.list_partitions(self._options.topic)["data"])
+        now_s = time.monotonic()
+        self._look_up_due_s = now_s + min(max((now_s - began_s) / LOOK_UP_SHARE, LEADERS_AGE_S_MIN), LEADERS_AGE_S_MAX)
+
+    def _send(self, partition: int, lines: Run) -> None:
+        """Write the records to the partition, up to the first record that is refused, and note any Failure."""
+        if self._refusals:
+            lines = lines[: bisect_left(lines.numbers, min(refusal.number for refusal in self._refusals))]
+        try:
+            if lines:
+                run_or_fail(send_batches(self._batches_of(lines), partial(self._send_batch, partition)))
+        except _RecordRefusal as refusal:
+            self._refusals.append(refusal)
+        except Failure as failure:
+            self._failures.append(failure)
+
+    def _batches_of(self, lines: Run) -> list[Run]:
+        if self._options.run_scale.factor <= 1:
+            return [lines]
+        return [lines[part] for part in batch_slices(size + RECORD_OVERHEAD_BYTES for size in lines.sizes())]
+
+    async def _send_batch(self, partition: int, lines: Run, following: Run | None) -> None:
+        """Write the records as one batch, and count them. After any partition's failure, no batch is begun."""
+        with self._mutex:
+            if self._is_abandoned or self._failures:
+                return
+            self.doubts[partition] = lines
+        try:
+            answer = await self._post(partition, lines, following if self._uploads_ahead else None)
+        except (Refused, Unavailable) as error:
+            with self._mutex:
+                if not self._is_abandoned:
+                    del self.doubts[partition]
+            if len(lines) == 1 and is_about_records(error):
+                raise _RecordRefusal(lines.numbers[0], self._options.noun, failure_of(error)) from None
+            raise
+        offsets = None if answer is None else _offsets_in(answer)
+        with self._mutex:
+            if not self._is_abandoned:
+                self._acknowledged.append(lines)
+                del self.doubts[partition]
+                self.receipts.add(partition, lines, offsets)
+
+    async def _post(self, partition: int, lines: Run, following: Run | None) -> Answer | None:
+        """Send a batch. Return the answer, or None if it has no offsets."""
+        topic, acks = self._options.topic, self._options.acks
+
+        def build(lines: Run, stamp: Stamp | None, timeout_ms: int | None) -> tuple[Call[object], dict[str, str]]:
+            self._stamps[partition, lines.numbers[0]] = stamp
+            call = CALLS.produce_record_to_partition(topic, partition, {}, acks=acks, timeout=timeout_ms)
+            return call._replace(body=self._build_batch(lines, stamp), content_type=RECORD_BATCH), {}
+
+        if self._identities is None:
+            return await self._session.request(build(lines, None, None)[0])
+        if partition not in self._sequencers:
+            self._sequencers[partition] = Sequencer(
+                self._session, self._identities.after, topic, partition, lambda: self._is_abandoned
+            )
+        deadline_s = time.monotonic() + self._session.timeout_s
+        return await self._sequencers[partition].write(
+            lines, build, deadline_s, following=following, run_scale=self._options.run_scale.factor
+        )
+
+    def _build_batch(self, lines: Run, stamp: Stamp | None) -> bytearray:
+        headers, now_ms = self._options.headers, time.time_ns() // 1_000_000
+        fields: dict[str, Any] = {"compression": self._compression}
+        fields |= {} if stamp is None else stamp._asdict()
+        if lines.others is None:
+            parts = encode_columns(lines.keys, lines.values, headers)
+            return assemble_batch(parts, count=len(lines), timestamps=(now_ms, now_ms), **fields)
+        records = [
+            (line.key, line.value, line.headers + headers, now_ms if line.timestamp_ms is None else line.timestamp_ms)
+            for line in lines
+        ]
+        return build_batch(records, **fields)
+
+    def _topic_compression(self) -> Compression:
+        """Return the codec of the topic's `compression.type`, because a node stores a batch as it comes."""
+        try:
+            codec = self._client.api.get_topic_config(self._options.topic, "compression.type")["value"]
+        except RequestFailure as failure:
+            if failure.status not in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+                raise
+            return Compression.NONE  # a writer needs no permission to read the topic's settings
+        return Compression.__members__.get((codec or "").upper(), Compression.NONE)
+
+    def _get_identities(self) -> Identities | None:
+        """Request a producer id. Return None if acks is not `all`, or if the node does not support producer ids."""
+        if self._options.acks not in ("all", "-1"):
+            return None
+        identities = Identities(self._session)
+        try:
+            run_or_fail(identities.after(None, time.monotonic() + self._session.timeout_s))
+        except RequestFailure as failure:
+            if failure.error_code == NO_ROUTE:
+                return None
+            raise
+        return identities
+
+
+def _offsets_in(answer: Answer) -> tuple[int, int]:
+    """Return the first and the last offset of an acknowledged batch."""
+    try:
+        document: RecordBatchResponse = answer.document()
+        return document["base_offset"], document["last_offset"]
+    except (ValueError, LookupError, TypeError):
+        raise unconfirmed_write(answer) from None

@@ -1,0 +1,79 @@
+"""Has a node encode the JSON that `kraft produce --schema` reads.
+
+The node's first answer names a schema id, and all later requests use that id, so the schema can't change midway.
+"""
+
+from __future__ import annotations
+
+import base64
+import http
+from typing import TYPE_CHECKING, Any
+
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.records.inputs.cell_types import CellTypes, cell_types
+from cli.records.inputs.line_runs import Run, RunSplitter
+from cli.terminal.failure import Failure
+from cli.terminal.plain_text import printable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from kraft_log.api_types import EncodedDocument, EncodeRequest
+
+
+class SchemaEncoder:
+    """Encodes either the keys or the values of records with a schema. `part` is "key" or "value"."""
+
+    def __init__(self, client: HttpClient, topic: str, *, part: str, subject: str, noun: str) -> None:
+        """Look up the latest schema of `subject`. An empty `subject` means `TOPIC-key` or `TOPIC-value`."""
+        self._client = client
+        self._topic = topic
+        self._part = part
+        self._noun = noun
+        self._choice: EncodeRequest = {"documents": [], "subject": subject or f"{topic}-{part}"}
+        # This fixes the schema id, and reports a missing subject before the operator types the first line.
+        self._encode([])
+
+    def cell_types(self) -> CellTypes:
+        """Return the types that the schema gives to the cells of a CSV file."""
+        schema_id = self._choice["schema_id"] or 0
+        try:
+            # Only the topic's route knows the schemas of a foreign registry, but it needs the right to read.
+            answer = self._client.api.get_record_schema(self._topic, schema_id)
+        except RequestFailure as failure:
+            if failure.status not in (http.HTTPStatus.UNAUTHORIZED, http.HTTPStatus.FORBIDDEN):
+                raise
+            registered = self._client.api.get_schema_by_id(schema_id)
+            return cell_types(registered["schemaType"], registered["schema"])
+        return cell_types(answer["schema_type"], answer["schema"])
+
+    def encode_all(self, runs: Iterator[Run]) -> Iterator[Run]:
+        """Yield the runs with their keys or values encoded.
+
+        If a record does not fit the schema, yield the records before it and then raise Failure.
+        """
+        for run in runs:
+            lines, failure = list(run), None
+            contents = [getattr(line, self._part) for line in lines]
+            results = iter(self._encode([content for content in contents if content is not None]))
+            for index, line in enumerate(lines):
+                if contents[index] is None:
+                    continue
+                if "error" in (result := next(results)):
+                    reason = f"the {self._part} does not fit schema {self._choice['schema_id']}: {result['error']}"
+                    lines, failure = lines[:index], Failure(printable(f"{self._noun} {line.number}: {reason}"))
+                    break
+                encoded: dict[str, Any] = {self._part: base64.b64decode(result["data"])}
+                lines[index] = line._replace(**encoded)
+            splitter = RunSplitter()
+            yield from splitter.add(Run.of(lines))
+            if not splitter.is_empty:
+                yield splitter.take()
+            if failure is not None:
+                raise failure
+
+    def _encode(self, contents: list[bytes]) -> list[EncodedDocument]:
+        documents = [base64.b64encode(content).decode() for content in contents]
+        answer = self._client.api.encode_records(self._topic, self._choice | {"documents": documents})
+        self._choice = {"documents": [], "schema_id": answer["schema_id"]}
+        return answer["results"]

@@ -1,0 +1,404 @@
+"""A member's consumer instance at its group's coordinator: the requests to it, and what their answers have shown.
+
+The instance moves its positions past every record that it sends. So the requests are numbered, and each names the last
+answer that has arrived. The coordinator then takes back the records of a lost answer, and any request may be sent again
+(P3). If the coordinator changes, the instance is resumed at the next one, and the request goes on there (G7).
+
+A cluster below metadata version 7 offers neither. There, a request that reads or moves the positions is never sent
+twice, and after its answer was lost the member must use a new instance.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Unpack
+
+import msgspec
+
+from kraft_log._clock import monotonic
+from kraft_log.core.consuming.reader import partitions_in
+from kraft_log.core.links.sizes import TransferSize
+from kraft_log.core.requests.calls import MSGPACK
+from kraft_log.core.requests.error_codes import (
+    CONSUMER_CONFIG,
+    INSTANCE_EXISTS,
+    INSTANCE_NOT_FOUND,
+    OLD_REQUEST,
+    THROTTLED,
+    TOPIC_NOT_FOUND,
+)
+from kraft_log.core.requests.retries import PAUSE_S
+from kraft_log.core.requests.session import CALLS
+from kraft_log.core.runtimes.runtime import jitter_s
+from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
+from kraft_log.records import Record
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from kraft_log.api_types import InstanceOffset, NewInstance, Resumption
+    from kraft_log.core.consuming.held_records import Partition, Ranges
+    from kraft_log.core.requests.calls import Answer, Call, Options
+    from kraft_log.core.runtimes.runtime import Runtime
+
+INSTANCE_TIMEOUT_MS: Final = 30_000
+"""How long after the death of this process the other members of the group get its partitions."""
+REBALANCE_TIMEOUT_S: Final = 300.0
+"""How long a rebalance waits for a member by default. It is the default of Kafka's `max.poll.interval.ms`."""
+REBALANCE_TIMEOUT_S_MAX: Final = 3_600
+DELETE_S: Final = 5.0
+PROBE_S: Final = 2.0
+FIRST_ATTEMPT_S: Final = 2.0
+"""How long a poll, a query or a deletion first waits for its response, in case a load balancer chose a frozen node.
+
+Other requests get the full `attempt_s` at once. A commit waits for the replicas, and a retry would queue behind it.
+"""
+HURRIED_RETRIES_S: Final = 0.5
+"""How long a stopped member tries again without any answer, so that a proxy's failure does not cost its last commit."""
+POLL_BYTES_MIN: Final = 32 * 1024
+FIRST_POLL_BYTES: Final = 256 * 1024
+"""Polls begin small, because a member sends no heartbeat during a download, and the link's rate is not known yet."""
+FAR_POLL_BYTES_MAX: Final = 4 * 2**20
+
+_decode_packed: Final = msgspec.msgpack.Decoder(list[Record]).decode
+
+
+def _decode_json(body: bytes) -> list[Record]:
+    return [record.record(part.topic_name) for part in partitions_in(body) for record in part.records]
+
+
+def _offsets(offsets: dict[Partition, int]) -> list[InstanceOffset]:
+    return [{"topic": topic, "partition": partition, "offset": at} for (topic, partition), at in offsets.items()]
+
+
+class Cluster(Protocol):
+    """What a member needs to reach its cluster. A client's `Session` has it, and the command line has its own."""
+
+    runtime: Runtime
+    timeout_s: float
+    attempt_s: float
+
+    @property
+    def is_far(self) -> bool:
+        """Whether a round trip to the cluster takes so long that larger and fewer requests pay."""
+
+    async def request(self, call: Call[Any], **options: Unpack[Options]) -> Answer:
+        """Make a call and return its answer unparsed. Raises KraftError."""
+
+    async def size(self, topic: str) -> int:
+        """Return the topic's number of partitions. Raises Refused for a missing topic."""
+
+
+class Reading(NamedTuple):
+    """What an instance reads, and how. `Client.consume` explains the fields that it has as arguments."""
+
+    topics: Sequence[str]
+    group: str
+    start: str = "earliest"
+    isolation: str = "read_committed"
+    rebalance_timeout_s: float = REBALANCE_TIMEOUT_S
+    schema: bool = False
+    decode_json: Callable[[bytes], list[Record]] = _decode_json
+    """Parses the answer to a poll with `schema`."""
+    poll_bytes: int = 2**20
+    """The most that a poll asks of a cluster that is not far."""
+    name_prefix: str = "python"
+
+    def check(self) -> None:
+        """Raise ValueError if the application has passed an invalid argument."""
+        if not self.topics or not self.group:
+            raise ValueError("consume needs a topic and the name of a group")
+        if self.start not in ("earliest", "latest"):
+            raise ValueError(
+                f"start must be 'earliest' or 'latest', not {self.start!r}: `kraft group seek` moves a group elsewhere"
+            )
+        if self.isolation not in ("read_committed", "read_uncommitted"):
+            raise ValueError(f"isolation must be 'read_committed' or 'read_uncommitted', not {self.isolation!r}")
+        if not 1 <= self.rebalance_timeout_s <= REBALANCE_TIMEOUT_S_MAX:
+            raise ValueError(
+                f"rebalance_timeout_s must be from 1 to {REBALANCE_TIMEOUT_S_MAX}, not {self.rebalance_timeout_s}"
+            )
+
+
+class Instance:
+    """The instance that a member uses at present, if it has one. All methods that send a request raise KraftError."""
+
+    def __init__(self, cluster: Cluster, reading: Reading, positions: Callable[[], dict[Partition, int]]) -> None:
+        """`positions` returns the offsets after the member's uncommitted records, where a resumed instance goes on."""
+        self.name: str | None = None
+        self.can_release = True
+        """Whether a rebalance waits for this instance. A cluster below metadata version 6 does not offer that."""
+        self.has_partitions = False
+        """Whether an answer has shown that the group has assigned partitions to the instance."""
+        self.is_polling = False
+        self.confirmed_s = -math.inf
+        """When the last attempt was sent whose answer has shown whether a rebalance waits for the instance."""
+        self.polled_s = -math.inf
+        """When the last response with records arrived."""
+        self.silent_since_s = math.inf
+        """Since when the member has waited for an answer without getting one, or else infinity."""
+        self.keeps_trying = True
+        """Whether a request keeps trying while no node accepts a connection. Any thread may switch that off."""
+        self._cluster = cluster
+        self._reading = reading
+        self._group = reading.group
+        self._positions = positions
+        self._incarnation: str | None = None
+        """The coordinator's id for the instance, or None if the cluster does not offer numbered requests."""
+        self._sequence = self._received = 0
+        self._attempt_sent_s = -math.inf
+        """When `_send` began its last attempt. After a success, that is the attempt which has succeeded."""
+        self._topic_ids: dict[str, str | None] = {}
+        self._poll_size = TransferSize(least=POLL_BYTES_MIN, first=FIRST_POLL_BYTES, most=FAR_POLL_BYTES_MAX)
+        self._overrun_s = 0.0
+
+    def counted_s(self) -> float:
+        """Return the time for deadlines. It leaves out what failed attempts took beyond their limits for silence."""
+        return monotonic() - self._overrun_s
+
+    def _on_overrun(self, seconds: float) -> None:
+        self._overrun_s += seconds
+
+    @property
+    def is_numbered(self) -> bool:
+        """Whether the requests are numbered, so that a request whose answer was lost can't act after the next one."""
+        return self._incarnation is not None
+
+    async def find_deleted_topics(self) -> dict[str, bool]:
+        """Return each topic that was deleted since the last call, and whether it was recreated. Call it before `join`.
+
+        From then on, a partition without a committed offset starts at its first record. With `latest`, the group would
+        skip what was written to the new topic before the member noticed it (S17).
+        """
+        ids: dict[str, str | None] = {}
+        for topic in self._reading.topics:
+            try:
+                ids[topic] = (await self._deliver(CALLS.get_topic(topic))).document().get("topic_id")
+            except Refused as error:
+                if error.code != TOPIC_NOT_FOUND:
+                    raise
+                ids[topic] = None
+        deleted = [topic for topic, known in self._topic_ids.items() if known not in (None, ids[topic])]
+        self._topic_ids = ids
+        if deleted:
+            self._reading = self._reading._replace(start="earliest")
+        return {topic: ids[topic] is not None for topic in deleted}
+
+    @property
+    def start(self) -> str:
+        """Where a partition starts that has no valid committed offset: `earliest` or `latest`."""
+        return self._reading.start
+
+    async def join(self, is_wanted: Callable[[], bool]) -> None:
+        """Create an instance and subscribe it, unless there is one or `is_wanted` returns False."""
+        deadline_s = self.counted_s() + self._cluster.timeout_s
+        releases = numbers = True
+        while self.name is None and is_wanted():
+            name = f"{self._reading.name_prefix}-{os.getpid()}-{os.urandom(4).hex()}"
+            try:
+                # An instance that a lost answer leaves behind has no subscription, and so holds no partition.
+                settings = self._settings(name, releases=releases, numbers=numbers)
+                creation = CALLS.create_consumer_instance(self._group, settings)
+                creation = creation._replace(is_write=False, is_repeatable=True)
+                created = (await self._deliver(creation, deadline_s - self.counted_s())).document()
+                self._incarnation = created.get("incarnation")
+                self.name, self.can_release, self.has_partitions = name, releases, False
+                subscription = CALLS.subscribe_consumer_instance(self._group, name, {"topics": [*self._reading.topics]})
+                await self._send(subscription._replace(is_write=False), deadline_s - self.counted_s())
+            except KraftError as error:
+                await self.delete()
+                if error.code == CONSUMER_CONFIG and numbers:
+                    numbers = False
+                elif error.code == CONSUMER_CONFIG and releases:
+                    releases = False
+                elif error.code not in (INSTANCE_EXISTS, INSTANCE_NOT_FOUND) or self.counted_s() > deadline_s:
+                    raise
+
+    def _settings(self, name: str, *, releases: bool, numbers: bool) -> NewInstance:
+        reading = self._reading
+        settings: NewInstance = {
+            "name": name,
+            "auto.offset.reset": reading.start,
+            "consumer.instance.timeout.ms": INSTANCE_TIMEOUT_MS,
+        }
+        if reading.isolation != "read_committed":  # a release without transactions refuses the setting
+            settings["isolation.level"] = reading.isolation
+        if releases:
+            settings["rebalance.timeout.ms"] = round(reading.rebalance_timeout_s * 1000)
+        if numbers:
+            settings["numbered.requests"] = True
+        return settings
+
+    async def resume(self, error: KraftError, timeout_s: float | None = None) -> bool:
+        """If `error` says that the instance is gone, resume it at the present coordinator. Return True on success."""
+        if error.code != INSTANCE_NOT_FOUND or not self.is_numbered or (name := self.name) is None:
+            return False
+        resumption: Resumption = {
+            "settings": self._settings(name, releases=True, numbers=True),
+            "topics": [*self._reading.topics],
+            "offsets": _offsets(self._positions()),
+        }
+        call = CALLS.resume_consumer_instance(self._group, name, resumption)
+        try:
+            answer = await self._send(call._replace(is_write=False), timeout_s, may_resume=False)
+        except KraftError as refusal:
+            if refusal.code != INSTANCE_NOT_FOUND:
+                raise
+            return False
+        self._incarnation, self.has_partitions = answer.document()["incarnation"], False
+        return True
+
+    async def poll(self, wait_s: float, max_records: int | None) -> list[Record]:
+        """Return the next records, or an empty list after `wait_s`."""
+        reading, fitting_bytes = self._reading, self._poll_size.bytes
+        call = CALLS.poll_consumer_instance(
+            *self._path,
+            timeout=math.ceil(wait_s * 1000),
+            max_records=max_records,
+            max_bytes=fitting_bytes if self._cluster.is_far else min(fitting_bytes, reading.poll_bytes),
+            format="schema" if reading.schema else None,
+            auto_reset=False if self.is_numbered else None,
+        )
+        # A numbered poll that fails has changed nothing, because the next request takes its records back.
+        call = call._replace(accept=call.accept if reading.schema else MSGPACK, is_write=not self.is_numbered)
+        self.is_polling = True
+        try:
+            answer = await self._send(call)
+        finally:
+            self.is_polling = False
+        records = reading.decode_json(answer.body) if reading.schema else _decode_packed(answer.body)
+        self.confirmed_s = self._attempt_sent_s
+        if records:
+            self.has_partitions, self.polled_s = True, monotonic()
+            self._poll_size.note(len(answer.body), answer.download_s)
+        return records
+
+    async def ask_for_rebalance(self, timeout_s: float | None = None) -> bool:
+        """Return whether a rebalance waits for the instance. Like every request, it keeps the instance alive."""
+        assignment = (await self._send(CALLS.get_consumer_instance_assignment(*self._path), timeout_s)).document()
+        self.confirmed_s, self.has_partitions = self._attempt_sent_s, bool(assignment["partitions"])
+        return bool(assignment.get("must_release"))
+
+    async def commit(self, ranges: Ranges, timeout_s: float | None = None) -> None:
+        """Commit the ends of these ranges."""
+        # This route takes the offset of the last processed record, and not the next offset.
+        offsets = _offsets({partition: end - 1 for partition, (_, end) in ranges.items()})
+        await self._send(CALLS.commit_consumer_instance_offsets(*self._path, {"offsets": offsets}), timeout_s)
+
+    async def commit_positions(self) -> None:
+        """Commit all that the instance has sent or passed over, such as the markers of transactions."""
+        call = CALLS.commit_consumer_instance_offsets(*self._path)
+        await self._send(call._replace(is_repeatable=False), retry=False)
+
+    async def seek(self, positions: dict[Partition, int]) -> None:
+        """Set the next offsets that the instance reads in these partitions."""
+        call = CALLS.seek_consumer_instance(*self._path, {"offsets": _offsets(positions)})
+        await self._send(call._replace(is_repeatable=False))
+
+    async def release(self) -> None:
+        """Move all positions back to the committed offsets, and give up the partitions if a rebalance waits."""
+        await self._send(CALLS.release_consumer_instance(*self._path))
+        self.has_partitions = False
+
+    async def delete(self) -> None:
+        """Forget the instance, and try to delete it, so that the group does not wait for its timeout."""
+        name, self.name = self.name, None
+        if name is not None:
+            with contextlib.suppress(KraftError):
+                call = CALLS.delete_consumer_instance(self._group, name, incarnation=self._incarnation)
+                await self._deliver(call._replace(is_repeatable=True), DELETE_S)
+
+    async def probe(self) -> None:
+        """Ask whether any node answers, to distinguish a request that waits for a coordinator from a silent cluster."""
+        try:
+            await self._cluster.request(CALLS.list_clusters(), patient=False, retry=False, timeout_s=PROBE_S)
+        except KraftError as error:
+            if error.code != THROTTLED:  # an overloaded node is not silent, and may still take the last commit
+                raise
+        self.silent_since_s = monotonic()
+
+    @property
+    def _path(self) -> tuple[str, str]:
+        # A member that leaves may delete its instance at any moment. The node answers that the instance "-" is gone.
+        return self._group, self.name or "-"
+
+    async def _send(
+        self, call: Call[Any], timeout_s: float | None = None, *, retry: bool = True, may_resume: bool = True
+    ) -> Answer:
+        """Send a call to the instance with the next number, and follow the instance to a new coordinator."""
+        if not self.is_numbered:
+            return await self._deliver(call._replace(number=self._note_attempt), timeout_s, retry=retry)
+        # The wait that a poll asks for does not count against its timeout.
+        deadline_s = self.counted_s() + call.wait_s + (self._cluster.timeout_s if timeout_s is None else timeout_s)
+        numbered, is_in_doubt = call._replace(number=self._number, is_repeatable=True), False
+        try:
+            while True:
+                try:
+                    answer = await self._deliver(numbered, deadline_s - self.counted_s(), retry=retry)
+                except KraftError as error:
+                    # A number is used up if another copy of the request has succeeded, and that answer was lost.
+                    is_lost, left_s = error.code == OLD_REQUEST, deadline_s - self.counted_s()
+                    is_in_doubt |= is_lost or isinstance(error, OutcomeUnknown)
+                    if not is_lost and not (may_resume and await self.resume(error, left_s)):
+                        raise
+                    if left_s <= 0:
+                        raise Unavailable(f"no response from the coordinator of group {self._group} in time") from None
+                else:
+                    self._received = self._sequence
+                    return answer
+        except (Refused, Unavailable) as error:
+            if is_in_doubt and call.is_write:  # the last error speaks only for the last copy (S15)
+                raise OutcomeUnknown(str(error), error.status, error.details) from error
+            raise
+
+    def _number(self, target: str) -> str:
+        """Add the next number to a request's target. A retry needs its own, because a number succeeds only once."""
+        self._sequence += 1
+        numbers = f"incarnation={self._incarnation}&sequence={self._sequence}&received={self._received}"
+        return self._note_attempt(target) + ("&" if "?" in target else "?") + numbers
+
+    def _note_attempt(self, target: str) -> str:
+        """Note that an attempt begins, and return its target unchanged."""
+        self._attempt_sent_s = monotonic()
+        return target
+
+    async def _deliver(self, call: Call[Any], timeout_s: float | None = None, *, retry: bool = True) -> Answer:
+        """Send a call, and try again while no node is reachable.
+
+        The requester could do that too, but it would not give up when the application stops its consumer.
+        """
+        cluster, now_s = self._cluster, self.counted_s()
+        deadline_s = now_s + (cluster.timeout_s if timeout_s is None else timeout_s)
+        self.silent_since_s = min(self.silent_since_s, monotonic() + call.wait_s)
+        doubt: KraftError | None = None
+        options: Options = {"patient": False, "retry": retry, "attempt_s": cluster.attempt_s}
+        options |= {"_limits_whole_call": False, "_on_overrun": self._on_overrun}
+        while True:
+            options["timeout_s"] = deadline_s - self.counted_s()
+            if call.is_repeatable and call.method in ("GET", "DELETE"):
+                # The requester doubles the limit within a round, and the time that has passed carries it to the next.
+                options["_first_attempt_s"] = max(FIRST_ATTEMPT_S, self.counted_s() - now_s)
+            try:
+                answer = await cluster.request(call, **options)
+            except Refused:
+                self.silent_since_s = math.inf
+                raise
+            except KraftError as error:
+                doubt = error if isinstance(error, OutcomeUnknown) else doubt
+                # If lost answers follow a temporary refusal, the requester gives up early and raises that refusal.
+                is_passing = error.status is None or (retry and error.status in (429, 503))
+                may_repeat = is_passing and (call.is_repeatable or doubt is None)
+                pause_s = error.retry_after_s + jitter_s() if error.retry_after_s else PAUSE_S
+                # A deletion never gives up early, because the group would wait for the instance's timeout.
+                keeps_trying = self.keeps_trying or call.method == "DELETE"
+                is_late = not keeps_trying and monotonic() + pause_s > self.silent_since_s + HURRIED_RETRIES_S
+                if not may_repeat or is_late or self.counted_s() + pause_s > deadline_s:
+                    if doubt is None or doubt is error:
+                        raise
+                    raise doubt from doubt.__cause__
+                await cluster.runtime.sleep(pause_s)
+            else:
+                self.silent_since_s = math.inf
+                return answer

@@ -1,0 +1,571 @@
+"""Implements `read`: reads a topic's committed records page by page, without a group. Also parses records in JSON.
+
+Invariant: the records of a partition come in their order, and no record is skipped without an error. Positions belong
+to the topic's id: if the topic is recreated, a reader with `follow` warns and starts again, and any other raises (S17).
+
+While the application works on a page, the request for the next page is already at the node. That request changes
+nothing in the reader until the application asks for its page, and only a successful answer is used. After any failure
+the reader asks again at that moment, so an error comes after the earlier records, and is never an outdated one.
+
+Partitions with few records share a page. A far cluster is asked for larger pages, and for several pages at a time.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import math
+import warnings
+from collections import deque
+from collections.abc import Mapping
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar
+
+import msgspec
+from msgspec import Raw, Struct
+
+from kraft_log._clock import monotonic
+from kraft_log.core.links.sizes import TransferSize
+from kraft_log.core.producing.rows import application_level
+from kraft_log.core.requests.calls import JSON, MSGPACK
+from kraft_log.core.requests.error_codes import OFFSET_OUT_OF_RANGE, PARTITION_NOT_FOUND, RETRIABLE, TOPIC_NOT_FOUND
+from kraft_log.core.requests.retries import PAUSE_S
+from kraft_log.core.requests.session import CALLS, TOPIC_AGE_S
+from kraft_log.errors import Refused, Unavailable
+from kraft_log.records import Header, Record
+
+if TYPE_CHECKING:
+    import datetime as dt
+
+    from kraft_log.api_types import ConsumeRequest
+    from kraft_log.core.access.addresses import Server
+    from kraft_log.core.requests.calls import Answer, Call
+    from kraft_log.core.requests.requester import EarlyAttempt
+    from kraft_log.core.requests.session import Session
+
+Start: TypeAlias = 'Literal["earliest", "latest"] | int | dt.datetime | Mapping[int, int]'
+OtherPartitions: TypeAlias = Literal["earliest", "latest", "skip"]
+
+PAGE_BYTES: Final = 2**20
+PAGE_RECORDS: Final = 10_000
+PAGE_PARTITIONS: Final = 200
+FAR_PAGE_BYTES_MAX: Final = 4 * 2**20
+FAR_PAGES_AHEAD: Final = 2
+"""How many pages, of different partitions, are on their way over a long and fast link."""
+STAY_S: Final = 3.0
+"""How long a reader stays with a node that serves some partitions but not others."""
+TOPIC_ID: Final = "topic-id"
+"""The header with the id of the topic that a node has read. Nodes before release 0.6.0 do not send it."""
+MAY_BE_RECREATED: Final = frozenset({TOPIC_NOT_FOUND, PARTITION_NOT_FOUND, OFFSET_OUT_OF_RANGE})
+"""The errors that a read at the offsets of an earlier topic of the same name can get."""
+
+Item = TypeVar("Item")
+
+
+class Pages(Protocol[Item]):
+    """A list that is read from the cluster in pages."""
+
+    async def next_page(self) -> list[Item] | None:
+        """Return the next items, which may be none, or None at the end of the list."""
+
+
+class Data(Struct, gc=False):
+    """A key or value in a JSON answer. `type` says how `data` represents it, such as STRING or BINARY."""
+
+    type: str
+    data: Raw
+
+
+class JsonRecord(Struct, gc=False):
+    """A record as a node sends it in a JSON answer."""
+
+    partition_id: int
+    offset: int
+    timestamp: int
+    headers: tuple[Header, ...]
+    key: Data | None
+    value: Data | None
+
+    def record(self, topic: str) -> Record:
+        """Convert this record to a `Record` of `topic`, with its key and value as bytes."""
+        return Record(
+            topic=topic,
+            partition=self.partition_id,
+            offset=self.offset,
+            timestamp=self.timestamp,
+            key=content_of(self.key),
+            value=content_of(self.value),
+            all_headers=self.headers,
+        )
+
+
+class JsonPartition(Struct):
+    """One partition in a JSON answer, with its records or its error."""
+
+    partition_id: int
+    topic_name: str = ""
+    records: list[JsonRecord] = []
+    next_offset: int = -1
+    last_stable_offset: int = -1
+    error_code: int | None = None
+    message: str = ""
+
+
+class _JsonPartitions(Struct):
+    partition_data_list: list[JsonPartition]
+
+
+class _Partition(Struct):
+    """One partition in the answer of a read of several partitions, with its records or its error."""
+
+    partition_id: int
+    records: list[Record] = []
+    next_offset: int = -1
+    last_stable_offset: int = -1
+    error_code: int | None = None
+    message: str = ""
+
+
+class _PackedPartitions(Struct):
+    partition_data_list: list[_Partition]
+
+
+class _PackedPage(Struct):
+    records: list[Record]
+    next_offset: int
+
+
+_decode_text: Final = msgspec.json.Decoder(str).decode
+_decode_base64: Final = msgspec.json.Decoder(bytes).decode
+_decode_partitions: Final = msgspec.json.Decoder(_JsonPartitions).decode
+_decode_packed_partitions: Final = msgspec.msgpack.Decoder(_PackedPartitions).decode
+_decode_page: Final = msgspec.msgpack.Decoder(_PackedPage).decode
+
+
+def content_of(data: Data | None) -> bytes | None:
+    """Return a key or value as bytes: the stored bytes, or the JSON text if the node has decoded it with a schema."""
+    if data is None:
+        return None
+    if data.type == "STRING":
+        return _decode_text(data.data).encode()
+    return _decode_base64(data.data) if data.type == "BINARY" else bytes(data.data)
+
+
+def partitions_in(body: bytes) -> list[JsonPartition]:
+    """Parse the answer of a read of several partitions."""
+    return _decode_partitions(body).partition_data_list
+
+
+class _RecreatedError(Exception):
+    """The topic has another id than the one to which the reader's positions belong."""
+
+
+class _PageRequest(NamedTuple):
+    partitions: list[int]
+    """The partitions of the page. It is empty with `follow`, where each page is for all partitions."""
+    call: Call[Any]
+    leader_of: tuple[str, int] | None = None
+    early: EarlyAttempt[Server] | None = None
+
+
+class Reader:
+    """The state of one call of `read`. It looks up where the partitions begin and end at the first `next_page`."""
+
+    _ahead: tuple[_PageRequest, ...] = ()
+    """The requests for the next pages that have been sent. Their partitions are the first ones of `_behind`."""
+
+    def __init__(
+        self,
+        session: Session,
+        topic: str,
+        start: Start,
+        partition: int | None,
+        *,
+        others: OtherPartitions | None,
+        follow: bool,
+        schema: bool,
+    ) -> None:
+        if (
+            start not in ("earliest", "latest")
+            and not isinstance(start, int | Mapping)
+            and not hasattr(start, "timestamp")
+        ):
+            raise ValueError(f"start must be 'earliest', 'latest', a datetime, an offset or offsets, not {start!r}")
+        if others not in (None, "earliest", "latest", "skip"):
+            raise ValueError(f"other_partitions must be 'earliest', 'latest' or 'skip', not {others!r}")
+        if others is not None and not isinstance(start, Mapping):
+            raise ValueError(f"other_partitions needs start={{partition: offset}}, not start={start!r}")
+        self._session = session
+        self._topic = topic
+        self._start = start
+        self._others = others
+        self._warns_of_others = others is None and partition is None and isinstance(start, int | Mapping)
+        self._only = partition
+        self._follows = follow
+        self._schema = schema
+        self._has_begun = False
+        self._topic_id: str | None = None
+        self._positions: dict[int, int] = {}
+        self._ends: dict[int, int] = {}
+        self._unread: set[int] = set()
+        """The partitions that are to be read from their oldest record, and whose first page has not been read yet.
+
+        If retention deletes records of such a partition meanwhile, the reader moves to the new start without an error.
+        """
+        self._behind: deque[int] = deque()
+        """The partitions that have not reached their end yet, in the order they are read. Empty with `follow`."""
+        self._read_alone: set[int] = set()
+        """The partitions that have failed in a shared page. A request of their own retries or raises the failure."""
+        self._page_size = TransferSize(least=PAGE_BYTES, most=FAR_PAGE_BYTES_MAX)
+        self._record_bytes = 1_000.0
+        """The average size of a record in the last page, or a guess."""
+        self._failing_since_s: dict[int, float] = {}
+        self._at_node_since_s = math.inf
+        """When a partition first failed since the last change of the node, or infinity."""
+        self._has_more = False
+        """With `follow`: whether the last answer has shown records that the reader has not got yet."""
+        self._page: list[Record] | None = None
+        """A page that has been read but not returned yet. It is kept here so that a cancelled call loses no record."""
+
+    def __del__(self) -> None:
+        """Cancel the requests for the next pages when the application drops the iterator, as `break` does."""
+        self._cancel_ahead()
+
+    def _cancel_ahead(self) -> None:
+        ahead, self._ahead = self._ahead, ()
+        for request in ahead:
+            if request.early is not None:
+                request.early.sent.cancel()
+
+    async def next_page(self) -> list[Record] | None:
+        """Return the next records, which may be an empty list. Returns None once all partitions are at their end."""
+        if self._page is None:
+            try:
+                self._page = await self._read_page()
+            finally:
+                if not self._page:  # the same partitions may be next again, so the later requests are out of turn
+                    self._cancel_ahead()
+            if self._page:
+                await self._ask_ahead()
+        page, self._page = self._page, None
+        return page
+
+    async def _ask_ahead(self) -> None:
+        """Send the requests for the next pages, if the cluster has more records and no partition is failing."""
+        pages_max = FAR_PAGES_AHEAD if self._behind and self._page_size.bytes > PAGE_BYTES else 1
+        while len(self._ahead) < pages_max and not self._failing_since_s:
+            asked_count = sum(len(request.partitions) for request in self._ahead)
+            if asked_count == len(self._behind) and not self._has_more:
+                return
+            request = self._next_request(asked_count)
+            early = await self._session.send_early(request.call, request.leader_of, may_connect=pages_max > 1)
+            if early is None:
+                return
+            self._ahead += (request._replace(early=early),)
+            await early.sent.let_leave()
+
+    def _next_request(self, asked_count: int = 0) -> _PageRequest:
+        """Return the request for the page after those that cover the first `asked_count` partitions of `_behind`."""
+        page_bytes = self._page_size.bytes
+        if not self._behind:
+            return _PageRequest(
+                [], self._consume_call(_request_from(self._positions, page_bytes), int(TOPIC_AGE_S * 1000))
+            )
+        positions: dict[int, int] = {}
+        left_count = min(PAGE_RECORDS, page_bytes / self._record_bytes)
+        for partition in islice(self._behind, asked_count, asked_count + PAGE_PARTITIONS):
+            unread_count = self._ends[partition] - self._positions[partition]
+            left_count -= math.inf if partition in self._read_alone else unread_count
+            if positions and left_count < 0:
+                break
+            positions[partition] = self._positions[partition]
+        if self._schema or len(positions) > 1:
+            return _PageRequest([*positions], self._consume_call(_request_from(positions, page_bytes), 0))
+        [(partition, position)] = positions.items()
+        call = CALLS.fetch_records(self._topic, partition, offset=str(position), max_bytes=page_bytes)
+        return _PageRequest([partition], call._replace(accept=MSGPACK), (self._topic, partition))
+
+    async def _request_page(self, request: _PageRequest) -> Answer:
+        """Return the answer with the next page, from the request that was sent early if that has succeeded."""
+        early = self._ahead[0].early if self._ahead else None
+        self._ahead = self._ahead[1:]
+        try:
+            answer = await self._session.request(request.call, request.leader_of, early)
+        finally:
+            if early is not None:
+                early.sent.cancel()
+        self._check_topic_id(answer.headers.get(TOPIC_ID))
+        if self._session.is_far:
+            self._page_size.note(len(answer.body), answer.download_s)
+        return answer
+
+    def _check_topic_id(self, topic_id: str | None) -> None:
+        self._topic_id = self._topic_id or topic_id
+        if topic_id not in (None, self._topic_id):
+            raise _RecreatedError
+
+    def _start_again(self) -> None:
+        """Read the recreated topic from its start. Without `follow`, raise Refused: the wanted records are gone."""
+        event = f"topic {self._topic} was deleted and recreated"
+        if not self._follows:
+            message = f"{event} before all its records were read"
+            raise Refused(message, 404, {"error_code": TOPIC_NOT_FOUND, "message": message}) from None
+        logging.getLogger("kraft_log").warning("%s; reading the new topic from its start", event)
+        self._session.forget_size(self._topic)
+        # A reader of the whole topic adds the other partitions by itself, and the new topic may have fewer.
+        partitions = [0] if self._reads_all else self._positions
+        self._positions, self._unread = dict.fromkeys(partitions, 0), set(partitions)
+        self._topic_id, self._failing_since_s = None, {}
+
+    @property
+    def _reads_all(self) -> bool:
+        return self._only is None and (self._others_start is not None or not isinstance(self._start, int | Mapping))
+
+    @property
+    def _others_start(self) -> Literal["earliest", "latest"] | None:
+        return None if self._others == "skip" else self._others
+
+    async def _read_page(self) -> list[Record] | None:
+        if not self._has_begun:
+            await self._begin()
+        try:
+            return await self._read_at_positions()
+        except _RecreatedError:
+            self._start_again()
+            return []
+
+    async def _read_at_positions(self) -> list[Record] | None:
+        try:
+            if self._behind:
+                return await self._read_behind()
+            return await self._read_new() if self._follows else None
+        except Refused as error:
+            if error.code in MAY_BE_RECREATED:  # an error has no header with the id
+                self._check_topic_id((await self._session.ask(CALLS.get_topic(self._topic))).get("topic_id"))
+            partition = error.details.get("partition_id", self._behind[0] if self._behind else -1)
+            if error.code != OFFSET_OUT_OF_RANGE or partition not in self._unread:
+                raise
+            self._positions[partition] = error.details["earliest_offset"]
+            return []
+
+    async def _begin(self) -> None:
+        """Find the start and the end of each partition that is to be read."""
+        self._topic_id, self._positions, self._ends, self._unread = None, {}, {}, set()
+        if self._others_start is not None:
+            await self._begin_at(self._others_start)
+        if self._start or self._others_start is None:
+            topic_id = self._topic_id
+            await self._begin_at(self._start)
+            self._topic_id = topic_id or self._topic_id  # if they differ, the first page finds the topic recreated
+        if self._warns_of_others:
+            self._session.forget_size(self._topic)
+            await self._warn_of_others()
+        if not self._follows:
+            self._behind.extend(partition for partition, end in self._ends.items() if self._positions[partition] < end)
+        self._has_begun = True
+
+    async def _warn_of_others(self) -> None:
+        """Warn once if the topic has partitions that `start` does not name, because their records are left out."""
+        size = await self._session.size(self._topic)
+        if omitted := [str(partition) for partition in range(size) if partition not in self._positions]:
+            warnings.warn(
+                f"read leaves out these partitions of topic {self._topic}, because start has no offset for them: "
+                f"{', '.join(omitted)}. With start={{partition: offset}}, pass other_partitions='earliest' to read "
+                "them too, or other_partitions='skip' to leave them out without this warning.",
+                stacklevel=application_level(),
+            )
+            self._warns_of_others = False
+
+    async def _begin_at(self, start: Start) -> None:
+        """Set the positions and the ends of the partitions that `start` covers, with a read of only one record."""
+        request: ConsumeRequest = {"max_poll_records": 1, "fetch_max_bytes": 1}
+        if start == "earliest":
+            request["from_beginning"] = True
+        elif isinstance(start, Mapping) and start:
+            request["offsets"] = [{"partition_id": partition, "offset": offset} for partition, offset in start.items()]
+        elif isinstance(start, int):
+            if self._only is None and await self._session.size(self._topic) > 1:
+                raise ValueError("an offset belongs to one partition: name it, or give start={partition: offset}")
+            request["offsets"] = [{"partition_id": self._only or 0, "offset": start}]
+        elif isinstance(start, Mapping):
+            raise ValueError("start names no partition: pass other_partitions='earliest' to read all of them")
+        elif not isinstance(start, str):
+            request["timestamp"] = max(0, round(start.timestamp() * 1000))
+        while not self._are_readable(parts := await self._locate(request)):
+            await self._session.runtime.sleep(PAUSE_S)
+        for part in parts:
+            self._positions[part.partition_id] = part.records[0].offset if part.records else part.next_offset
+            self._ends[part.partition_id] = part.last_stable_offset
+            (self._unread.add if start == "earliest" else self._unread.discard)(part.partition_id)
+
+    async def _locate(self, request: ConsumeRequest) -> list[_Partition]:
+        """Make the first read, and then ask only for the offsets of each partition that it has failed to read.
+
+        An isolated leader refuses a read at a partition's end, which must not keep the reader from the others.
+        """
+        answer = await self._session.request(self._consume_call(request, 0))
+        parts, self._topic_id = self._parse_partitions(answer), answer.headers.get(TOPIC_ID)
+        offsets = {wanted["partition_id"]: str(wanted["offset"]) for wanted in request.get("offsets") or ()}
+        timestamp = request.get("timestamp")
+        usual = None if timestamp is not None else "earliest" if request.get("from_beginning") else "latest"
+        for part in parts:
+            if part.error_code == RETRIABLE:
+                offset = offsets.get(part.partition_id, usual)
+                call = CALLS.fetch_records(
+                    self._topic, part.partition_id, offset=offset, timestamp=timestamp, max_bytes=0
+                )
+                with contextlib.suppress(Unavailable):
+                    headers = (await self._session.request(call, retry=False, _retry_after_429=True)).headers
+                    part.next_offset, part.error_code = int(headers["stream-next-offset"]), None
+                    part.last_stable_offset = int(headers.get("last-stable-offset", headers["high-watermark"]))
+        return parts
+
+    async def _read_behind(self) -> list[Record]:
+        """Read a page of the next partitions that have not reached their ends."""
+        request = self._ahead[0] if self._ahead else self._next_request()
+        if len(request.partitions) > 1:
+            return await self._read_together(request)
+        [partition] = request.partitions
+        position, end = self._positions[partition], self._ends[partition]
+        answer = await self._request_page(request)
+        if self._schema:
+            [part] = self._parse_partitions(answer)
+            records, following = part.records, part.next_offset
+        else:
+            page = _decode_page(answer.body)
+            records, following = page.records, page.next_offset
+            for record in records:
+                record.topic = self._topic
+        if following <= position < end:  # a new leader has not learnt yet how much is committed
+            self._note_failure(partition, f"partition {self._topic}-{partition} does not reach offset {end} any more")
+            await self._session.runtime.sleep(PAUSE_S)
+            return []
+        self._note_record_size(answer, len(records))
+        return self._take_turn(partition, records, following)
+
+    async def _read_together(self, request: _PageRequest) -> list[Record]:
+        """Read a page of several partitions. Any partition that fails in it is read alone from then on."""
+        try:
+            answer = await self._request_page(request)
+        except Refused:
+            self._read_alone.update(request.partitions)
+            return []
+        parts = {part.partition_id: part for part in self._parse_partitions(answer)}
+        moved = {at for at, part in parts.items() if part.error_code is None and part.next_offset > self._positions[at]}
+        self._read_alone.update(at for at, part in parts.items() if part.error_code is not None or not moved)
+        self._note_record_size(answer, sum(len(part.records) for part in parts.values()))
+        records: list[Record] = []
+        for partition in request.partitions:
+            if partition in moved:
+                records += self._take_turn(partition, parts[partition].records, parts[partition].next_offset)
+            else:
+                self._behind.rotate(-1)
+        return records
+
+    def _note_record_size(self, answer: Answer, records_count: int) -> None:
+        if records_count:
+            self._record_bytes = len(answer.body) / records_count
+
+    def _take_turn(self, partition: int, records: list[Record], following: int) -> list[Record]:
+        """Move the first partition of `_behind` to the offset `following`, and return its records before its end."""
+        assert partition == self._behind[0]
+        end = self._ends[partition]
+        self._advance(partition, following)
+        self._behind.popleft()
+        if following < end:
+            self._behind.append(partition)
+        return records if following <= end else [record for record in records if record.offset < end]
+
+    async def _read_new(self) -> list[Record]:
+        """Wait for the next records of any partition. This is how a reader with `follow` reads.
+
+        Partitions that were added to the topic are read too, unless the caller reads only some partitions.
+        """
+        if self._reads_all:
+            for partition in range(len(self._positions), await self._session.size(self._topic)):
+                self._positions[partition] = 0
+                self._unread.add(partition)
+        elif self._warns_of_others:
+            await self._warn_of_others()
+        was_early = bool(self._ahead)
+        parts = self._parse_partitions(await self._request_page(self._next_request()))
+        if was_early and any(part.error_code is not None for part in parts):
+            return []  # the failure may be over by now, so the next request decides
+        is_complete = self._are_readable(parts)
+        for part in parts:
+            if part.error_code is None:
+                self._advance(part.partition_id, part.next_offset)
+        self._has_more = any(part.next_offset < part.last_stable_offset for part in parts)
+        records = list(chain.from_iterable(part.records for part in parts))
+        if not records and not is_complete:
+            await self._session.runtime.sleep(PAUSE_S)
+        return records
+
+    def _consume_call(self, request: ConsumeRequest, wait_ms: int) -> Call[Any]:
+        partition: int | Literal["-"] = "-" if self._only is None else self._only
+        call = CALLS.consume_records(
+            self._topic, partition, request, timeout=wait_ms, format="schema" if self._schema else None
+        )
+        return call._replace(is_write=False, accept=JSON if self._schema else f"{MSGPACK}, {JSON}")
+
+    def _parse_partitions(self, answer: Answer) -> list[_Partition]:
+        """Parse the answer to a `_consume_call`. Nodes before release 0.4.0 answer in JSON, whatever it accepts."""
+        if answer.headers.get("content-type") == MSGPACK:
+            parts = _decode_packed_partitions(answer.body).partition_data_list
+            for part in parts:
+                for record in part.records:
+                    record.topic = self._topic
+            return parts
+        return [
+            _Partition(
+                part.partition_id,
+                [record.record(self._topic) for record in part.records],
+                part.next_offset,
+                part.last_stable_offset,
+                part.error_code,
+                part.message,
+            )
+            for part in partitions_in(answer.body)
+        ]
+
+    def _advance(self, partition: int, offset: int) -> None:
+        self._positions[partition] = offset
+        self._unread.discard(partition)
+        self._failing_since_s.pop(partition, None)
+
+    def _are_readable(self, parts: list[_Partition]) -> bool:
+        """Return whether no partition is failing at present.
+
+        Raises Refused for a lasting error, such as damage, and Unavailable if a partition has failed for the whole
+        timeout.
+        """
+        for part in parts:
+            if part.error_code is None:
+                self._failing_since_s.pop(part.partition_id, None)
+            elif part.error_code == RETRIABLE:
+                self._note_failure(part.partition_id, part.message)
+            else:
+                error = Refused(
+                    part.message, part.error_code // 100, {"error_code": part.error_code, "message": part.message}
+                )
+                error.details.update({"partition_id": part.partition_id, "next_offset": part.next_offset})
+                raise error
+        return not self._failing_since_s
+
+    def _note_failure(self, partition: int, message: str) -> None:
+        now_s = monotonic()
+        if now_s > self._failing_since_s.setdefault(partition, now_s) + self._session.timeout_s:
+            raise Unavailable(message)
+        # This node's link to the partition's leader may be blocked, while another node reaches the leader.
+        self._at_node_since_s = min(self._at_node_since_s, now_s)
+        if now_s > max(self._failing_since_s[partition], self._at_node_since_s) + STAY_S:
+            self._session.change_node()
+            self._at_node_since_s = math.inf
+
+
+def _request_from(positions: Mapping[int, int], page_bytes: int) -> ConsumeRequest:
+    return {
+        "offsets": [{"partition_id": partition, "offset": offset} for partition, offset in positions.items()],
+        "max_poll_records": PAGE_RECORDS,
+        "fetch_max_bytes": page_bytes,
+    }

@@ -1,0 +1,114 @@
+"""Declares a queue of tasks: its topics, its settings, and the schedules of its periodic tasks."""
+
+import contextlib
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from kraft_log.core.producing import scheduler
+from kraft_log.core.producing.write_rules import ask_once
+from kraft_log.core.queues.declaration import QueueSettings, declare
+from kraft_log.core.queues.handlers import log
+from kraft_log.core.requests.session import CALLS, Session
+from kraft_log.errors import KraftError, Refused
+
+if TYPE_CHECKING:
+    from kraft_log.api_types import NewSchedule
+
+PERIODIC_PREFIX: Final = "task:"
+"""The beginning of the id of each schedule that belongs to the declaration."""
+DELIVERY_LIMIT: Final = "share.delivery.count.limit"
+DEFAULT_DELIVERIES: Final = 5
+ADVICE_S: Final = 5.0
+"""How long a request may take that can only lead to a warning."""
+
+
+class Declaration(Struct, frozen=True):
+    """What the cluster must know of a queue of tasks."""
+
+    name: str
+    """The name of the group, and of the topic for all jobs that name no other."""
+    topics: list[str]
+    partitions: int | None
+    configs: dict[str, str]
+    periodic: dict[str, tuple[str, str]] = {}
+    """The cron expression and the time zone of each periodic task, by the task's name."""
+    periodic_topics: dict[str, str] = {}
+    max_retries: dict[str, int] = {}
+    """The limit of each task that has its own."""
+
+    @property
+    def is_ordered(self) -> bool:
+        return self.configs.get("share.order") == "key"
+
+
+async def declare_tasks(session: Session, wanted: Declaration) -> None:
+    """Declare the topics and the settings, and create or update the schedule of each periodic task."""
+    settings = QueueSettings(None, None, None, None, None, wanted.configs)
+    await declare(session, wanted.name, wanted.topics, settings, partitions=wanted.partitions, overwrite="declared")
+    for name, (cron, zone) in wanted.periodic.items():
+        request: NewSchedule = {"id": PERIODIC_PREFIX + name, "cron": cron, "timezone": zone}
+        request["value"] = {"type": "JSON", "data": {"task": name}}
+        if wanted.is_ordered:  # so that a run waits for the previous one
+            request["key"] = {"type": "STRING", "data": PERIODIC_PREFIX + name}
+        try:
+            receipt = await ask_once(session, CALLS.create_schedule(wanted.periodic_topics[name], request))
+        except Refused as error:
+            message = f"the periodic task {name}: {error}"
+            raise Refused(message, error.status, {**error.details, "message": message}) from None
+        for warning in receipt.get("warnings", ()):
+            log.warning("the periodic task %s: %s", name, warning)
+
+
+async def declare_for_worker(session: Session, wanted: Declaration) -> None:
+    """Declare everything, as a worker does at its start. Raises KraftError only if the queue can't work."""
+    await declare_tasks(session, wanted)
+    try:
+        await cancel_removed_tasks(session, wanted)
+    except KraftError as error:
+        log.warning("queue %s may still schedule periodic tasks that this code lacks: %s", wanted.name, error)
+    await warn_of_differences(session, wanted)
+
+
+async def cancel_removed_tasks(session: Session, wanted: Declaration) -> None:
+    """Cancel the schedules of the periodic tasks that the declaration lacks, or has in another topic."""
+    for topic in wanted.topics:
+        for schedule_id in await _periodic_ids(session, topic):
+            home = wanted.periodic_topics.get(name := schedule_id.removeprefix(PERIODIC_PREFIX))
+            if home != topic and await scheduler.cancel(session, topic, schedule_id):
+                why = ", which this code lacks" if home is None else f" in {topic}, because it is now in {home}"
+                log.warning("queue %s has cancelled the periodic task %s%s", wanted.name, name, why)
+
+
+async def _periodic_ids(session: Session, topic: str) -> list[str]:
+    try:
+        listed = await session.ask(CALLS.list_schedules(topic, only_tasks=True))
+        ids = [row["id"] for row in listed["data"] if row["cron"]]
+    except Refused as error:
+        if error.status != 400:
+            raise
+        # Before metadata version 10, the list has all delayed jobs too.
+        ids, reader = [], scheduler.ScheduleReader(session, topic)
+        while (page := await reader.next_page()) is not None:
+            ids += [one.id for one in page if one.cron and one.id.startswith(PERIODIC_PREFIX)]
+    return ids
+
+
+async def warn_of_differences(session: Session, wanted: Declaration) -> None:
+    """Warn of a delivery limit that cuts a task's retries short, and of jobs in topics that the code has dropped."""
+    with contextlib.suppress(KraftError):
+        group = await session.ask(CALLS.get_share_group(wanted.name), timeout_s=ADVICE_S)
+        limit = int(group["settings"][DELIVERY_LIMIT])
+        if names := ", ".join(name for name, count in wanted.max_retries.items() if count >= limit):
+            text = "queue %s has %s=%d, which ends the retries of %s before max_retries: see kraft group config"
+            log.warning(text, wanted.name, DELIVERY_LIMIT, limit, names)
+        unfinished = {one["topic_name"] for one in group["partitions"] if one["lag"] or one["dead_count"]}
+        for topic in sorted({one["topic_name"] for one in group["partitions"]} - {*wanted.topics}):
+            first_schedule = CALLS.list_schedules(topic, limit=1)
+            if topic in unfinished or (await session.ask(first_schedule, timeout_s=ADVICE_S))["data"]:
+                log.warning(
+                    "queue %s still has jobs, dead letters or schedules in the topic %s, which this code does not "
+                    "read. Name it in the queue's topics until they are done.",
+                    wanted.name,
+                    topic,
+                )

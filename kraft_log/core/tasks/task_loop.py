@@ -1,0 +1,49 @@
+"""The event loop that the async tasks of `Queue.work` and `Queue.drain` share."""
+
+import asyncio
+import contextlib
+import inspect
+import threading
+from collections.abc import Callable
+
+from kraft_log._mutex import new_mutex, start_safely
+from kraft_log.core.queues.handlers import await_function
+from kraft_log.records import Job
+
+
+class TaskLoop:
+    """A blocking handler that runs the coroutines of another handler on one loop, while each job's thread waits.
+
+    The loop has its own thread, because the caller may have a loop already. That thread starts only with the first
+    coroutine, because under gevent all threads are one, and Django refuses queries in a thread with a running loop.
+    """
+
+    def __init__(self, handler: Callable[[Job], object]) -> None:
+        self._handler = handler
+        self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        self._thread = threading.Thread(target=self._serve, name="kraft-loop", daemon=True)
+        self._starting = new_mutex()
+        self._closed = asyncio.Event()
+
+    def __call__(self, job: Job) -> object:
+        if not inspect.iscoroutine(result := self._handler(job)):
+            return result
+        with self._starting:
+            loop = self._runner.get_loop()
+            if self._thread.ident is None:
+                start_safely(self._thread)
+        return asyncio.run_coroutine_threadsafe(await_function(result, job, self._closed.is_set), loop).result()
+
+    def close(self) -> None:
+        """Cancel what the tasks have left running, and close the loop."""
+        if self._thread.is_alive():
+            self._runner.get_loop().call_soon_threadsafe(self._closed.set)
+            self._thread.join()
+
+    def _serve(self) -> None:
+        with self._runner:
+            while not self._closed.is_set():
+                # The first two leave the loop if a job's subtask raises them. The job gets them too, and must still
+                # end. The third comes if a job cancels all of the loop's tasks.
+                with contextlib.suppress(SystemExit, KeyboardInterrupt, asyncio.CancelledError):
+                    self._runner.run(self._closed.wait())
