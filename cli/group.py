@@ -60,7 +60,7 @@ class _Worker(HttpWorkerData):
     consumer_group_id: str
 
 
-class _Member(ConsumerData):
+class _MemberRow(ConsumerData):
     partitions_count: int
     assignment: list[str]
 
@@ -194,7 +194,7 @@ _QUEUE_COLUMNS: Final[Columns[_Queue]] = (
     Column("EXPIRED", _expired_text, spare=1),
     Column("DYING", lambda row: row["dying_count"], wide=True),
 )
-_MEMBER_COLUMNS: Final[Columns[_Member]] = (
+_MEMBER_COLUMNS: Final[Columns[_MemberRow]] = (
     Column("GROUP", lambda row: row["consumer_group_id"]),
     Column("CONSUMER-ID", lambda row: row["consumer_id"]),
     Column("HOST", lambda row: row["host"], spare=1),
@@ -204,7 +204,7 @@ _MEMBER_COLUMNS: Final[Columns[_Member]] = (
     Column("ASSIGNMENT", lambda row: " ".join(row["assignment"]) or "-", wide=True),
     Column("INSTANCE-ID", lambda row: row["instance_id"], wide=True),
 )
-_AWAITED_COLUMN: Final[Column[_Member]] = Column("AWAITED", lambda row: row.get("awaited_step"))
+_AWAITED_COLUMN: Final[Column[_MemberRow]] = Column("AWAITED", lambda row: row.get("awaited_step"))
 _WORKER_COLUMNS: Final[Columns[_Worker]] = (
     Column("GROUP", lambda row: row["consumer_group_id"]),
     Column("HTTP-WORKER", lambda row: row["user_agent"] or None),
@@ -276,7 +276,7 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
         return
     offsets: list[ConsumerLagData] = []
     queues: list[_Queue] = []
-    member_rows: list[_Member] = []
+    member_rows: list[_MemberRow] = []
     for name, lags, own_members in ask_each(client, lambda found: _read_group(client, found, members=members), groups):
         if members:
             member_rows += own_members
@@ -301,7 +301,7 @@ def _describe(invocation: Invocation, client: HttpClient, names: Sequence[str], 
 
 def _read_group(
     client: HttpClient, found: ConsumerGroupData, *, members: bool
-) -> tuple[str, list[ConsumerLagData] | None, list[_Member]]:
+) -> tuple[str, list[ConsumerLagData] | None, list[_MemberRow]]:
     """Return the group's name, its lags unless it is a queue, and with `members` its members."""
     name = found["consumer_group_id"]
     lags = None if found["type"] == SHARE else [*map(without_links, client.api.list_consumer_lags(name)["data"])]
@@ -317,7 +317,7 @@ def _describe_queue(invocation: Invocation, name: str, queue: ShareGroupData) ->
     return [{"consumer_group_id": name, **partition} for partition in queue["partitions"]]
 
 
-def _print_members(invocation: Invocation, rows: Sequence[_Member], *, is_one_group: bool) -> None:
+def _print_members(invocation: Invocation, rows: Sequence[_MemberRow], *, is_one_group: bool) -> None:
     is_waiting = any(row.get("awaited_step") for row in rows)
     columns = [*_MEMBER_COLUMNS, _AWAITED_COLUMN] if is_waiting else _MEMBER_COLUMNS
     _print_table(invocation, columns, rows, is_one_group=is_one_group)
@@ -337,13 +337,13 @@ def _workers(name: str, queue: ShareGroupData) -> list[_Worker]:
     return [{"consumer_group_id": name, **one} for one in queue.get("http_workers", [])]
 
 
-def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | None) -> list[_Member]:
+def _members(client: HttpClient, name: str, lags: Sequence[ConsumerLagData] | None) -> list[_MemberRow]:
     """Return a row for each member of the group, with the partitions that are assigned to the member.
 
     For a consumer group, the assignments are taken from `lags`. For a share group `lags` is None, and each member's
     assignment is requested, because several members can have the same partition.
     """
-    rows: list[_Member] = []
+    rows: list[_MemberRow] = []
     for member in client.api.list_consumers(name)["data"]:
         assigned: Sequence[OfPartition] = (
             client.api.list_consumer_assignment(name, member["consumer_id"])["data"]

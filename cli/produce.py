@@ -18,7 +18,7 @@ import click
 from cli.client.completion import complete_topics
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.inputs.file_kinds import file_name_advice
-from cli.records.inputs.line_runs import Run, RunScale
+from cli.records.inputs.line_runs import InputRun, RunScale
 from cli.records.inputs.line_source import NEWLINE, LineFormat, Parser, one_by_one, runs, stdin_descriptor, whole_files
 from cli.records.inputs.text_encoding import check_encoding
 from cli.records.producing.producer import Acks, ProduceOptions, Producer, Receipts
@@ -407,7 +407,7 @@ def _check_reads_stdin(topic: str, reading: InputOptions, argument: str | None) 
 class Source(NamedTuple):
     """The records to write, and what the progress line needs to know about their origin."""
 
-    runs: Iterator[Run]
+    runs: Iterator[InputRun]
     descriptor: int | None = None
     """The file descriptor of stdin if the records come from there, and otherwise None."""
 

@@ -97,7 +97,7 @@ def settle(future: "asyncio.Future[Any]", answer: object, error: BaseException |
         future.set_exception(error)
 
 
-class Member(Protocol):
+class QuorumMember(Protocol):
     """What `ThreadedQuorum` needs of the quorum member that runs on its thread.
 
     Any thread may read the member's integers and flags, and call `transport.connected_ids()`. Everything else is called
@@ -141,10 +141,10 @@ class ThreadedQuorum:
     `make_member` is called on that thread.
     """
 
-    def __init__(self, config: QuorumConfig, make_member: Callable[[MemberReports], Member]) -> None:
+    def __init__(self, config: QuorumConfig, make_member: Callable[[MemberReports], QuorumMember]) -> None:
         self._config = config
         self._make_member = make_member
-        self._member: Member | None = None
+        self._member: QuorumMember | None = None
         self._status: QuorumStatus | None = None
         self._failure: BaseException | None = None
         self._is_open = False
@@ -263,7 +263,7 @@ class ThreadedQuorum:
         loop.set_exception_handler(self._loop_failed)
         self._to_member = LoopCallQueue(loop)
         self._stop_requested = asyncio.Event()
-        member: Member | None = None
+        member: QuorumMember | None = None
         try:
             member = self._make_member(self)
             member.transport.requests.set_handler(Channel.NODE, self._on_peer_request)

@@ -11,7 +11,7 @@ from kraft_log._durations import in_seconds
 from kraft_log.api import AsyncApi
 from kraft_log.core.access.settings import BaseClient
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
-from kraft_log.core.consuming.member import Member, check_max_records, checked_wait_s
+from kraft_log.core.consuming.member import ClientMember, check_max_records, checked_wait_s
 from kraft_log.core.consuming.reader import Item, Pages, Reader
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.producing import scheduler
@@ -211,7 +211,7 @@ class AsyncClient(BaseClient):
         writers = self._parts.writers.using(session)
         reading = Reading(topic_names(topics), group, start, isolation, in_seconds(rebalance_timeout_s), schema)
         return AsyncConsumer(
-            Member(session, reading, writers=writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
+            ClientMember(session, reading, writers=writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
         )
 
     def atomic(self, *, commit: AsyncConsumer | None = None) -> AsyncBatch:
@@ -303,7 +303,7 @@ class AsyncConsumer:
     It is a member of the group for the length of its `async with` block.
     """
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: ClientMember) -> None:
         """Do not create a consumer yourself, but call `AsyncClient.consume`."""
         self._member = member
 
@@ -366,7 +366,7 @@ class AsyncConsumer:
 class _Batches:
     """The iterator that `batches` returns. An async generator would end for good if a wait in it were cancelled."""
 
-    def __init__(self, member: Member, max_records: int, wait_s: float) -> None:
+    def __init__(self, member: ClientMember, max_records: int, wait_s: float) -> None:
         self._member = member
         self._max_records = max_records
         self._wait_s = wait_s

@@ -11,7 +11,7 @@ from kraft_log._durations import in_seconds
 from kraft_log.api import Api
 from kraft_log.core.access.settings import BaseClient
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
-from kraft_log.core.consuming.member import Member, check_max_records, checked_wait_s
+from kraft_log.core.consuming.member import ClientMember, check_max_records, checked_wait_s
 from kraft_log.core.consuming.reader import Item, Pages, Reader
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.producing import scheduler
@@ -268,7 +268,9 @@ class Client(BaseClient):
         session = self._parts.lasting_session()
         writers = self._parts.writers.using(session)
         reading = Reading(topic_names(topics), group, start, isolation, in_seconds(rebalance_timeout_s), schema)
-        return Consumer(Member(session, reading, writers=writers, auto_commit=auto_commit, skip_damaged=skip_damaged))
+        return Consumer(
+            ClientMember(session, reading, writers=writers, auto_commit=auto_commit, skip_damaged=skip_damaged)
+        )
 
     def atomic(self, *, commit: Consumer | None = None) -> Batch:
         """Return a batch for a `with` block, whose records are written all together or not at all, and only once.
@@ -406,7 +408,7 @@ class Consumer:
     It is a member of the group for the length of its `with` block.
     """
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: ClientMember) -> None:
         """Do not create a consumer yourself, but call `Client.consume`."""
         self._member = member
 
@@ -488,7 +490,7 @@ class Consumer:
 class _Batches:
     """The iterator that `batches` returns. Unlike a generator, it can continue after an error."""
 
-    def __init__(self, member: Member, max_records: int, wait_s: float) -> None:
+    def __init__(self, member: ClientMember, max_records: int, wait_s: float) -> None:
         self._member = member
         self._max_records = max_records
         self._wait_s = wait_s

@@ -27,7 +27,7 @@ UNKNOWN_TOPIC: Final = "unknown-topic"
 """Stands for the topic's name if the partition has no folder, because an entry of the redo log has only the id."""
 
 
-class Run(NamedTuple):
+class UnplacedRun(NamedTuple):
     """A partition folder under `unplaced/`, and its only segment file."""
 
     name: PartitionName
@@ -50,10 +50,10 @@ def store_run(storage: Storage, directory: str, name: PartitionName, batches: by
     replace_file(storage, f"{folder}/{base_offset:020d}{LOG_SUFFIX}", batches)
 
 
-def list_runs(storage: Storage, directory: str) -> list[Run]:
+def list_runs(storage: Storage, directory: str) -> list[UnplacedRun]:
     """Return the runs of a log directory."""
     return [
-        Run(name, folder, f"{folder}/{file}")
+        UnplacedRun(name, folder, f"{folder}/{file}")
         for parent in folders_in(storage, f"{directory}/{UNPLACED}")
         for folder in folders_in(storage, parent)
         if (name := read_partition_name(storage, parent, folder.rpartition("/")[2])) is not None
@@ -61,7 +61,7 @@ def list_runs(storage: Storage, directory: str) -> list[Run]:
     ]
 
 
-def is_in_log(storage: Storage, run: Run, log: PartitionLog) -> bool:
+def is_in_log(storage: Storage, run: UnplacedRun, log: PartitionLog) -> bool:
     """Return whether an intact log has all records of the run from the log's start on."""
     if log.damaged_from is not None:
         return False
@@ -77,7 +77,7 @@ def is_in_log(storage: Storage, run: Run, log: PartitionLog) -> bool:
     return True
 
 
-def set_run_aside(storage: Storage, directory: str, run: Run, *, destination: str, topic_name: str) -> str:
+def set_run_aside(storage: Storage, directory: str, run: UnplacedRun, *, destination: str, topic_name: str) -> str:
     """Move a run durably into `destination` (see `set_aside.py`) under its topic's name; return its new folder."""
     name = run.name._replace(topic_name=topic_name)
     write_metadata(storage, run.folder, name)
@@ -88,7 +88,7 @@ def set_run_aside(storage: Storage, directory: str, run: Run, *, destination: st
     return folder
 
 
-def delete_run(storage: Storage, run: Run) -> None:
+def delete_run(storage: Storage, run: UnplacedRun) -> None:
     """Delete a run durably, so that it can't pass for the loss of a later replica of its partition."""
     for name in storage.list_directory(run.folder):
         storage.unlink(f"{run.folder}/{name}")
@@ -97,7 +97,7 @@ def delete_run(storage: Storage, run: Run) -> None:
     _remove_if_empty(storage, run)
 
 
-def _remove_if_empty(storage: Storage, run: Run) -> None:
+def _remove_if_empty(storage: Storage, run: UnplacedRun) -> None:
     parent = parent_directory(run.folder)
     for folder in (parent, parent_directory(parent)):
         if not storage.list_directory(folder):

@@ -12,7 +12,7 @@ from broker.clock import Clock
 from broker.event_log import logger
 from logstore.log_directory import LogDirectory
 from logstore.set_aside import permanent_folder
-from logstore.unplaced import Run, delete_run, is_in_log, list_runs, set_run_aside
+from logstore.unplaced import UnplacedRun, delete_run, is_in_log, list_runs, set_run_aside
 from metadata.image import Image, Partition
 
 Key = tuple[UUID, int]
@@ -25,8 +25,8 @@ class UnplacedRecords:
         self._broker_id = broker_id
         self._clock = clock
         self._on_set_aside = on_set_aside
-        self._unjudged: dict[Run, LogDirectory] = {}
-        self._due: dict[Run, tuple[LogDirectory, str | None]] = {}
+        self._unjudged: dict[UnplacedRun, LogDirectory] = {}
+        self._due: dict[UnplacedRun, tuple[LogDirectory, str | None]] = {}
         """The judged runs, each with the name of its topic, or with None if it is to be deleted."""
 
     def partitions(self) -> list[Key]:
@@ -90,7 +90,7 @@ class UnplacedRecords:
                     continue
             del self._due[run]
 
-    def _set_aside(self, directory: LogDirectory, run: Run, topic_name: str) -> None:
+    def _set_aside(self, directory: LogDirectory, run: UnplacedRun, topic_name: str) -> None:
         target = permanent_folder("redo", self._clock.wall_ms())
         self._on_set_aside()
         folder = set_run_aside(directory.storage, directory.path, run, destination=target, topic_name=topic_name)

@@ -104,7 +104,7 @@ class Form(Enum):
     """Only what has changed since the previous write (`broker/groups/share/updates.py`)."""
 
 
-class Run:
+class OffsetRun:
     """Unfinished records with consecutive offsets and the same state."""
 
     __slots__ = ("delivery_count", "due_ms", "end", "first", "is_stored", "lock", "locked_ms", "past", "state")
@@ -172,15 +172,15 @@ class SharePartition:
         self.unconfirmed_locks: set[Lock] = set()
         """The locks whose promised first renewal is not stored yet. The driver removes them when it is."""
         self._stored = stored
-        self._runs: list[Run] = []
+        self._runs: list[OffsetRun] = []
         self._firsts: list[int] = []
         """The first offset of each run in `_runs`, in the same rising order, for binary searches."""
         self._available_from = 0
         """The offset at which `next_span` begins its search, because no available run begins below it."""
         self._lock_number = 0
-        self._locked: dict[Run, None] = {}
+        self._locked: dict[OffsetRun, None] = {}
         """The runs that have a lock, so that no request has to search for them among thousands of delayed runs."""
-        self._changed: dict[int, Run | None] = {}
+        self._changed: dict[int, OffsetRun | None] = {}
         """The runs that have changed since `forget_changes`, by their first offset. A removed run is None."""
         self.finished: list[range] = []
         """The offsets of the runs that were removed since `forget_changes`."""
@@ -275,7 +275,7 @@ class SharePartition:
         """Undo `acquire` for records that never reached the worker, so that this does not count as a delivery."""
         self._give_back([run for run in self._slice_runs(first, end) if run.lock is lock])
 
-    def _give_back(self, runs: list[Run]) -> None:
+    def _give_back(self, runs: list[OffsetRun]) -> None:
         for run in runs:
             run.delivery_count -= 1
             self._set(run, AVAILABLE, NEVER_MS)
@@ -426,7 +426,7 @@ class SharePartition:
         # A lock from before the group's last reset is void, and offsets from `next_offset` on have no lock.
         if lock_id[0] < self.reset_epoch or first >= self.next_offset:
             return [span]
-        held: list[Run] = []
+        held: list[OffsetRun] = []
         failed = [(self.next_offset, end)] if end > self.next_offset else []
         end = min(end, self.next_offset)
         at, is_renewal = first, verdict is Verdict.RENEW
@@ -470,7 +470,7 @@ class SharePartition:
         is_last = (run := self.run_at(offset)) is not None and run.delivery_count >= self.limits.deliveries_max
         return verdict is Verdict.REJECT or (verdict is Verdict.RELEASE and is_last)
 
-    def _settle(self, runs: list[Run], verdict: Verdict, now_ms: float, delay_ms: int | None) -> None:
+    def _settle(self, runs: list[OffsetRun], verdict: Verdict, now_ms: float, delay_ms: int | None) -> None:
         if verdict is not Verdict.RENEW:
             self._count_deliveries(runs, _OUTCOMES[verdict], now_ms)
         if verdict is Verdict.ACCEPT:
@@ -496,12 +496,12 @@ class SharePartition:
                 self._changed[run.first] = run
                 self._set_due(run, now_ms + run.lock.duration_ms)
 
-    def _count_deliveries(self, runs: list[Run], outcome: Outcome, now_ms: float) -> None:
+    def _count_deliveries(self, runs: list[OffsetRun], outcome: Outcome, now_ms: float) -> None:
         for run in runs:
             if run.locked_ms != NEVER_MS:  # otherwise the records have not been sent to the worker
                 self.deliveries.add(outcome, run.end - run.first, now_ms - run.locked_ms)
 
-    def _release(self, runs: list[Run], now_ms: float, delay_ms: int | None) -> None:
+    def _release(self, runs: list[OffsetRun], now_ms: float, delay_ms: int | None) -> None:
         """Make the runs available again after their delay, or give them up if they have used all their deliveries."""
         exhausted = []
         for run in runs:
@@ -512,13 +512,13 @@ class SharePartition:
             self._set(run, DELAYED if wait_ms else AVAILABLE, now_ms + wait_ms if wait_ms else NEVER_MS)
         self._give_up(exhausted, EXHAUSTED, now_ms)
 
-    def _retry_delay_ms(self, run: Run, chosen_ms: int | None) -> int:
+    def _retry_delay_ms(self, run: OffsetRun, chosen_ms: int | None) -> int:
         """Return the delay that the worker has chosen, or else the group's delay for the run's delivery count."""
         if chosen_ms is None and (delays_ms := self.limits.delays_ms):
             return delays_ms[min(run.delivery_count, len(delays_ms)) - 1]
         return chosen_ms or 0
 
-    def _give_up(self, runs: list[Run], state: RecordState, now_ms: float) -> None:
+    def _give_up(self, runs: list[OffsetRun], state: RecordState, now_ms: float) -> None:
         """Let the runs wait for their dead letters in `state`, or drop them if the group has no dead letters."""
         if self.limits.has_dead_letters:
             for run in runs:
@@ -651,19 +651,19 @@ class SharePartition:
 
     # ---- runs
 
-    def run_from(self, offset: int) -> Run | None:
+    def run_from(self, offset: int) -> OffsetRun | None:
         """Return the run that has this offset, or else the next run if there is one."""
         index = bisect_left(self._firsts, offset)
         return self.run_at(offset) or (self._runs[index] if index < len(self._runs) else None)
 
-    def run_at(self, offset: int) -> Run | None:
+    def run_at(self, offset: int) -> OffsetRun | None:
         """Return the run that has this offset, or None if the offset is finished or was never given out."""
         index = bisect_right(self._firsts, offset)
         return self._runs[index - 1] if index > 0 and offset < self._runs[index - 1].end else None
 
-    def _add(self, first: int, end: int, delivery_count: int) -> Run:
+    def _add(self, first: int, end: int, delivery_count: int) -> OffsetRun:
         """Append a run of available records after all other runs, and return it."""
-        run = self._changed[first] = Run(first, end, delivery_count)
+        run = self._changed[first] = OffsetRun(first, end, delivery_count)
         self._runs.append(run)
         self._firsts.append(first)
         if first < self._available_from:  # noqa: PLR1730 - faster than `min`
@@ -672,7 +672,7 @@ class SharePartition:
         self.unfinished_count += end - first
         return run
 
-    def _set(self, run: Run, state: RecordState, due_ms: float) -> None:
+    def _set(self, run: OffsetRun, state: RecordState, due_ms: float) -> None:
         """Put the run into `state` until `due_ms`, remove its lock, and update the counts."""
         self.counts[run.state] -= run.end - run.first
         self.counts[state] += run.end - run.first
@@ -686,11 +686,11 @@ class SharePartition:
             self._available_from = run.first
         self._set_due(run, due_ms)
 
-    def _set_due(self, run: Run, due_ms: float) -> None:
+    def _set_due(self, run: OffsetRun, due_ms: float) -> None:
         run.due_ms = due_ms
         self.due_ms = min(self.due_ms, due_ms)
 
-    def _slice_runs(self, first: int, end: int) -> list[Run]:
+    def _slice_runs(self, first: int, end: int) -> list[OffsetRun]:
         """Return the runs within the offsets [first, end), after splitting the runs that cross either bound."""
         if first >= end:
             return []
@@ -706,7 +706,7 @@ class SharePartition:
         if run.first == offset:
             return index - 1
         if offset < run.end:
-            rest = Run(offset, run.end, run.delivery_count)
+            rest = OffsetRun(offset, run.end, run.delivery_count)
             rest.state, rest.lock, rest.due_ms, rest.is_stored = run.state, run.lock, run.due_ms, run.is_stored
             rest.locked_ms, rest.past = run.locked_ms, run.past
             run.end = offset
@@ -717,7 +717,7 @@ class SharePartition:
             self._firsts.insert(index, offset)
         return index
 
-    def _remove(self, runs: list[Run]) -> int:
+    def _remove(self, runs: list[OffsetRun]) -> int:
         """Finish the runs; returns the number of their records."""
         count = 0
         for run in runs:

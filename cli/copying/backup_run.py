@@ -104,7 +104,9 @@ async def copy_cluster(client: HttpClient, store: Store, choices: BackupChoices,
     if isinstance(store, FolderStore):
         store.make_folder()
     has_archived_files = isinstance(store, S3Store) and await _examine_bucket(store, earlier)
-    run = _Run(store, await _with_newest_schedules(client, store, state), earlier, may_be_archived=has_archived_files)
+    run = _BackupRun(
+        store, await _with_newest_schedules(client, store, state), earlier, may_be_archived=has_archived_files
+    )
     await run.copy_records(client, wait_s)
     checkpoint = run.checkpoint(_transactional_ids(client) if run.waiting_jobs() else {})
     if gone_ids := {key[0] for key, failure in run.failures.items() if failure.exit_code is ExitCode.NOT_FOUND}:
@@ -238,7 +240,7 @@ def _compaction_lag_ms(topic: TopicCopy) -> int | None:
     return int(in_force(MAX_COMPACTION_LAG, topic.configs, topic.retention)) if is_compacted(topic.retention) else None
 
 
-class _Run:
+class _BackupRun:
     """Copies the records of all partitions for one backup, and saves its progress every few seconds."""
 
     def __init__(self, store: Store, state: Checkpoint, earlier: EarlierBackups, *, may_be_archived: bool) -> None:

@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from cli.ephemeral.member import Member
+from cli.ephemeral.member import EphemeralNode
 from cli.local import formation
 from cli.local.data_directory import HOST, LocalCluster
 from cli.local.ports import free_ports
@@ -70,13 +70,13 @@ class EphemeralCluster:
         """Start the nodes and wait until all are ready; raises Failure."""
         self._timeout_s = timeout_s
         self._directory = Path(tempfile.mkdtemp(prefix="kraft-"))
-        self._members: dict[int, Member] = {}
+        self._members: dict[int, EphemeralNode] = {}
         self._faults: list[Fault] = []
         self._ahead_ms = 0
         try:
             self._ports = ReservedPorts(PORTS_A_NODE * size)
             self.local = self._form(size, settings)
-            self._members = {node.node_id: Member(node, fork_node) for node in self.local.nodes}
+            self._members = {node.node_id: EphemeralNode(node, fork_node) for node in self.local.nodes}
             self._run(self._members.values())
         except BaseException:
             self.close()
@@ -179,19 +179,19 @@ class EphemeralCluster:
 
     # -- nodes
 
-    def _member(self, node_id: int) -> Member:
+    def _member(self, node_id: int) -> EphemeralNode:
         if (member := self._members.get(node_id)) is None:
             there_are = ", ".join(map(str, self._members))
             raise Failure(f"there is no node {node_id}: the cluster has {there_are}", ExitCode.NOT_FOUND)
         return member
 
-    def _running(self, node_id: int) -> Member:
+    def _running(self, node_id: int) -> EphemeralNode:
         member = self._member(node_id)
         if member.pid is None:
             raise Failure(f"node {node_id} is not running", ExitCode.CONFLICT)
         return member
 
-    def _ready(self) -> list[Member]:
+    def _ready(self) -> list[EphemeralNode]:
         return [member for member in self._members.values() if member.takes_orders]
 
     def _run_if_possible(self) -> None:
@@ -204,7 +204,7 @@ class EphemeralCluster:
         if 2 * len([member for member in voters if member in running]) > len(voters):
             self._run(running)
 
-    def _run(self, members: Iterable[Member]) -> None:
+    def _run(self, members: Iterable[EphemeralNode]) -> None:
         """Start the given members that are down, and wait until all given members are ready and in service.
 
         Then send them the faults and the moved time that are in force.
@@ -224,7 +224,7 @@ class EphemeralCluster:
         channels = (member.channel for member in self._members.values())
         return [*self._ports.sockets, *(channel for channel in channels if channel is not None)]
 
-    def _ask(self, members: Sequence[Member], order: dict[str, Any], pipes: Sequence[int] = ()) -> None:
+    def _ask(self, members: Sequence[EphemeralNode], order: dict[str, Any], pipes: Sequence[int] = ()) -> None:
         """Send an order to these members at once, and wait for their answers."""
         for member in members:
             member.send(order, pipes)
@@ -239,7 +239,7 @@ class EphemeralCluster:
         if failures:
             raise failures[0]
 
-    def _catch_up(self, members: Sequence[Member]) -> None:
+    def _catch_up(self, members: Sequence[EphemeralNode]) -> None:
         """Send each member the faults of `fail_next` that its process has not received yet."""
         for number, (order, pipe) in enumerate(self._faults, start=1):
             unaware = [member for member in members if member.faults_known < number]
@@ -247,5 +247,5 @@ class EphemeralCluster:
             for member in unaware:
                 member.faults_known = number
 
-    def _send_time(self, members: Sequence[Member]) -> None:
+    def _send_time(self, members: Sequence[EphemeralNode]) -> None:
         self._ask(members, {"do": "move_time", "ahead_ms": self._ahead_ms})

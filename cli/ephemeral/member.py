@@ -13,7 +13,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.installation import ForkNode
 
 
-class Member:
+class EphemeralNode:
     """A node that runs, is paused, or has been killed."""
 
     def __init__(self, node: LocalNode, fork_node: ForkNode) -> None:

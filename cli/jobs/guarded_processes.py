@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from cli.jobs import job_processes
-from cli.jobs.job_processes import RUN_ID_VARIABLE, Run, end_runs
+from cli.jobs.job_processes import RUN_ID_VARIABLE, CommandRun, end_runs
 from kraft_log.core.queues.handlers import log
 from runtime.system.processes import wait_for_exit
 
@@ -43,7 +43,7 @@ class GuardedProcess:
     """A process, from `GuardedProcesses.start` to `GuardedProcesses.forget`."""
 
     popen: subprocess.Popen[bytes]
-    run: Run
+    run: CommandRun
     ending: threading.Lock = field(default_factory=threading.Lock)
     """The lock that a thread holds while it ends the process and its descendants."""
     is_ended: bool = False
@@ -108,10 +108,10 @@ class GuardedProcesses:
             arguments,
             env={**environment, RUN_ID_VARIABLE: run_id.encode()},
             start_new_session=True,
-            preexec_fn=lambda: self._inform_guard(Run(os.getpid(), run_id)),  # noqa: PLW1509 - one write, with no lock
+            preexec_fn=lambda: self._inform_guard(CommandRun(os.getpid(), run_id)),  # noqa: PLW1509 - one write, with no lock
             **files,
         )
-        process = GuardedProcess(popen, Run(popen.pid, run_id))
+        process = GuardedProcess(popen, CommandRun(popen.pid, run_id))
         self._running.add(process)
         return process
 
@@ -149,7 +149,7 @@ class GuardedProcesses:
         if guard is not None:
             guard.communicate()
 
-    def _inform_guard(self, *more_runs: Run) -> None:
+    def _inform_guard(self, *more_runs: CommandRun) -> None:
         """Send the guard the current list of unfinished runs, plus `more_runs`."""
         if self._guard is not None and self._guard.stdin is not None:
             line = " ".join(map(str, (*(process.run for process in self._running), *more_runs)))

@@ -25,7 +25,7 @@ KILL_WAIT_S: Final = 5.0
 """How long to wait after SIGKILL. A process survives it if it belongs to another user or waits for a hung device."""
 
 
-class Run(NamedTuple):
+class CommandRun(NamedTuple):
     """One execution of the worker's command, identified by its pid and by the `KRAFT_RUN_ID` in its environment."""
 
     pid: int
@@ -44,7 +44,9 @@ class _Process(NamedTuple):
     """The start time of the process, which distinguishes it from a later process with the same pid."""
 
 
-def end_runs(runs: Collection[Run], grace_s: float = 0.0, must_hurry: Callable[[], bool] = lambda: False) -> list[int]:
+def end_runs(
+    runs: Collection[CommandRun], grace_s: float = 0.0, must_hurry: Callable[[], bool] = lambda: False
+) -> list[int]:
     """End all processes of the runs, and return the pids of the processes that could not be ended.
 
     With `grace_s`, the processes get SIGTERM first. SIGKILL follows after that time, or as soon as `must_hurry` returns
@@ -81,7 +83,7 @@ class _Search:
     It remembers the processes that it has found, because a child can't be recognised by its parent once that has ended.
     """
 
-    def __init__(self, runs: Collection[Run]) -> None:
+    def __init__(self, runs: Collection[CommandRun]) -> None:
         self._session_ids = {run.pid for run in runs}
         self._variables = {b"%b=%b" % (RUN_ID_VARIABLE, run.run_id.encode()) for run in runs}
         self._members: set[tuple[int, bytes]] = set()
@@ -145,4 +147,4 @@ def _processes_in_proc() -> Iterator[_Process]:
 
 
 if __name__ == "__main__":
-    end_runs([Run(int(pid), run_id) for pid, _, run_id in (word.partition(":") for word in sys.argv[1:])])
+    end_runs([CommandRun(int(pid), run_id) for pid, _, run_id in (word.partition(":") for word in sys.argv[1:])])

@@ -6,7 +6,7 @@
 this package, or set `broker_transport = "kraft_log.celery:Transport"`.
 
 Only `Transport` is public. It and `channel.py` implement kombu's interface. Queues that workers share are in
-`task_queues.py` and `feed.py`, and queues that belong to one process in `signals.py`. `worker_hooks.py` and
+`task_queues.py` and `feed.py`, and queues that belong to one process in `private_queues.py`. `worker_hooks.py` and
 `running_worker.py` reach into Celery's worker, as far as `private_parts.py` allows.
 """
 

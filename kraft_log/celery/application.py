@@ -35,7 +35,7 @@ Envelope: TypeAlias = dict[str, Any]
 _LARGE_RECORDS: Final = {"max.message.bytes": 8 << 20}
 _TASKS_RETENTION: Final = {"segment.ms": 86_400_000}
 """Retention deletes whole segments, so with a week in each, a task's arguments would stay for two weeks."""
-_SIGNALS_RETENTION: Final = {"retention.ms": 86_400_000, "segment.ms": 3_600_000, "retention.bytes": 256 << 20}
+_PRIVATE_RETENTION: Final = {"retention.ms": 86_400_000, "segment.ms": 3_600_000, "retention.bytes": 256 << 20}
 
 warn_once: Final = functools.lru_cache(maxsize=1024)(log.warning)
 
@@ -46,7 +46,7 @@ class Application:
         self.settings = settings
         self.group = settings.name
         self.bindings_topic = f"{settings.name}.-bindings"
-        self.signals_topic = f"{settings.name}.-signals"
+        self.private_topic = f"{settings.name}.-signals"
         without_timeout: dict[str, Any] = {**settings.client, "timeout_s": math.inf}
         self.worker_client = Client(**without_timeout)
         """The client without a timeout. After a connection error, Celery would give back tasks that still run."""
@@ -93,8 +93,8 @@ class Application:
     def _create_topic(self, topic: str, client: Client) -> None:
         if topic == self.bindings_topic:
             client.create_topic(topic, partitions=1, configs={"cleanup.policy": "compact"}, exist_ok=True)
-        elif topic == self.signals_topic:
-            client.create_topic(topic, partitions=3, configs=_LARGE_RECORDS | _SIGNALS_RETENTION, exist_ok=True)
+        elif topic == self.private_topic:
+            client.create_topic(topic, partitions=3, configs=_LARGE_RECORDS | _PRIVATE_RETENTION, exist_ok=True)
         else:
             client.create_topic(topic, configs=_LARGE_RECORDS | _TASKS_RETENTION, exist_ok=True)
             self.created_topics.add(topic)

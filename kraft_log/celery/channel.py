@@ -1,6 +1,6 @@
 """kombu's channel, which maps AMQP's methods to task queues, bindings and mailboxes.
 
-Threads talk to the cluster, but only the thread that calls `deliver_signal` and `deliver_task` runs callbacks.
+Threads talk to the cluster, but only the thread that calls `deliver_private` and `deliver_task` runs callbacks.
 """
 
 import contextlib
@@ -19,9 +19,9 @@ from kraft_log.celery.application import Application, Envelope, warn_once
 from kraft_log.celery.batches import PublishBatch
 from kraft_log.celery.bindings import MAILBOXES, Binding, Bindings
 from kraft_log.celery.feed import Delivery, Feed, acquire_one
+from kraft_log.celery.private_queues import Mailbox, PrivateQueues, has_only_mailboxes
 from kraft_log.celery.settings import Settings
 from kraft_log.celery.share_group import Enlistment
-from kraft_log.celery.signals import Mailbox, Signals, has_only_mailboxes
 from kraft_log.core.queues.handlers import ACCEPT, GIVE_BACK, JobOutcome, log
 from kraft_log.core.queues.job_locks import JOBS_MAX, LAST_VERDICTS_S
 from kraft_log.core.requests.error_codes import TOPIC_NOT_FOUND
@@ -50,7 +50,7 @@ class ProcessState:
     def __init__(self, settings: Settings, parent: "ProcessState | None") -> None:
         self.application: Application = Application(settings, parent.application.password if parent else None)
         self.bindings: Bindings = Bindings(self.application, parent.bindings if parent else None)
-        self.signals = Signals(self.application)
+        self.private_queues = PrivateQueues(self.application)
         self.enlistment = Enlistment(self.application)
         self.declared_queues: set[str] = set()
         """The lasting queues that this process has declared. Their topics are created at their first use."""
@@ -101,7 +101,7 @@ class Channel(virtual.Channel):
     def enlist_queues(self, queues: set[str]) -> None:
         """Add these queues and those of all bindings to the group."""
         shared = self._shared()
-        queues = (queues | shared.bindings.queues()) - shared.signals.mailboxes.keys()
+        queues = (queues | shared.bindings.queues()) - shared.private_queues.mailboxes.keys()
         shared.enlistment.add(map(shared.application.topic_of, queues))
 
     @_without_kombus_retries()
@@ -111,7 +111,7 @@ class Channel(virtual.Channel):
             count = task_queues.waiting_count(shared.application, queue)
             if count is None and queue not in {
                 *shared.declared_queues,
-                *shared.signals.mailboxes,
+                *shared.private_queues.mailboxes,
                 *self._temporary_queues,
             }:
                 raise ChannelError(f"NOT_FOUND - no queue {queue!r}", (50, 10), "Channel.queue_declare", "404")
@@ -119,7 +119,7 @@ class Channel(virtual.Channel):
         if not (options.get("auto_delete") or options.get("exclusive")):
             shared.declared_queues.add(queue)
         elif _GENERATED_NAME.fullmatch(queue):  # as for the results of rpc://
-            shared.signals.open_mailbox(Binding("", "direct", queue, queue))
+            shared.private_queues.open_mailbox(Binding("", "direct", queue, queue))
         else:
             self._temporary_queues.add(queue)
         return queue_declare_ok_t(queue, 0, 0)
@@ -130,7 +130,7 @@ class Channel(virtual.Channel):
             return
         shared, binding = self._shared(), self._binding(queue, exchange, routing_key)
         if self._is_private(binding):
-            shared.signals.open_mailbox(binding)
+            shared.private_queues.open_mailbox(binding)
             self._temporary_queues.discard(queue)
             # Generated keys would fill the table, so one binding stands for all of them.
             is_generated = _GENERATED_NAME.search(binding.routing_key)
@@ -139,7 +139,7 @@ class Channel(virtual.Channel):
             shared.bindings.add(binding)
 
     def _is_private(self, binding: Binding) -> bool:
-        if has_only_mailboxes(binding.exchange) or binding.queue in self._shared().signals.mailboxes:
+        if has_only_mailboxes(binding.exchange) or binding.queue in self._shared().private_queues.mailboxes:
             return True
         # `auto_delete` alone does not make a queue private, because workers may share such a queue.
         is_subscription = binding.exchange_type == "topic" and bool(_GENERATED_NAME.search(binding.queue))
@@ -154,7 +154,7 @@ class Channel(virtual.Channel):
     def queue_unbind(self, queue: str, exchange: str = "", routing_key: str = "", **_: Any) -> None:
         # This connection may not have declared the exchange, and then does not know its type.
         bindings = {Binding(exchange, each, routing_key or "", queue) for each in self.exchange_types}
-        if mailbox := self._shared().signals.mailboxes.get(queue):
+        if mailbox := self._shared().private_queues.mailboxes.get(queue):
             mailbox.bindings -= bindings
         self._shared().bindings.remove(lambda binding: binding in bindings)
 
@@ -164,15 +164,15 @@ class Channel(virtual.Channel):
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
         """Purge and unbind a queue. Its topic stays, and it always counts as used, since its consumers are unknown."""
         shared = self._shared()
-        if queue in shared.signals.mailboxes:
-            shared.signals.close_mailbox(queue)
+        if queue in shared.private_queues.mailboxes:
+            shared.private_queues.close_mailbox(queue)
         elif not if_unused and not (if_empty and task_queues.waiting_count(shared.application, queue)):
             if not if_empty:
                 self.queue_purge(queue)
             shared.bindings.remove(lambda binding: binding.queue == queue)
 
     def after_reply_message_received(self, queue: str) -> None:
-        self._shared().signals.close_mailbox(queue)
+        self._shared().private_queues.close_mailbox(queue)
 
     # ---- publishing
 
@@ -195,7 +195,7 @@ class Channel(virtual.Channel):
             queues = shared.bindings.queues_for(exchange, routing_key)
         elif routing_key not in shared.declared_queues and _GENERATED_NAME.fullmatch(routing_key):
             # A result of rpc:// is no task. A forked process does not know the queues that its parent has declared.
-            is_private = "task" not in message["headers"] or routing_key in shared.signals.mailboxes
+            is_private = "task" not in message["headers"] or routing_key in shared.private_queues.mailboxes
             queues = {MAILBOXES if is_private else routing_key}
         else:
             queues = {routing_key} if routing_key else set()
@@ -203,7 +203,7 @@ class Channel(virtual.Channel):
             warn_once("dropping messages for exchange %r with routing key %r: no queue is bound", exchange, routing_key)
         for queue in queues:
             if queue == MAILBOXES:
-                shared.signals.send(exchange, routing_key, message)
+                shared.private_queues.send(exchange, routing_key, message)
             elif task_queues.put(shared.application, topic := shared.application.topic_of(queue), message, batch):
                 shared.enlistment.add([topic])
 
@@ -222,7 +222,7 @@ class Channel(virtual.Channel):
     # ---- consuming
 
     def basic_consume(self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **_: Any) -> None:
-        mailbox = self._shared().signals.mailboxes.get(queue)
+        mailbox = self._shared().private_queues.mailboxes.get(queue)
         self._consumers.add(consumer_tag)
         self._tag_to_queue[consumer_tag], self._consumer_by_queue[queue] = queue, _Consumer(callback, no_ack, mailbox)
         if mailbox:
@@ -241,7 +241,7 @@ class Channel(virtual.Channel):
         elif _GENERATED_NAME.fullmatch(queue):  # rpc:// cancels after each result, and comes back for the next
             consumer.mailbox.listen(None)
         else:
-            self._shared().signals.close_mailbox(queue)
+            self._shared().private_queues.close_mailbox(queue)
 
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
         super().basic_qos(prefetch_size, prefetch_count, apply_global)
@@ -260,7 +260,7 @@ class Channel(virtual.Channel):
             self._stopped_feeds = [each for each in (*self._stopped_feeds, feed) if each.thread.is_alive()]
             self._wake()
 
-    def deliver_signal(self) -> bool:
+    def deliver_private(self) -> bool:
         """Pass one message of a mailbox to its consumer, or return False."""
         for consumer in list(self._consumer_by_queue.values()):
             if consumer.mailbox and (delivery := _take(consumer.mailbox)):
@@ -291,7 +291,7 @@ class Channel(virtual.Channel):
             consumer.callback(message)
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> virtual.Message | None:
-        if mailbox := self._shared().signals.mailboxes.get(queue):
+        if mailbox := self._shared().private_queues.mailboxes.get(queue):
             mailbox.catch_up()
         delivery = _take(mailbox) if mailbox else acquire_one(self._shared().application, queue)
         return delivery and self._open(delivery, no_ack=no_ack)

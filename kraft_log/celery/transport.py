@@ -122,9 +122,9 @@ class Transport(virtual.Transport):
                 self.wake()
 
     def _deliver_one(self) -> bool:
-        """Deliver one message, or return False. Signals go first, so that a revoke overtakes its task."""
+        """Deliver one message, or return False. Private queues go first, so that a revoke overtakes its task."""
         channels = list(self.channels)
-        return any(each.deliver_signal() for each in channels) or any(each.deliver_task() for each in channels)
+        return any(each.deliver_private() for each in channels) or any(each.deliver_task() for each in channels)
 
     def drain_events(self, _connection: Self, timeout: float | None = None) -> None:
         """Deliver one message, or raise TimeoutError. Programs without an event loop call this."""
@@ -149,7 +149,7 @@ def _after_fork() -> None:
 @atexit.register
 def _finish_background_requests() -> None:
     for state in list(_states.values()):
-        state.signals.wait_for_events()
+        state.private_queues.wait_for_events()
         state.enlistment.wait()
 
 

@@ -37,9 +37,9 @@ def app(kraft_cluster, name, caplog):
     while transport._states:
         state = transport._states.popitem()[1]
         state.enlistment.wait()
-        signals = state.signals
-        for queue in list(signals.mailboxes):
-            signals.close_mailbox(queue)
+        private_queues = state.private_queues
+        for queue in list(private_queues.mailboxes):
+            private_queues.close_mailbox(queue)
 
 
 @pytest.fixture

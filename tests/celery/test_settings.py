@@ -68,7 +68,7 @@ def test_bad_settings_are_refused_without_their_secret(url, options, advice):
 def test_topic_names_never_change():
     shop = Application(read("kraft://127.0.0.1/shop"))
     assert ["shop.mail.eu", "shop.w-h.dq2-e379a5fd"] == [shop.topic_of("mail.eu"), shop.topic_of("w@h.dq2")]
-    assert ("shop", "shop.-bindings", "shop.-signals") == (shop.group, shop.bindings_topic, shop.signals_topic)
+    assert ("shop", "shop.-bindings", "shop.-signals") == (shop.group, shop.bindings_topic, shop.private_topic)
 
 
 @settings(max_examples=25)
@@ -76,6 +76,6 @@ def test_topic_names_never_change():
 @example({"-signals", "-bindings", "a b", "a-b", "a@b", "x" * 300, "x" * 301})
 def test_each_queue_has_a_valid_topic_of_its_own(queues):
     shop = Application(read("kraft://127.0.0.1/" + "s" * 80))
-    topics = {shop.bindings_topic, shop.signals_topic, *map(shop.topic_of, queues)}
+    topics = {shop.bindings_topic, shop.private_topic, *map(shop.topic_of, queues)}
     assert len(queues) + 2 == len(topics)
     assert all(re.fullmatch(r"[A-Za-z0-9._-]{1,249}", topic) for topic in topics)

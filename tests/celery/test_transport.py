@@ -15,7 +15,7 @@ from kombu.common import Broadcast
 from kombu.exceptions import ChannelError, OperationalError
 
 from kraft_log import Client, Refused, Unavailable, tasks
-from kraft_log.celery import signals
+from kraft_log.celery import private_queues
 from kraft_log.testing import cluster
 from tests.cli.real_cluster import Cluster
 from tests.python.both_clients import configure
@@ -156,9 +156,9 @@ def test_mailbox_of_an_ended_thread_expires(app, connection, monkeypatch):
     (thread := threading.Thread(target=ended.declare)).start()
     thread.join()
     own.declare()
-    mailboxes = connection.transport.process_state().signals.mailboxes
+    mailboxes = connection.transport.process_state().private_queues.mailboxes
     assert {own.name, ended.name} == mailboxes.keys()
-    monkeypatch.setattr(signals, "ABANDONED_S", 0)
+    monkeypatch.setattr(private_queues, "ABANDONED_S", 0)
     last.declare()
     assert {own.name, last.name} == mailboxes.keys()
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.records.inputs.line_runs import Line, Run
+from cli.records.inputs.line_runs import InputRun, Line
 from cli.records.producing.failure_report import resume_command
 from cli.records.producing.resume_file import ResumeFile
 from cli.records.producing.resumption import InputDigest, ResumePoint
@@ -196,7 +196,9 @@ def test_a_file_of_release_0_9_still_checks_its_input_and_resumes(load):
 
 def test_a_digest_tells_records_with_the_same_key_and_value_apart():
     changes = [{}, {"value": None}, {"partition": 0}, {"partition": 1}, {"timestamp_ms": 0}, {"headers": (("a", b""),)}]
-    assert len(changes) == len({InputDigest().after(Run.of([Line(1, b"k", b"")._replace(**one)])) for one in changes})
+    assert len(changes) == len(
+        {InputDigest().after(InputRun.of([Line(1, b"k", b"")._replace(**one)])) for one in changes}
+    )
 
 
 def test_saving_a_file_deletes_those_older_than_30_days():
@@ -215,9 +217,9 @@ def test_an_oversized_line_gets_the_command_that_raises_the_limit(load, kraft_to
 
 def test_a_digest_does_not_depend_on_the_runs():
     chance = random.Random(SEED)
-    run = Run(range(1, 31), *([chance.randbytes(chance.randrange(3)) for _ in range(30)] for _ in range(2)))
+    run = InputRun(range(1, 31), *([chance.randbytes(chance.randrange(3)) for _ in range(30)] for _ in range(2)))
     point = ResumePoint(20, frozenset({22, 25}))
-    assert 1 == len({InputDigest().after(run[:at], point).after(Run.of([*run[at:]]), point) for at in range(31)})
+    assert 1 == len({InputDigest().after(run[:at], point).after(InputRun.of([*run[at:]]), point) for at in range(31)})
 
 
 def test_a_damaged_file_is_refused():

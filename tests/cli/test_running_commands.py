@@ -12,7 +12,7 @@ import pytest
 
 from cli import consume
 from cli.client.http_client import HttpClient
-from cli.records.inputs.line_runs import Line, Run
+from cli.records.inputs.line_runs import InputRun, Line
 from cli.records.producing.producer import ProduceOptions, Producer
 from cli.records.producing.resumption import ResumePoint
 from cli.terminal.invocation import Invocation
@@ -65,7 +65,7 @@ def test_produce_uses_added_partitions(away, cluster, monkeypatch, has_keys):
         producer = Producer(client, ProduceOptions("a"), ResumePoint())
         cluster.add_topic("a", 3)
         for number, key in enumerate(keys, 1):
-            producer.write(Run.of([Line(number, key if has_keys else None, key)]))
+            producer.write(InputRun.of([Line(number, key if has_keys else None, key)]))
     found = {one["value"]["data"].encode(): one["partition_id"] for log in cluster.topics["a"] for one in log}
     assert {0, 1, 2} == set(found.values())
     assert not has_keys or {key: partition_for_key(key, 3) for key in keys} == found

@@ -80,7 +80,7 @@ async def list_hanging(request: web.Request, context: Context) -> HangingTransac
 
     Brokers check every 5 s, and report a transaction that has been hanging for 30 s.
     """
-    found, unanswered = await context.node.hanging_watch.list_all()
+    found, unanswered = await context.node.coordinators.hanging_watch.list_all()
     page = Links(request).list_of(HangingTransactionDataList, PATH, [_resource(one) for one in found.first])
     page.total_count, page.unanswered = found.total_count, unanswered
     return page

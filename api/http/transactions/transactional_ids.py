@@ -121,7 +121,7 @@ async def list_transactions(request: web.Request, context: Context, query: Trans
         after=query.after or "",
         limit=query.limit,
     )
-    found = await context.node.transaction_search.page(selection)
+    found = await context.node.coordinators.transaction_search.page(selection)
     following = None if found.next_after is None else next_path(PATH, request, found.next_after)
     data = [_resource(links, entry, context.node.clock.wall_ms()) for entry in found.entries]
     page = links.list_of(TransactionDataList, PATH, data, following=following)
@@ -166,7 +166,7 @@ async def abort_transaction(request: web.Request, context: Context) -> Transacti
 async def _find(request: web.Request) -> Entry:
     context = context_of(request)
     with transaction_errors():
-        return await context.node.transaction_search.describe(path_text(request, "transactional_id"))
+        return await context.node.coordinators.transaction_search.describe(path_text(request, "transactional_id"))
 
 
 def _with_partitions(request: web.Request, entry: Entry) -> TransactionData:

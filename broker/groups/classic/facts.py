@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from broker.groups.classic.member import NO_BYTES, Member, Members
+from broker.groups.classic.member import NO_BYTES, ClassicGroupMember, Members
 from broker.groups.consumer_protocol import decode_assignment, decode_topics
 from broker.groups.group import CONSUMER, AwaitedStep, Group, GroupMember, GroupState, GroupType
 from broker.groups.offsets import TopicPartition
@@ -27,7 +27,7 @@ class ClassicFacts(Group):
         return (self.protocol_name or "") if self.state is GroupState.STABLE else ""
 
     def awaited_step(self, member: GroupMember, /) -> AwaitedStep | None:
-        assert isinstance(member, Member), member
+        assert isinstance(member, ClassicGroupMember), member
         if self.state is GroupState.PREPARING_REBALANCE:
             return "JOIN" if member.joining is None else None
         is_assigning = self.state is GroupState.COMPLETING_REBALANCE and member.member_id == self.leader_id

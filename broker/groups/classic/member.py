@@ -26,7 +26,7 @@ class Protocol(NamedTuple):
 
 
 @dataclass(eq=False, slots=True, kw_only=True)
-class Member(GroupMember):
+class ClassicGroupMember(GroupMember):
     """A member of a classic group. `joining` and `syncing` are its unanswered JoinGroup and SyncGroup calls, if any."""
 
     protocols: tuple[Protocol, ...]
@@ -62,10 +62,10 @@ class Joining(NamedTuple):
     def protocols(self) -> tuple[Protocol, ...]:
         return tuple(Protocol(one.name, one.metadata) for one in self.request.protocols)
 
-    def as_member(self, member_id: str, *, knows_its_id: bool) -> Member:
+    def as_member(self, member_id: str, *, knows_its_id: bool) -> ClassicGroupMember:
         request = self.request
         timeout_ms = request.rebalance_timeout_ms
-        return Member(
+        return ClassicGroupMember(
             member_id=member_id,
             instance_id=request.group_instance_id,
             client_id=self.client_id,
@@ -83,8 +83,8 @@ class Members:
     __slots__ = ("_by_id", "_by_instance", "_speakers", "joining_count", "metadata_bytes")
 
     def __init__(self) -> None:
-        self._by_id: dict[str, Member] = {}
-        self._by_instance: dict[str, Member] = {}
+        self._by_id: dict[str, ClassicGroupMember] = {}
+        self._by_instance: dict[str, ClassicGroupMember] = {}
         self._speakers: Counter[str] = Counter()
         """For each protocol name, how many members support it."""
         self.joining_count = 0
@@ -93,19 +93,19 @@ class Members:
     def __len__(self) -> int:
         return len(self._by_id)
 
-    def __iter__(self) -> Iterator[Member]:
+    def __iter__(self) -> Iterator[ClassicGroupMember]:
         return iter(self._by_id.values())
 
     def __contains__(self, member_id: str) -> bool:
         return member_id in self._by_id
 
-    def get(self, member_id: str) -> Member | None:
+    def get(self, member_id: str) -> ClassicGroupMember | None:
         return self._by_id.get(member_id)
 
-    def of_instance(self, instance_id: str) -> Member | None:
+    def of_instance(self, instance_id: str) -> ClassicGroupMember | None:
         return self._by_instance.get(instance_id)
 
-    def add(self, member: Member) -> None:
+    def add(self, member: ClassicGroupMember) -> None:
         assert member.member_id not in self._by_id, member.member_id
         self._by_id[member.member_id] = member
         if member.instance_id is not None:
@@ -113,7 +113,7 @@ class Members:
             self._by_instance[member.instance_id] = member
         self._count(member, 1)
 
-    def remove(self, member: Member) -> None:
+    def remove(self, member: ClassicGroupMember) -> None:
         """Remove a member. The caller must have answered the member's waiting calls."""
         assert self._by_id.pop(member.member_id) is member
         assert member.joining is None, member
@@ -122,7 +122,7 @@ class Members:
             del self._by_instance[member.instance_id]
         self._count(member, -1)
 
-    def update(self, member: Member, new: Member) -> None:
+    def update(self, member: ClassicGroupMember, new: ClassicGroupMember) -> None:
         """Copy the client, timeouts and protocols from `new` to `member`, which keeps its ids and its assignment."""
         self._count(member, -1)
         member.client_id, member.client_host = new.client_id, new.client_host
@@ -131,19 +131,21 @@ class Members:
         member.protocols = new.protocols
         self._count(member, 1)
 
-    def rename(self, member: Member, member_id: str) -> None:
+    def rename(self, member: ClassicGroupMember, member_id: str) -> None:
         """Change the member id of a static member whose new process has joined."""
         assert self._by_id.pop(member.member_id) is member
         member.member_id = member_id
         self._by_id[member_id] = member
 
-    def wait_for_join(self, member: Member, call: Call[JoinGroupResponse]) -> Call[JoinGroupResponse] | None:
+    def wait_for_join(
+        self, member: ClassicGroupMember, call: Call[JoinGroupResponse]
+    ) -> Call[JoinGroupResponse] | None:
         """Make `call` the member's waiting JoinGroup. Return the call that waited before, if there was one."""
         before, member.joining = member.joining, call
         self.joining_count += before is None
         return before
 
-    def end_join(self, member: Member) -> Call[JoinGroupResponse] | None:
+    def end_join(self, member: ClassicGroupMember) -> Call[JoinGroupResponse] | None:
         """Take the waiting JoinGroup call away from the member and return it, or return None if there is none."""
         before, member.joining = member.joining, None
         self.joining_count -= before is not None
@@ -155,7 +157,7 @@ class Members:
     def all_support_one_of(self, protocols: Sequence[Protocol]) -> bool:
         return any(self._speakers[one.name] == len(self._by_id) for one in protocols)
 
-    def bytes_with(self, member: Member | None, protocols: Sequence[Protocol]) -> int:
+    def bytes_with(self, member: ClassicGroupMember | None, protocols: Sequence[Protocol]) -> int:
         """Return the total size of the members' metadata if `member` (None: a new member) had these protocols."""
         before = 0 if member is None else member.metadata_bytes
         return self.metadata_bytes - before + sum(len(one.metadata) for one in protocols)
@@ -167,7 +169,7 @@ class Members:
             votes[next(one.name for one in member.protocols if self.all_support(one.name))] += 1
         return votes.most_common(1)[0][0]
 
-    def _count(self, member: Member, by: int) -> None:
+    def _count(self, member: ClassicGroupMember, by: int) -> None:
         self.metadata_bytes += by * member.metadata_bytes
         for name in {one.name for one in member.protocols}:
             self._speakers[name] += by

@@ -8,7 +8,7 @@ from msgspec import structs
 from broker.groups.share.state import RecordState
 from broker.shares.admin.letter_review import JobReader
 from broker.shares.calls import JobListing, JobReport, JobState, ListJobs
-from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, EXHAUSTED, REJECTED, Run
+from broker.shares.partition import ACQUIRED, AVAILABLE, BLOCKED, DELAYED, EXHAUSTED, REJECTED, OffsetRun
 from broker.shares.queue import Queue
 from broker.steps import Pace, sort
 from metadata.group_configs import SHARE_RATE_LIMIT
@@ -84,7 +84,7 @@ async def find_job(queue: Queue, offset: int, now_ms: float) -> JobReport:
     return JobReport(*position, "finished", note=note)
 
 
-def _report(queue: Queue, run: Run, offset: int, now_ms: float) -> JobReport:
+def _report(queue: Queue, run: OffsetRun, offset: int, now_ms: float) -> JobReport:
     is_waiting = run.state in (AVAILABLE, BLOCKED)
     note = queue.letter_writer.failure if run.state >= REJECTED else _obstacle(queue, offset) if is_waiting else None
     return JobReport(

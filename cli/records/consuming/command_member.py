@@ -18,7 +18,7 @@ from cli.records.consuming.skipped_records import SkippedRecords
 from cli.records.outputs.record_format import ConsumedRecords
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
-from kraft_log.core.consuming.member import Member
+from kraft_log.core.consuming.member import ClientMember
 from kraft_log.core.consuming.member_notices import Notices
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.records import Header, Record
@@ -68,7 +68,7 @@ class CommandMember:
             raise Failure("-g needs the name of a group", ExitCode.USAGE)
         self._cluster = CommandSession(HttpClient.of(invocation), ATTEMPT_S)
         notices = _Notices(group_id, invocation.notice, self.skipped)
-        self._member = Member(self._cluster, reading, skip_damaged=True, notices=notices)
+        self._member = ClientMember(self._cluster, reading, skip_damaged=True, notices=notices)
 
     def __enter__(self) -> Self:
         run_or_fail(self._member.enter())

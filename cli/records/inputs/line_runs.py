@@ -31,7 +31,7 @@ class Line(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class InputRun:
     """A sequence of records that are written together, in the order of the input.
 
     `numbers` are their line numbers. Plain records are held in the columns `keys` and `values`. Records are plain if
@@ -45,12 +45,12 @@ class Run:
     """All records of the run if they are not plain, and None if they are in `keys` and `values`."""
 
     @classmethod
-    def of(cls, lines: Sequence[Line]) -> "Run":
+    def of(cls, lines: Sequence[Line]) -> "InputRun":
         """Return a run that holds these records in `others`, so they need not be plain."""
         return cls([line.number for line in lines], others=lines)
 
     @classmethod
-    def join(cls, runs: Sequence["Run"]) -> "Run":
+    def join(cls, runs: Sequence["InputRun"]) -> "InputRun":
         """Return one run with the records of all `runs`. Plain runs must agree in whether they have keys."""
         if len(runs) == 1:
             return runs[0]
@@ -71,17 +71,17 @@ class Run:
             return iter(self.others)
         return map(Line, self.numbers, self.keys or repeat(None), self.values)
 
-    def __getitem__(self, part: slice) -> "Run":
+    def __getitem__(self, part: slice) -> "InputRun":
         return self._narrow(lambda column: column[part])
 
-    def select(self, indexes: Sequence[int]) -> "Run":
+    def select(self, indexes: Sequence[int]) -> "InputRun":
         """Return a run with only the records at these indexes."""
         return self._narrow(lambda column: list(map(column.__getitem__, indexes)))
 
-    def _narrow(self, pick: Callable[[Sequence[Any]], Sequence[Any]]) -> "Run":
+    def _narrow(self, pick: Callable[[Sequence[Any]], Sequence[Any]]) -> "InputRun":
         if self.others is not None:
-            return Run(pick(self.numbers), others=pick(self.others))
-        return Run(pick(self.numbers), self.keys and pick(self.keys), pick(self.values))
+            return InputRun(pick(self.numbers), others=pick(self.others))
+        return InputRun(pick(self.numbers), self.keys and pick(self.keys), pick(self.values))
 
     def sizes(self) -> Iterator[int]:
         """Return the size of each record in bytes, counting its key and its value."""
@@ -109,7 +109,7 @@ class RunSplitter:
     """Collects records and splits them into runs. A run ends with the record that reaches a limit of `scale`."""
 
     scale: RunScale = field(default_factory=RunScale)
-    _parts: list[Run] = field(default_factory=list)
+    _parts: list[InputRun] = field(default_factory=list)
     _records: int = 0
     _bytes: int = 0
 
@@ -117,7 +117,7 @@ class RunSplitter:
     def is_empty(self) -> bool:
         return not self._records
 
-    def add(self, added: Run) -> Iterator[Run]:
+    def add(self, added: InputRun) -> Iterator[InputRun]:
         """Add records, and yield each run that becomes full.
 
         The remaining records wait for the next `add` or `take`.
@@ -136,7 +136,7 @@ class RunSplitter:
             if self._bytes >= bytes_max or self._records >= records_max:
                 yield self.take()
 
-    def take(self) -> Run:
+    def take(self) -> InputRun:
         """Return the collected records as a run, however few."""
         parts, self._parts, self._records, self._bytes = self._parts, [], 0, 0
-        return Run.join(parts)
+        return InputRun.join(parts)

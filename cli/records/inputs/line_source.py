@@ -14,7 +14,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
 from cli.records.inputs.file_kinds import PRINTED_RECORD, binary_advice
-from cli.records.inputs.line_runs import RUN_RECORDS, Line, Run, RunScale, RunSplitter
+from cli.records.inputs.line_runs import RUN_RECORDS, InputRun, Line, RunScale, RunSplitter
 from cli.records.inputs.text_encoding import Converter, advice
 from cli.terminal.failure import ExitCode, Failure
 
@@ -65,7 +65,7 @@ class LineFormat(NamedTuple):
             return Line(number, None if key == self.null_marker else key, None if value == self.null_marker else value)
         return Line(number, key, value)
 
-    def parse_plain(self, first_number: int, texts: list[bytes]) -> Run | None:
+    def parse_plain(self, first_number: int, texts: list[bytes]) -> InputRun | None:
         """Parse many lines at once into a plain run, which is faster than calling `parse` for each line.
 
         Return None if any line needs `parse`, because it has the null marker, lacks the separator or must be skipped.
@@ -80,7 +80,7 @@ class LineFormat(NamedTuple):
             keys, values = list(map(itemgetter(0), pairs)), list(map(itemgetter(2), pairs))
         if self.null_marker is not None and (self.null_marker in values or self.null_marker in (keys or ())):
             return None
-        return Run(range(first_number, first_number + len(texts)), keys, values)
+        return InputRun(range(first_number, first_number + len(texts)), keys, values)
 
     def advice(self, first: bytes, delimiter: bytes, encoding: str | None) -> str | None:
         """Return a hint at an option that the input seems to need, judging by its first line, or else None."""
@@ -159,7 +159,7 @@ def runs(
     encoding: str | None = None,
     notice: Callable[[str], None] = lambda _: None,
     scale: RunScale | None = None,
-) -> Iterator[Run]:
+) -> Iterator[InputRun]:
     """Yield the records of the input in order, grouped into runs.
 
     If `encoding` is given, the input is converted from it to UTF-8. `notice` is called with a hint if the input seems
@@ -183,7 +183,7 @@ def runs(
             raise Failure(f"line {count + 1} {fault}")
 
 
-def _parse(parser: Parser, first_number: int, texts: list[bytes]) -> Iterator[Run]:
+def _parse(parser: Parser, first_number: int, texts: list[bytes]) -> Iterator[InputRun]:
     """Yield the records of the texts. If a text is invalid, yield the records before it and then raise its Failure."""
     if isinstance(parser, LineFormat) and (plain := parser.parse_plain(first_number, texts)) is not None:
         yield plain
@@ -194,16 +194,16 @@ def _parse(parser: Parser, first_number: int, texts: list[bytes]) -> Iterator[Ru
             if (line := parser.parse(number, text)) is not None:
                 lines.append(line)
     except Failure:
-        yield Run.of(lines)
+        yield InputRun.of(lines)
         raise
-    yield Run.of(lines)
+    yield InputRun.of(lines)
 
 
-def one_by_one(texts: Iterable[bytes], parser: Parser) -> Iterator[Run]:
+def one_by_one(texts: Iterable[bytes], parser: Parser) -> Iterator[InputRun]:
     """Yield a run for each text."""
     for number, text in enumerate(texts, 1):
         if (line := parser.parse(number, text)) is not None:
-            yield Run.of([line])
+            yield InputRun.of([line])
 
 
 def stdin_descriptor() -> int:

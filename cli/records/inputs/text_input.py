@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cli.records.inputs.file_kinds import binary_advice
-from cli.records.inputs.line_runs import Line, Run, RunScale
+from cli.records.inputs.line_runs import InputRun, Line, RunScale
 from cli.records.inputs.line_source import LINGER_S, READ_BYTES
 from cli.records.inputs.text_encoding import Converter
 from cli.terminal.failure import Failure
@@ -85,7 +85,7 @@ class TextInput:
         )
 
 
-def runs_of(records: Records, source: TextInput, scale: RunScale | None = None) -> Iterator[Run]:
+def runs_of(records: Records, source: TextInput, scale: RunScale | None = None) -> Iterator[InputRun]:
     """Yield the records in runs. A run ends when it fills a batch, when the input pauses, and before a Failure."""
     lines: list[Line] = []
     size_bytes, failure, scale = 0, None, scale or RunScale()
@@ -97,13 +97,13 @@ def runs_of(records: Records, source: TextInput, scale: RunScale | None = None) 
                 size_bytes += len(line.value or b"") + len(line.key or b"")
             is_full = size_bytes >= bytes_max or len(lines) >= records_max
             if is_full or (line is None and lines and (time.monotonic() > scale.due_s or not source.has_more)):
-                yield Run.of(lines)
+                yield InputRun.of(lines)
                 lines, size_bytes = [], 0
                 bytes_max, records_max = scale.limits()
     except Failure as raised:
         # The message may quote the input, which can contain control characters.
         failure = Failure(printable(raised.message), raised.exit_code)
     if lines:
-        yield Run.of(lines)
+        yield InputRun.of(lines)
     if failure is not None:
         raise failure

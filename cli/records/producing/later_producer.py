@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from cli.client.http_client import HttpClient
-from cli.records.inputs.line_runs import Line, Run
+from cli.records.inputs.line_runs import InputRun, Line
 from cli.records.producing.producer import ProduceOptions, Producer
 from cli.records.producing.resumption import ResumePoint
 from cli.records.producing.scheduling import entry_of, with_body
@@ -32,11 +32,11 @@ class LaterProducer(Producer):
         self._key_hashes: set[int] | None = set()
         """The hashes of the recent keys, or None after the warning."""
 
-    def write(self, run: Run) -> None:
+    def write(self, run: InputRun) -> None:
         self._warn_of_repeated_key(run)
         super().write(run)
 
-    def _warn_of_repeated_key(self, run: Run) -> None:
+    def _warn_of_repeated_key(self, run: InputRun) -> None:
         if (hashes := self._key_hashes) is None:
             return
         if len(hashes) >= KEYS_MAX:
@@ -60,16 +60,16 @@ class LaterProducer(Producer):
     def _get_identities(self) -> None:
         """Take no producer id, because each request has its own `Idempotency-Key`."""
 
-    def _split_by_partition(self, run: Run) -> dict[int, Run]:
+    def _split_by_partition(self, run: InputRun) -> dict[int, InputRun]:
         return {NO_PARTITION: run}
 
     def _scale_runs(self, size_bytes: int, seconds: float) -> None:
         """Keep the runs small, because their requests are sent one after another."""
 
-    def _batches_of(self, lines: Run) -> list[Run]:
+    def _batches_of(self, lines: InputRun) -> list[InputRun]:
         return [lines[start : start + SCHEDULES_MAX] for start in range(0, len(lines), SCHEDULES_MAX)]
 
-    async def _post(self, _partition: int, lines: Run, _following: Run | None) -> None:
+    async def _post(self, _partition: int, lines: InputRun, _following: InputRun | None) -> None:
         call = CALLS.create_schedules(self._options.topic, {"entries": []})
         call = with_body(call, {"entries": [*map(self._entry_of, lines)]})
         answer = await ask_once(self._session, call)

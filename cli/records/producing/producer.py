@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 from cli.client.command_session import CommandSession, failure_of, run_or_fail
 from cli.client.concurrent_requests import AT_ONCE_FIRST, AT_ONCE_MAX, ConcurrentRequests
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.records.inputs.line_runs import RUN_BYTES, RUN_RECORDS, Run, RunScale
+from cli.records.inputs.line_runs import RUN_BYTES, RUN_RECORDS, InputRun, RunScale
 from cli.records.producing.resumption import ResumePoint
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.links.sizes import RUN_TARGET_S, TransferSize, batch_slices
@@ -104,7 +104,7 @@ class Receipts:
     records: int = 0
     bytes: int = 0
 
-    def add(self, partition: int, lines: Run, offsets: tuple[int, int] | None) -> None:
+    def add(self, partition: int, lines: InputRun, offsets: tuple[int, int] | None) -> None:
         """Count an acknowledged batch. `offsets` are its first and its last offset, if they are known."""
         receipt = self.partitions.setdefault(partition, PartitionReceipt())
         if offsets is not None:
@@ -141,7 +141,7 @@ class Producer:
         """`start` names the records that an earlier command has written, and which the caller leaves out."""
         self.receipts = Receipts()
         self.is_resumed = start != ResumePoint()
-        self.doubts: dict[int, Run] = {}
+        self.doubts: dict[int, InputRun] = {}
         """The batch of each partition that is under way, or that may have been written when `write` failed.
 
         Either all of its records are in the partition, or none is. For scheduled records the partition is negative,
@@ -149,7 +149,7 @@ class Producer:
         """
         self._finished = start
         """The point after the last run that was written completely."""
-        self._unfinished: Run | None = None
+        self._unfinished: InputRun | None = None
         self._client = client
         self._session = CommandSession(client)
         self._options = options
@@ -165,7 +165,7 @@ class Producer:
         self._look_up_due_s = time.monotonic() + LEADERS_AGE_S_MIN
         # start at a random partition: small inputs must not all go to partition 0
         self._rotation = time.monotonic_ns() // 1000 % len(self._partitions)
-        self._acknowledged: list[Run] = []  # the parts of the unfinished run
+        self._acknowledged: list[InputRun] = []  # the parts of the unfinished run
         self._compression = self._topic_compression() if options.compression is None else options.compression
         self._identities = self._get_identities()
         self._sequencers: dict[int, Sequencer] = {}
@@ -196,7 +196,7 @@ class Producer:
             )
         return [requested]
 
-    def write(self, run: Run) -> None:
+    def write(self, run: InputRun) -> None:
         """Write one run; its batches are acknowledged when this returns.
 
         If one record is refused, all records before it are written before its Failure is raised.
@@ -249,7 +249,7 @@ class Producer:
                 batches.append(SentBatch(partition, stamp, len(lines), offset_min))
         return batches
 
-    def _split_by_partition(self, run: Run) -> dict[int, Run]:
+    def _split_by_partition(self, run: InputRun) -> dict[int, InputRun]:
         """Divide the run by partition."""
         if self._options.partition is not None:
             return {self._options.partition: run}
@@ -296,7 +296,7 @@ class Producer:
             ExitCode.NOT_FOUND,
         )
 
-    def _partitions_in_turn(self, count: int, run: Run) -> list[int]:
+    def _partitions_in_turn(self, count: int, run: InputRun) -> list[int]:
         """Return a partition for each of `count` records without a key. A larger run is spread over more partitions."""
         if self._partitions_count > 1 and time.monotonic() >= self._look_up_due_s:
             self._look_up_leaders()
@@ -316,7 +316,7 @@ class Producer:
         now_s = time.monotonic()
         self._look_up_due_s = now_s + min(max((now_s - began_s) / LOOK_UP_SHARE, LEADERS_AGE_S_MIN), LEADERS_AGE_S_MAX)
 
-    def _send(self, partition: int, lines: Run) -> None:
+    def _send(self, partition: int, lines: InputRun) -> None:
         """Write the records to the partition, up to the first record that is refused, and note any Failure."""
         if self._refusals:
             lines = lines[: bisect_left(lines.numbers, min(refusal.number for refusal in self._refusals))]
@@ -328,12 +328,12 @@ class Producer:
         except Failure as failure:
             self._failures.append(failure)
 
-    def _batches_of(self, lines: Run) -> list[Run]:
+    def _batches_of(self, lines: InputRun) -> list[InputRun]:
         if self._options.run_scale.factor <= 1:
             return [lines]
         return [lines[part] for part in batch_slices(size + RECORD_OVERHEAD_BYTES for size in lines.sizes())]
 
-    async def _send_batch(self, partition: int, lines: Run, following: Run | None) -> None:
+    async def _send_batch(self, partition: int, lines: InputRun, following: InputRun | None) -> None:
         """Write the records as one batch, and count them. After any partition's failure, no batch is begun."""
         with self._mutex:
             if self._is_abandoned or self._failures:
@@ -355,11 +355,11 @@ class Producer:
                 del self.doubts[partition]
                 self.receipts.add(partition, lines, offsets)
 
-    async def _post(self, partition: int, lines: Run, following: Run | None) -> Answer | None:
+    async def _post(self, partition: int, lines: InputRun, following: InputRun | None) -> Answer | None:
         """Send a batch. Return the answer, or None if it has no offsets."""
         topic, acks = self._options.topic, self._options.acks
 
-        def build(lines: Run, stamp: Stamp | None, timeout_ms: int | None) -> tuple[Call[object], dict[str, str]]:
+        def build(lines: InputRun, stamp: Stamp | None, timeout_ms: int | None) -> tuple[Call[object], dict[str, str]]:
             self._stamps[partition, lines.numbers[0]] = stamp
             call = CALLS.produce_record_to_partition(topic, partition, {}, acks=acks, timeout=timeout_ms)
             return call._replace(body=self._build_batch(lines, stamp), content_type=RECORD_BATCH), {}
@@ -375,7 +375,7 @@ class Producer:
             lines, build, deadline_s, following=following, run_scale=self._options.run_scale.factor
         )
 
-    def _build_batch(self, lines: Run, stamp: Stamp | None) -> bytearray:
+    def _build_batch(self, lines: InputRun, stamp: Stamp | None) -> bytearray:
         headers, now_ms = self._options.headers, time.time_ns() // 1_000_000
         fields: dict[str, Any] = {"compression": self._compression}
         fields |= {} if stamp is None else stamp._asdict()

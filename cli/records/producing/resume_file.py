@@ -21,7 +21,7 @@ import msgspec
 
 from cli.client.concurrent_requests import ConcurrentRequests
 from cli.client.http_client import HttpClient, RequestFailure
-from cli.records.inputs.line_runs import Run
+from cli.records.inputs.line_runs import InputRun
 from cli.records.producing.producer import RECORD_BATCH, SentBatch
 from cli.records.producing.resumption import ChangedInput, ExpectedInput, InputDigest, ResumePoint
 from cli.terminal.failure import ExitCode, Failure
@@ -113,7 +113,7 @@ class ResumeFile(msgspec.Struct, forbid_unknown_fields=True):
             raise Failure(failure.problem, failure.exit_code, advice="Retry the same command later.") from None
         return start
 
-    def use_up(self, path: Path, runs: Iterator[Run]) -> Iterator[Run]:
+    def use_up(self, path: Path, runs: Iterator[InputRun]) -> Iterator[InputRun]:
         """Delete the file once the input has passed its checks, and return the runs. Of two commands, one fails."""
         try:
             first = list(islice(runs, 1))

@@ -16,7 +16,7 @@ from functools import partial, reduce
 from itertools import chain, groupby
 from typing import Final, NamedTuple
 
-from cli.records.inputs.line_runs import Line, Run
+from cli.records.inputs.line_runs import InputRun, Line
 from cli.terminal.failure import Failure
 
 _BITMAP_BYTES_MAX: Final = 16 << 20
@@ -91,7 +91,7 @@ class InputDigest(NamedTuple):
     details: int | None = None
     """The checksum of the other fields. It is None in files before 0.10.0, whose digest has all lines up to `last`."""
 
-    def after(self, run: Run, within: ResumePoint | None = None) -> "InputDigest":
+    def after(self, run: InputRun, within: ResumePoint | None = None) -> "InputDigest":
         """Return the digest with the run's records after `last` added, or only with those that `within` names."""
         if run and run.numbers[0] <= self.last:
             run = _from_line(run, self.last + 1)
@@ -131,17 +131,17 @@ class Resumption:
 
     def __init__(self, start: ResumePoint, noun: str, expected: ExpectedInput | None = None) -> None:
         self._expected = expected
-        self._digest, self._undigested = InputDigest(), Run(())
+        self._digest, self._undigested = InputDigest(), InputRun(())
         """The digest of the input before the present run, and that run with its written records too."""
-        self._checked: list[Run] = []
+        self._checked: list[InputRun] = []
         """The first runs from the start on, up to the last record that may be written."""
         self._start = start
         self._noun = noun
         self._last_written = max(start.later, default=0)
-        self._present = Run(())
+        self._present = InputRun(())
         """The run that is being written, as the input has it."""
 
-    def unwritten(self, runs: Iterator[Run]) -> Iterator[Run]:
+    def unwritten(self, runs: Iterator[InputRun]) -> Iterator[InputRun]:
         """Yield the runs without the records that are written. Raise Failure instead if those records have moved."""
         later, rests = self._start.later, self._from_start(runs)
         self._checked = self._checked_runs(rests)
@@ -153,7 +153,7 @@ class Resumption:
             if self._present:
                 yield self._present
 
-    def _from_start(self, runs: Iterator[Run]) -> Iterator[Run]:
+    def _from_start(self, runs: Iterator[InputRun]) -> Iterator[InputRun]:
         first = self._start.first
         for run in filter(None, runs):
             self._digest = self._digest.after(run, ResumePoint(first))
@@ -164,7 +164,7 @@ class Resumption:
         """Return the digest of the records that `point` names, or None if the input was not read up to the start."""
         return self._digest_with([self._undigested, *self._checked], point) if self._undigested else None
 
-    def _digest_with(self, runs: list[Run], point: ResumePoint) -> InputDigest:
+    def _digest_with(self, runs: list[InputRun], point: ResumePoint) -> InputDigest:
         return reduce(partial(InputDigest.after, within=point), runs, self._digest)
 
     def text_of(self, point: ResumePoint) -> str:
@@ -173,7 +173,7 @@ class Resumption:
         checksum = self._start.checksum if last == self._last_written else _checksum(self._present, last)
         return str(point._replace(checksum=checksum))
 
-    def _checked_runs(self, runs: Iterator[Run]) -> list[Run]:
+    def _checked_runs(self, runs: Iterator[InputRun]) -> list[InputRun]:
         """Take the runs up to the last record that may be written, and return them unless the input has changed."""
         expected = self._expected
         last = max(self._last_written, expected.digest.last if expected else 0)
@@ -197,11 +197,11 @@ class Resumption:
         return taken
 
 
-def _from_line(run: Run, number: int) -> Run:
+def _from_line(run: InputRun, number: int) -> InputRun:
     return run[bisect_left(run.numbers, number) :]
 
 
-def _checksum(run: Run, number: int) -> int | None:
+def _checksum(run: InputRun, number: int) -> int | None:
     """Return the checksum of the key and the value in this line, or None if no record of the run begins there."""
     line = next(iter(_from_line(run, number)), None)
     if line is None or line.number != number:

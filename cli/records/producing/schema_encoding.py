@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.records.inputs.cell_types import CellTypes, cell_types
-from cli.records.inputs.line_runs import Run, RunSplitter
+from cli.records.inputs.line_runs import InputRun, RunSplitter
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 
@@ -47,7 +47,7 @@ class SchemaEncoder:
             return cell_types(registered["schemaType"], registered["schema"])
         return cell_types(answer["schema_type"], answer["schema"])
 
-    def encode_all(self, runs: Iterator[Run]) -> Iterator[Run]:
+    def encode_all(self, runs: Iterator[InputRun]) -> Iterator[InputRun]:
         """Yield the runs with their keys or values encoded.
 
         If a record does not fit the schema, yield the records before it and then raise Failure.
@@ -66,7 +66,7 @@ class SchemaEncoder:
                 encoded: dict[str, Any] = {self._part: base64.b64decode(result["data"])}
                 lines[index] = line._replace(**encoded)
             splitter = RunSplitter()
-            yield from splitter.add(Run.of(lines))
+            yield from splitter.add(InputRun.of(lines))
             if not splitter.is_empty:
                 yield splitter.take()
             if failure is not None:

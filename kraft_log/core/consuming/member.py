@@ -96,7 +96,7 @@ class Holder(Protocol):
         """Return the exception that has ended the task, or None. A cancellation is no error."""
 
 
-class Member:
+class ClientMember:
     """One member of a consumer group, behind a `Consumer`, an `AsyncConsumer` or `kraft consume -g`.
 
     Only one thread or task at a time may take its records. Requests run in the background, so a cancelled wait loses

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from kraft_log.api_types import AtomicBatchRequestEntry
-    from kraft_log.core.consuming.member import Member
+    from kraft_log.core.consuming.member import ClientMember
     from kraft_log.core.producing.writers import Writers
 
 
@@ -31,7 +31,7 @@ def check_commit(commit: object, consumer_type: type) -> None:
 class OpenBatch:
     """The base of `Batch` and `AsyncBatch`, which gathers the records of an atomic batch."""
 
-    def __init__(self, writers: Writers, member: Member | None) -> None:
+    def __init__(self, writers: Writers, member: ClientMember | None) -> None:
         self.is_written: bool = False
         """Whether the batch was written when its block ended.
 

@@ -128,7 +128,7 @@ class Producer:
         """Write all messages to the topic `name`, and return their number. This implements `Client.send_many`."""
         if isinstance(messages, str | bytes | bytearray | Mapping):
             raise TypeError(f"send_many would send each element of this {type(messages).__name__}: use send, or a list")
-        run = _Run(self, self._session, self._topic(name), schema=schema)
+        run = _BulkSend(self, self._session, self._topic(name), schema=schema)
         try:
             if isinstance(messages, AsyncIterable):
                 async for message in messages:
@@ -257,7 +257,7 @@ def _too_much_waits() -> Unavailable:
     return Unavailable(f"{WAITING_BYTES_MAX >> 20} MiB of records are already waiting for the cluster: retry later")
 
 
-class _Run:
+class _BulkSend:
     """The state of one call of `send_many`. It gathers one request's worth of messages at a time, and writes them.
 
     For a far cluster it gathers as many as the link carries in `RUN_TARGET_S`. No write is under way while it gathers,

@@ -35,7 +35,7 @@ class Transactions:
         await retried(self.node.transactions.make_topic)
         nodes, shards = self.cluster.running_nodes, self.node.transactions.settings.topic_partitions
         await until(lambda: all(node.transactions.has_topic for node in nodes))
-        await until(lambda: shards == sum(len([*node.transaction_search.shards()]) for node in nodes))
+        await until(lambda: shards == sum(len([*node.coordinators.transaction_search.shards()]) for node in nodes))
         return self
 
     async def ask(self, call):
@@ -76,5 +76,7 @@ class Transactions:
     async def check(self):
         """Have every node look for hanging transactions; returns the causes."""
         for node in self.cluster.running_nodes:
-            await node.hanging_watch.check()
-        return sorted(one.cause for node in self.cluster.running_nodes for one in node.hanging_watch.summary)
+            await node.coordinators.hanging_watch.check()
+        return sorted(
+            one.cause for node in self.cluster.running_nodes for one in node.coordinators.hanging_watch.summary
+        )

@@ -179,14 +179,14 @@ async def test_a_node_that_is_away_is_named_and_nothing_is_aborted_in_doubt(api,
 
 async def test_an_orphan_whose_producer_writes_meanwhile_is_left_alone(api, transactions, monkeypatch):
     await transactions.write(UNKNOWN_PRODUCER, "t")
-    ask = transactions.node.transaction_search.unfinished_of
+    ask = transactions.node.coordinators.transaction_search.unfinished_of
 
     async def ask_then_write(producer_ids):
         found = await ask(producer_ids)
         await transactions.write(UNKNOWN_PRODUCER, "t", sequence=1)
         return found
 
-    monkeypatch.setattr(transactions.node.transaction_search, "unfinished_of", ask_then_write)
+    monkeypatch.setattr(transactions.node.coordinators.transaction_search, "unfinished_of", ask_then_write)
     assert 409 == (await abort_orphan(api, UNKNOWN_PRODUCER)).status
     assert transactions.replica("t").log.has_open_transaction(*UNKNOWN_PRODUCER)
 
@@ -220,16 +220,18 @@ async def test_a_former_coordinator_does_not_deny_a_transaction(transactions):
 @pytest.mark.ci
 async def test_only_a_lasting_trouble_counts_and_a_new_coordinator_starts_again(transactions, monkeypatch):
     async def after(ms):
-        since_ms = transactions.node.hanging_watch._since_ms
+        since_ms = transactions.node.coordinators.hanging_watch._since_ms
         since_ms.update({suspect: then_ms - ms for suspect, then_ms in since_ms.items()})
         return await transactions.check()
 
     monkeypatch.setattr(hanging, "LASTING_MS", 300_000)
     producer = await transactions.begin("long", "t")
     await transactions.write(producer, "t", 1)  # its coordinator does not know of this partition
-    transactions.node.hanging_watch._leadership_changed.clear()
+    transactions.node.coordinators.hanging_watch._leadership_changed.clear()
     assert [] == await after(0) == await after(100_000)
-    assert not transactions.node.hanging_watch.is_unchecked, "only an inherited transaction leaves health unknown (H4)"
+    assert not transactions.node.coordinators.hanging_watch.is_unchecked, (
+        "only an inherited transaction leaves health unknown (H4)"
+    )
     assert ["orphaned"] == await after(600_000)
     assert ["orphaned", "overdue"] == await after(200_000)
     transactions.node.transactions.shard("long").resign()

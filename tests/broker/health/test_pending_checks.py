@@ -103,7 +103,9 @@ async def test_h4_an_orphaned_transaction_is_not_forgotten_by_a_restart(tmp_path
         await site.cluster.members[1].stop()
         await site.start_again()
         pending = ["not known yet: whether a transaction of an earlier leader hangs, on node 1"]
-        await until(lambda: site.node.hanging_watch._since_ms and site.node.reporter.pending_reasons() == pending)
+        await until(
+            lambda: site.node.coordinators.hanging_watch._since_ms and site.node.reporter.pending_reasons() == pending
+        )
         assert not (await site.http("GET", "/health"))["healthy"]
         monkeypatch.setattr("broker.transactions.hanging.LASTING_MS", 0)
         await until(lambda: not site.node.reporter.pending_reasons())

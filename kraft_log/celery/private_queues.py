@@ -1,7 +1,7 @@
 """Private queues: those for remote control, its replies, events, `Broadcast` and the results of `rpc://`.
 
-Their messages, the signals, share one topic. A private queue is a mailbox, which is only an offset in that topic, so it
-leaves nothing behind in the cluster. It belongs to a process and not to a connection, because `rpc://` declares its
+Their messages share the topic `NAME.-signals`. A private queue is a mailbox, which is only an offset in that topic, so
+it leaves nothing behind in the cluster. It belongs to a process and not to a connection, because `rpc://` declares its
 queue on one connection and reads it on another.
 """
 
@@ -53,7 +53,7 @@ class _ThreadMark:
 
 
 class Mailbox:
-    """Receives the signals that match a binding, from the moment of `bind` on. Any thread may call it."""
+    """Receives the messages that match a binding, from the moment of `bind` on. Any thread may call it."""
 
     def __init__(self, application: Application) -> None:
         self.bindings: frozenset[Binding] = frozenset()
@@ -93,7 +93,7 @@ class Mailbox:
                 self._followed_partitions.add(partition)
 
     def _follow(self, partition: int) -> None:
-        wait = RefusalWait(f"the reader of {self._application.signals_topic}")
+        wait = RefusalWait(f"the reader of {self._application.private_topic}")
         while True:
             with self._mutex:
                 if (on_arrival := self._on_arrival) is None:
@@ -115,7 +115,7 @@ class Mailbox:
         application, offset = self._application, self._offsets[partition]
         try:
             page = application.with_topic(
-                application.signals_topic,
+                application.private_topic,
                 lambda topic: application.client.api.fetch_records(
                     topic, partition, offset=str(offset), timeout=wait_ms
                 ),
@@ -143,13 +143,13 @@ class Mailbox:
     def _offset_range(self, partition: int) -> tuple[int, int]:
         application = self._application
         offsets = application.with_topic(
-            application.signals_topic, lambda topic: application.client.api.list_partition_offsets(topic, partition)
+            application.private_topic, lambda topic: application.client.api.list_partition_offsets(topic, partition)
         )
         return offsets["earliest_offset"], offsets["latest_offset"]
 
 
-class Signals:
-    """Sends an application's signals, and keeps this process's mailboxes by the names of their queues."""
+class PrivateQueues:
+    """Sends an application's private messages, and keeps this process's mailboxes by the names of their queues."""
 
     def __init__(self, application: Application) -> None:
         self.mailboxes: dict[str, Mailbox] = {}
@@ -179,7 +179,7 @@ class Signals:
             mailbox.listen(None)
 
     def send(self, exchange: str, routing_key: str, envelope: Envelope) -> None:
-        """Write a signal. Events leave later, in batches, so that a worker's loop never waits for a disk."""
+        """Write a message. Events leave later, in batches, so that a worker's loop never waits for a disk."""
         message = Message(json.dumps(envelope), f"{exchange}\n{routing_key}", partition=_partition_of(exchange))
         if message.partition != EVENTS:
             try:
@@ -215,4 +215,4 @@ class Signals:
 
     def _write(self, messages: list[Message]) -> None:
         application = self._application
-        application.with_topic(application.signals_topic, lambda topic: application.client.send_many(topic, messages))
+        application.with_topic(application.private_topic, lambda topic: application.client.send_many(topic, messages))
