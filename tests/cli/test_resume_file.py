@@ -237,3 +237,12 @@ def test_the_printed_command_gives_the_shell_the_same_arguments():
     assert line.isprintable()
     printed = subprocess.check_output(["bash", "-c", f"printf '%s|' {line}"], text=True)
     assert "kraft|produce|--resume|a b|-K|\t|-H|a='$HOME'|--|t|" == printed
+
+
+@pytest.mark.parametrize("other", [["--resume-at", "3"], ["--also-written", str(ResumePoint(1, frozenset({2}), 0))]])
+def test_resume_is_refused_beside_an_option_that_it_would_ignore(load, other):
+    load.begin("lost")
+    before = load.stored()
+    ended = load.resume(*other)
+    assert (2, before) == (ended.code, load.stored())
+    assert "use one way to resume" in ended.err

@@ -51,6 +51,17 @@ def test_only_the_last_value_of_each_key_stays_and_at_its_offset(owner):
         assert [record for record in before[-5:] if record[0] >= offset] == read_keyed(log, offset)
 
 
+def test_cleaning_leaves_no_file_open():
+    """A leaked descriptor would also keep the disk space of the segment that the cleaning has replaced."""
+    storage = SimulatedStorage()
+    owner = Owner(storage).open(COMPACT)
+    log = filled(owner)
+    clean(log)
+    assert 5 == len(read_keyed(log))
+    owner.close()
+    assert 0 == storage.open_handles
+
+
 @pytest.mark.parametrize("compression", Compression)
 def test_a_batch_that_loses_records_keeps_its_codec_and_its_position(owner, compression):
     log = owner.log(config=COMPACT)

@@ -293,3 +293,12 @@ def test_small_request_leaves_in_one_write(kraft_client, topic, monkeypatch):
     monkeypatch.setattr(socket.socket, "send", lambda self, data: writes.append(bytes(data)) or send(self, data))
     kraft_client.send(topic, "a small value")
     assert [b"POST"] == [write[:4] for write in writes if b"a small value" in write]
+
+
+@pytest.mark.parametrize("field", ["timestamp", "partition"])
+def test_a_timestamp_or_partition_that_is_no_whole_number_is_refused(kraft_client, topic, field):
+    """`time.time()` is the usual mistake: as milliseconds it lies in 1970, so retention would delete the record."""
+    for number in (1_800_000_000.5, 0.0, False, "0", -1, 2**63):
+        with pytest.raises(ValueError, match=f"{field} must be a whole number from 0"):
+            kraft_client.send(topic, "x", **{field: number})
+    assert [] == list(kraft_client.read(topic))

@@ -67,6 +67,12 @@ async def test_a_tasks_rule_chooses_the_verdict_and_the_delay(error, facts, expe
     assert [job.delivery_count == 4] == seen
 
 
+def test_a_task_with_max_retries_0_is_rejected_at_its_first_failure():
+    queue = Queue("q")
+    queue.task(name="fail", max_retries=0)(lambda: {}["a bug"])
+    assert "reject" == call_function(queue._handler(), Job(value=CALL)).name
+
+
 async def test_a_task_without_retries_is_not_rejected_when_its_worker_cancels_it():
     """Q7."""
     queue, job = Queue("q", retry_on=()), Job(value=CALL)
@@ -200,6 +206,15 @@ async def test_eager_tasks_of_both_kinds_enqueue_each_other():
     with pytest.raises(RuntimeError, match="await aenqueue"):
         inner.enqueue()
     assert ([b"nested", b"outer", b"inner"], None) == (keys, current_job())
+
+
+def test_work_declares_a_queue_that_no_producer_has_used(kraft_client, topic, slow):
+    queue, stop = Queue(topic, topics=[slow]), threading.Event()
+    queue.task(**YEARLY)(idle)
+    stop.set()
+    assert (0, 0, 0) == queue.work(stop=stop)
+    assert slow == kraft_client.api.get_topic(slow)["topic_name"]
+    assert ["@yearly"] == [schedule.cron for schedule in kraft_client.schedules(topic)]
 
 
 def test_work_runs_async_and_blocking_tasks_together_and_survives_an_exit(kraft_cluster, topic):

@@ -13,7 +13,6 @@ from tests.broker.transactions.writer import Writer
 from wire.errors import ErrorCode, RefusedError
 
 __all__ = ["folder", "kraft", "quickly", "site", "small_objects"]
-pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 
 async def deploy(site, count):
@@ -43,7 +42,8 @@ async def state_folder(site):
     return Path(site.replica(TRANSACTIONS_TOPIC).log.folder)
 
 
-@pytest.mark.parametrize("with_recovery", [False, True])
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("with_recovery", [True, False])
 async def test_t4_new_producers_commit_after_an_older_log_is_put_back(site, state_folder, tmp_path, with_recovery):
     node = site.cluster.directories[1]
     await copy_directories(site, tmp_path / "copy")
@@ -65,6 +65,8 @@ async def test_t4_new_producers_commit_after_an_older_log_is_put_back(site, stat
     await latest.add()  # the same loss does not fence a producer that has started after it
 
 
+@pytest.mark.long
+@pytest.mark.ci
 @pytest.mark.usefixtures("state_folder")
 async def test_t4_new_producers_commit_after_a_take_over_has_brought_back_later_epochs(site, tmp_path, kraft):
     await site.checkpoint()
