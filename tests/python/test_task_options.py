@@ -214,7 +214,7 @@ def test_work_declares_a_queue_that_no_producer_has_used(kraft_client, topic, sl
     stop.set()
     assert (0, 0, 0) == queue.work(stop=stop)
     assert slow == kraft_client.api.get_topic(slow)["topic_name"]
-    assert ["@yearly"] == [schedule.cron for schedule in kraft_client.schedules(topic)]
+    assert ["0 0 1 1 *"] == [schedule.cron for schedule in kraft_client.schedules(topic)]
 
 
 def test_work_runs_async_and_blocking_tasks_together_and_survives_an_exit(kraft_cluster, topic):

@@ -7,6 +7,7 @@ import pytest
 
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from logstore.files.checkpoints import RECOVERY_POINT_FILE
+from metadata.image import Topic
 from tests.broker.remote.conftest import folder, kraft, quickly, site, small_objects
 from tests.broker.remote.recipes import copy_directories, put_back, recover_from, run_advice
 from tests.broker.transactions.writer import Writer
@@ -42,8 +43,26 @@ async def state_folder(site):
     return Path(site.replica(TRANSACTIONS_TOPIC).log.folder)
 
 
-@pytest.mark.sampled(1)
-@pytest.mark.parametrize("with_recovery", [True, False])
+async def test_t4_a_log_loss_fences_only_the_producers_of_earlier_leader_epochs(site, monkeypatch):
+    """After an unclean election, the new leader writes in the very epoch that the metadata notes for the loss."""
+    await site.create()
+    writer = await Writer(site.cluster, site.node.image.topic("t")).start()
+
+    async def restart_after_loss(*, epochs_later):
+        losses = {TRANSACTIONS_TOPIC: (site.replica(TRANSACTIONS_TOPIC).leader_epoch + epochs_later,)}
+        await site.cluster.members[1].stop()
+        monkeypatch.setattr(Topic, "loss_epochs_of", lambda topic, _: losses.get(topic.name, ()))
+        await site.start_again()
+
+    await restart_after_loss(epochs_later=0)
+    await writer.add()
+    await restart_after_loss(epochs_later=1)
+    await assert_is_fenced(writer)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("with_recovery", [False, True])
 async def test_t4_new_producers_commit_after_an_older_log_is_put_back(site, state_folder, tmp_path, with_recovery):
     node = site.cluster.directories[1]
     await copy_directories(site, tmp_path / "copy")
