@@ -1,9 +1,11 @@
 // The site's search finds only sections that have every word. search_index.py appends this script to the search's
-// worker, so that a search without results is repeated with fewer words.
+// worker, so that a search without results is repeated with fewer words. A question is searched without its
+// "How do I", whose short words would match the wrong sections.
 
 (() => {
   const [SETUP, QUERY] = [0, 2]; // the types of the generator's messages
   const WORDS_MAX = 12; // each word can cost a search
+  const QUESTION = /^how (to|(do|can) (i|we|you)) |\?$/gi;
   const handle = self.onmessage;
   let allText = "";
 
@@ -29,8 +31,8 @@
   self.onmessage = (event) => {
     const { type, data } = event.data;
     if (type === SETUP) allText = data.items.map(({ title, path, text }) => `${title} ${path} ${text}`).join(" ").toLowerCase();
-    const words = type === QUERY && typeof data.input === "string" ? data.input.trim().split(/\s+/) : [];
-    if (words.length > 1 && words.length <= WORDS_MAX) data.input = wordsWithResults(data, words).join(" ");
+    const words = type === QUERY && typeof data.input === "string" ? data.input.trim().replace(QUESTION, "").split(/\s+/) : [];
+    if (words.length > 0 && words.length <= WORDS_MAX) data.input = wordsWithResults(data, words).join(" ");
     handle(event);
   };
 })();

@@ -13,14 +13,7 @@ SEARCHES = {
     "start/install": ["pip install"],
     "start/platforms": ["macOS", "WSL"],
     "guides/celery": ["Celery broker"],
-    "guides/command-line": [
-        "create topic",
-        "list topics",
-        "delete topic",
-        "add partitions",
-        "delete a message",
-        "change the retention",
-    ],
+    "guides/command-line": ["create topic", "list topics", "delete topic", "add partitions", "delete a message"],
     "guides/compaction": ["tombstone", "log compaction"],
     "guides/console": ["web UI"],
     "guides/consumer-groups": ["rebalance", "offset reset"],
@@ -64,7 +57,7 @@ SEARCHES = {
     "operate/disk-failures": ["disk full", "data corruption"],
     "operate/growth": ["add a node", "scale out", "decommission"],
     "operate/kubernetes": ["Helm"],
-    "operate/machines": ["systemd", "one server in production"],
+    "operate/machines": ["systemd"],
     "operate/monitoring": ["consumer lag", "Prometheus", "Grafana"],
     "operate/network-failures": ["network partition", "clock skew"],
     "operate/nodes": ["rolling restart", "graceful shutdown"],
@@ -80,3 +73,10 @@ SEARCHES = {
     "reference/durability": ["fsync", "data loss"],
     "reference/limits": ["max message size"],
 }
+FIRST_RESULTS = {
+    "one server in production": "/operate/machines/#run-one-server-in-production",
+    "How do I run one server in production?": "/operate/machines/#run-one-server-in-production",
+    "change the retention": "/guides/command-line/#change-the-retention",
+    "How do I change the retention?": "/guides/command-line/#change-the-retention",
+}
+"""The questions whose answer is one section, which must be the first result."""

@@ -6,7 +6,7 @@ import pytest
 from playwright.async_api import expect
 
 from scripts.manual import site
-from tests.browser.searches import SEARCHES
+from tests.browser.searches import FIRST_RESULTS, SEARCHES
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
@@ -44,14 +44,19 @@ async def test_the_usual_terms_find_their_pages_among_the_first_three_results(ad
     await tab.goto(address)
     await tab.get_by_role("button", name="Search").first.click()
     results = tab.get_by_role("listbox", name="Search results").get_by_role("option")
+
+    async def first_links(search):
+        await tab.get_by_placeholder("Search").fill("")
+        await expect(results).to_have_count(0)
+        await tab.get_by_placeholder("Search").fill(search)
+        await expect(results.first, f"nothing is found for {search}").to_be_visible()
+        return await results.evaluate_all("links => links.slice(0, 3).map(link => link.pathname + link.hash)")
+
+    assert FIRST_RESULTS == {search: (await first_links(search))[0] for search in FIRST_RESULTS}
     missed = {}
     for page, searches in SEARCHES.items():
         for search in searches:
-            await tab.get_by_placeholder("Search").fill("")
-            await expect(results).to_have_count(0)
-            await tab.get_by_placeholder("Search").fill(search)
-            await expect(results.first, f"nothing is found for {search}").to_be_visible()
-            links = await results.evaluate_all("links => links.slice(0, 3).map(link => new URL(link.href).pathname)")
-            if f"/{page}/" not in links:
+            links = await first_links(search)
+            if f"/{page}/" not in [link.partition("#")[0] for link in links]:
                 missed[search] = links
     assert {} == missed
