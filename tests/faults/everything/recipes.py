@@ -358,6 +358,7 @@ def twin(world: World) -> None:
     given, replaced = world.chance.sample(world.nodes, 2)
     world.backups.verify()  # the twin may delete all but the last checkpoint
     world.backups.complete()
+    world.wait_ready()  # a node may have been killed during the backup, and a new client does not wait for it
     nightly = ("backup", str(world.backups.url), "--keep", "1")
     with world.applications_stopped(), Client(f"{given.host}:{given.port}", timeout_s=10) as client:
         client.api.list_topics()  # it learns the other nodes
