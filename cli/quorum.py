@@ -24,7 +24,7 @@ from cli.terminal.rendering import (
     table_lines,
 )
 from kraft_log.api_types import ObserverData, QuorumData, RecoveryData, VoterChangeData, VoterData
-from kraft_log.core.requests.calls import Call
+from kraft_log.core.protocol.calls import Call
 from kraft_log.core.requests.session import CALLS
 
 COMMANDS: Final = {

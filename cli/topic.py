@@ -33,7 +33,7 @@ from cli.terminal.rendering import (
 )
 from cli.terminal.setting_units import parse_setting
 from kraft_log.api_types import NewTopic, PartitionData, TopicData
-from kraft_log.core.requests.error_codes import BAD_REQUEST
+from kraft_log.core.protocol.error_codes import BAD_REQUEST
 from metadata.remote.topic_rules import DAMAGED_SOURCE
 
 _HERE: Final = "cli.topic"

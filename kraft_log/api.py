@@ -1,6 +1,6 @@
 """`kraft.api`: a typed method for each route of the HTTP API.
 
-The methods are generated into `core/requests/routes.py`.
+The methods are generated into `core/protocol/routes.py`.
 """
 
 from __future__ import annotations
@@ -8,12 +8,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 
 from kraft_log._durations import in_seconds
-from kraft_log.core.requests.routes import Routes
+from kraft_log.core.protocol.routes import Routes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from kraft_log.core.requests.calls import Call, GivenOptions, Options, T
+    from kraft_log.core.protocol.calls import Call, GivenOptions, Options, T
 
 
 class _Bound(Routes):

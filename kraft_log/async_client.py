@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 from kraft_log._durations import in_seconds
 from kraft_log.api import AsyncApi
 from kraft_log.core.access.settings import BaseClient
+from kraft_log.core.batch import OpenBatch, check_commit
 from kraft_log.core.consuming.instance import REBALANCE_TIMEOUT_S, Reading
 from kraft_log.core.consuming.member import ClientMember, check_max_records, checked_wait_s
 from kraft_log.core.consuming.reader import Item, Pages, Reader
 from kraft_log.core.parts import Parts, topic_names
 from kraft_log.core.producing import scheduler
-from kraft_log.core.producing.batch import OpenBatch, check_commit
 from kraft_log.core.queues.declaration import QueueSettings, declare
 from kraft_log.core.queues.worker import WorkOrder, work
 from kraft_log.records import Message, Schedule, ScheduledMessage

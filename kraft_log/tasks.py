@@ -29,9 +29,9 @@ from kraft_log._durations import in_seconds
 from kraft_log.client import Client, _OpenClient
 from kraft_log.core.access import redirection
 from kraft_log.core.producing.scheduler import zone_name
+from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.queues.declaration import QueueSettings
 from kraft_log.core.queues.handlers import enable_log, log
-from kraft_log.core.requests.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.requests.session import LastingSession, Session
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.tasks.task_arguments import Parameters

@@ -54,7 +54,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal
 
-from kraft_log.core.requests.calls import Call, build, route, segment
+from kraft_log.core.protocol.calls import Call, build, route, segment
 
 if TYPE_CHECKING:
     from kraft_log import api_types
@@ -268,8 +268,8 @@ def generated() -> dict[Path, str]:
     methods = [_method(declared, types) for declared in named]
     return {
         PACKAGE / "api_types.py": _formatted("\n\n".join([TYPES_HEAD, *types.definitions.values()])),
-        PACKAGE / "core" / "requests" / "error_codes.py": _error_codes(),
-        PACKAGE / "core" / "requests" / "routes.py": _formatted("\n\n".join([ROUTES_HEAD, *methods])),
+        PACKAGE / "core" / "protocol" / "error_codes.py": _error_codes(),
+        PACKAGE / "core" / "protocol" / "routes.py": _formatted("\n\n".join([ROUTES_HEAD, *methods])),
     }
 
 

@@ -18,7 +18,7 @@ from api.http.metrics.metric import Kind
 from broker.configuration.broker_configs import describe_broker
 from broker.configuration.config import load_config
 from broker.configuration.config_keys import KEYS
-from kraft_log.core.requests.routes import Routes
+from kraft_log.core.protocol.routes import Routes
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
 from scripts import condition_table

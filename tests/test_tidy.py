@@ -22,7 +22,7 @@ PROJECT = Path(__file__).resolve().parent.parent
 PURE_PACKAGES = {"metadata", "schemas", "wire"}
 PACKAGES = PURE_PACKAGES | {"api", "archive", "broker", "cli", "kraft", "kraft_log", "logstore", "runtime"}
 
-GENERATED = {Path("kraft_log/api_types.py"), Path("kraft_log/core/requests/routes.py")}
+GENERATED = {Path("kraft_log/api_types.py"), Path("kraft_log/core/protocol/routes.py")}
 """They grow with the routes, and no reader has to keep them in mind."""
 
 MODULE_LINES_MAX = 500

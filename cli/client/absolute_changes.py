@@ -7,7 +7,7 @@ from http import HTTPStatus
 
 from cli.client.http_client import HttpClient, RequestFailure
 from kraft_log.api_types import GroupOffsetReset, NewOffset, ResetOffsetData, RetryRequest
-from kraft_log.core.requests.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.requests.session import CALLS
 
 

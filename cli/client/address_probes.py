@@ -9,8 +9,8 @@ import threading
 import time
 from typing import Final
 
-from kraft_log.core.requests.retries import CONNECT_S, NoAnswerError
-from kraft_log.core.requests.routes import Routes
+from kraft_log.core.protocol.retries import CONNECT_S, NoAnswerError
+from kraft_log.core.protocol.routes import Routes
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.runtimes.runtime import Attempt
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Unpack
 from cli.client.http_client import HttpClient
 from cli.terminal.failure import ExitCode, Failure, OutputClosed
 from kraft_log.core.links.quota_queue import QuotaQueue
-from kraft_log.core.requests.calls import Answer, Call, Options, T
-from kraft_log.core.requests.retries import WRITE_ATTEMPT_S
+from kraft_log.core.protocol.calls import Answer, Call, Options, T
+from kraft_log.core.protocol.retries import WRITE_ATTEMPT_S
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 from kraft_log.errors import KraftError, Refused
 

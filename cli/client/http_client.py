@@ -1,6 +1,6 @@
 """The command line's HTTP client: `kraft_log` with the command's logins, and an exit code and advice for each error.
 
-Retries and unknown outcomes follow the rules in `kraft_log/core/requests/retries.py`. Invariant: a password is sent
+Retries and unknown outcomes follow the rules in `kraft_log/core/protocol/retries.py`. Invariant: a password is sent
 only to the server that it is meant for.
 """
 
@@ -28,12 +28,12 @@ from kraft_log.api import Api
 from kraft_log.core.access.passwords import Password
 from kraft_log.core.access.search import usual_http_port
 from kraft_log.core.links.sizes import TransferSize
-from kraft_log.core.requests.calls import Answer, Call, Options, T, TokenKeeper
+from kraft_log.core.protocol.calls import Answer, Call, Options, T, TokenKeeper
+from kraft_log.core.protocol.foreign_answers import is_from_node
+from kraft_log.core.protocol.retries import NoAnswerError, NotANodeError
+from kraft_log.core.protocol.routes import Routes
 from kraft_log.core.requests.cluster_check import ClusterCheck
-from kraft_log.core.requests.foreign_answers import is_from_node
 from kraft_log.core.requests.requester import Requester, read_answer
-from kraft_log.core.requests.retries import NoAnswerError, NotANodeError
-from kraft_log.core.requests.routes import Routes
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.runtimes.runtime import Attempt
 from runtime.tls.contexts import client_context, public_client_context

@@ -5,7 +5,7 @@ from http import HTTPStatus
 from typing import TypeVar, Unpack
 
 from cli.client.http_client import HttpClient, RequestFailure
-from kraft_log.core.requests.calls import Call, Options
+from kraft_log.core.protocol.calls import Call, Options
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ from typing import Final
 from cli.terminal.failure import Failure
 from cli.terminal.plain_text import printable
 from kraft_log.api_types import AlteredConfig, GroupOffsetCommit, ShareGroupRestore
-from kraft_log.core.requests.calls import Call, segment
+from kraft_log.core.protocol.calls import Call, segment
 from kraft_log.core.requests.session import CALLS
 from metadata.group_configs import SHARE_DECLARED
 

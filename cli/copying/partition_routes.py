@@ -15,7 +15,7 @@ from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.smaller_requests import is_too_large_for_proxy
 from cli.copying.workers import ATTEMPT_S
 from cli.terminal.failure import Failure
-from kraft_log.core.requests.calls import Answer, Call
+from kraft_log.core.protocol.calls import Answer, Call
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.runtime import jitter_s
 from wire.record_batch import RecordBatch, iterate_batches

@@ -34,7 +34,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from kraft_log.api_types import AlteredConfig, AlteredQuota, NewAcl, OffsetToCommit, RestoredPartition
-from kraft_log.core.requests.calls import Call
+from kraft_log.core.protocol.calls import Call
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl, Permission
 from metadata.access.credentials import Credentials

@@ -37,7 +37,7 @@ from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import duration
 from kraft_log.api_types import Adoption, AdoptionData, AlteredConfigs, NewestCheckpoint
-from kraft_log.core.requests.calls import Call, T
+from kraft_log.core.protocol.calls import Call, T
 from kraft_log.core.requests.session import CALLS
 from metadata.remote.topic_rules import DAMAGED_SOURCE, TAKE_OVER_MARK
 from metadata.topic_configs import MIRROR_SOURCE

@@ -12,7 +12,7 @@ from cli.client.login import Login, TokenLogin
 from kraft_log.core.access import addresses
 from kraft_log.core.access.addresses import exact_address_text, parse_server
 from kraft_log.core.access.settings import Settings
-from kraft_log.core.requests.calls import Answer
+from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.requests.session import Session
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime
 from kraft_log.core.runtimes.runtime import Address, Attempt

@@ -32,7 +32,7 @@ def ask(node: LocalNode, timeout_s: float = TIMEOUT_S) -> Readiness:
     from http.client import HTTPException  # noqa: PLC0415 - see above
 
     from kraft_log.core.access.addresses import Server  # noqa: PLC0415 - see above
-    from kraft_log.core.requests.retries import NoAnswerError  # noqa: PLC0415 - see above
+    from kraft_log.core.protocol.retries import NoAnswerError  # noqa: PLC0415 - see above
     from kraft_log.core.requests.session import CALLS  # noqa: PLC0415 - see above
     from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run  # noqa: PLC0415 - see above
     from kraft_log.core.runtimes.runtime import Attempt  # noqa: PLC0415 - see above

@@ -29,8 +29,8 @@ from cli.mirroring.target import Target
 from cli.mirroring.troubles import Troubles
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.api_types import GroupOffsetsCopy, KeptOffset, OffsetCopy, OffsetToCommit, RestoredPartition
-from kraft_log.core.requests.calls import Call
-from kraft_log.core.requests.error_codes import GROUP_NOT_EMPTY
+from kraft_log.core.protocol.calls import Call
+from kraft_log.core.protocol.error_codes import GROUP_NOT_EMPTY
 from kraft_log.core.requests.session import CALLS
 from metadata.group_configs import SHARE_START
 from metadata.image import METADATA_V5

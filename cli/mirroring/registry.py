@@ -18,7 +18,7 @@ from cli.schemas.registry_import import importable_copy, left_out_lines, setting
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
-from kraft_log.core.requests.calls import Call
+from kraft_log.core.protocol.calls import Call
 from kraft_log.core.requests.session import CALLS
 
 READ_EVERY_S: Final = 60.0

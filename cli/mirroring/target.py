@@ -17,7 +17,7 @@ from cli.client.smaller_requests import ask_in_parts
 from cli.cluster import read_version
 from cli.copying.partition_routes import SingleAttempts
 from cli.terminal.invocation import Invocation
-from kraft_log.core.requests.calls import Call
+from kraft_log.core.protocol.calls import Call
 
 CLIENTS: Final = 6
 """The number of HTTP clients in each pool, and so the number of requests that a pool sends at the same time."""

@@ -24,7 +24,7 @@ from cli.terminal.compression_notice import COMPRESSION_NOTICE
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import count
 from kraft_log.api_types import AlteredConfig, NewTopic, PartitionData, TopicData
-from kraft_log.core.requests.calls import Call
+from kraft_log.core.protocol.calls import Call
 from kraft_log.core.requests.session import CALLS
 from metadata.topic_configs import MIRROR_SOURCE
 from wire.identifiers import uuid_to_text

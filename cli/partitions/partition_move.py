@@ -41,7 +41,7 @@ from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.rendering import Column, Columns, count, print_rows, size
 from kraft_log.api_types import NamedPartition, PartitionData, PartitionFailure, Reassignment, Reassignments
 from kraft_log.core.access.saved_text import decode_text
-from kraft_log.core.requests.error_codes import PARTITION_NOT_FOUND, TOPIC_NOT_FOUND
+from kraft_log.core.protocol.error_codes import PARTITION_NOT_FOUND, TOPIC_NOT_FOUND
 from metadata.broker_settings import DISK_PERCENT_MAX
 from metadata.locations import location_of
 from metadata.reassignment_plan import Move, Placement, PlanError, move_away, spread_over

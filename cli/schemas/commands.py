@@ -24,7 +24,7 @@ from cli.terminal.output import print_data
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import Column, Columns, count, print_document, print_rows, terminal_columns
 from kraft_log.api_types import CheckSchemaRequest, DraftSchema, LevelUpdate, RegisteredSchema, SchemaString
-from kraft_log.core.requests.calls import Call, T
+from kraft_log.core.protocol.calls import Call, T
 from kraft_log.core.requests.session import CALLS
 from schemas.copies import RegistryCopy
 from schemas.errors import Code

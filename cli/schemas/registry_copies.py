@@ -17,7 +17,7 @@ from msgspec import Struct, structs
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.smaller_requests import ask_in_parts, is_too_large_for_proxy
 from cli.terminal.failure import Failure
-from kraft_log.core.requests.calls import Call
+from kraft_log.core.protocol.calls import Call
 from kraft_log.core.requests.session import CALLS
 from schemas.copies import RegistryCopy, parts_of, single_versions
 from schemas.errors import RegistryError

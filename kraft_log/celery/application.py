@@ -23,8 +23,8 @@ from kraft_log.celery.refusals import WorkerPause, is_passing
 from kraft_log.celery.settings import Settings
 from kraft_log.client import Client
 from kraft_log.core.access.passwords import Password
+from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.queues.handlers import log
-from kraft_log.core.requests.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.requests.session import Session
 from kraft_log.errors import Refused, Unavailable
 

@@ -7,11 +7,11 @@ whose outcome is unknown is never stored twice (S13, D4).
 from typing import Final
 
 from kraft_log.core.access.passwords import Password
+from kraft_log.core.protocol.calls import Answer
+from kraft_log.core.protocol.error_codes import MIRROR_STATE
+from kraft_log.core.protocol.foreign_answers import node_error
 from kraft_log.core.queues.refusal_wait import RefusalWait
 from kraft_log.core.queues.worker import QUIET_S
-from kraft_log.core.requests.calls import Answer
-from kraft_log.core.requests.error_codes import MIRROR_STATE
-from kraft_log.core.requests.foreign_answers import node_error
 
 _AT_LIMIT: Final = "has reached its limit of"
 """The limit of schedules has no error code of its own."""

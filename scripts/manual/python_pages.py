@@ -16,8 +16,8 @@ from typing import Any, Final, TypeAlias
 
 import kraft_log
 from kraft_log import tasks, testing
-from kraft_log.core.requests.calls import CommonOptions, GivenOptions
-from kraft_log.core.requests.routes import Routes
+from kraft_log.core.protocol.calls import CommonOptions, GivenOptions
+from kraft_log.core.protocol.routes import Routes
 from scripts.manual.markup import fenced, page, prose, table
 
 Function: TypeAlias = ast.FunctionDef | ast.AsyncFunctionDef

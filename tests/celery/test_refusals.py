@@ -11,7 +11,7 @@ from kraft_log import OutcomeUnknown, Refused, Unavailable
 from kraft_log.celery.application import Application
 from kraft_log.celery.refusals import WorkerPause, is_passing
 from kraft_log.celery.settings import read_settings
-from kraft_log.core.requests.calls import Answer
+from kraft_log.core.protocol.calls import Answer
 from wire.errors import RefusedError
 
 

@@ -72,7 +72,7 @@ def test_no_server_ends_with_5_and_a_hint(kraft):
 
 
 def test_a_node_that_accepts_a_request_without_answering_is_given_up_for_the_next(kraft, cluster, monkeypatch):
-    monkeypatch.setattr("kraft_log.core.requests.retries.READ_ATTEMPT_S", 2)
+    monkeypatch.setattr("kraft_log.core.protocol.retries.READ_ATTEMPT_S", 2)
     with socket.create_server(("127.0.0.1", 0)) as paused:
         ended = kraft("topic", "list", "-b", f"127.0.0.1:{paused.getsockname()[1]},{cluster.address}")
     assert 0 == ended.code

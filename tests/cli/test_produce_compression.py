@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from kraft_log.core.requests.calls import Answer
+from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.requests.requester import Requester
 from wire.record_batch import iterate_batches
 

@@ -12,7 +12,8 @@ import threading
 import pytest
 
 from cli.records.inputs import line_runs, line_source
-from cli.records.producing.resumption import ResumePoint, numbers_text
+from cli.records.inputs.line_runs import numbers_text
+from cli.records.producing.resumption import ResumePoint
 from tests.waiting import wait_until
 
 SEED = int(os.environ.get("KRAFT_TEST_SEED", "1"))

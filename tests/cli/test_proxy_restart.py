@@ -4,7 +4,7 @@ import pytest
 
 from cli.consume import Printer
 from cli.main import run
-from kraft_log.core.requests.calls import Answer
+from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime
 from kraft_log.core.runtimes.runtime import no_answer
 

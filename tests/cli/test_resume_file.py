@@ -16,7 +16,7 @@ from cli.records.producing.failure_report import resume_command
 from cli.records.producing.resume_file import ResumeFile
 from cli.records.producing.resumption import InputDigest, ResumePoint
 from cli.terminal.failure import Failure
-from kraft_log.core.requests.calls import Answer
+from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.requests.requester import Requester
 
 SEED = int(os.environ.get("KRAFT_TEST_SEED", "1"))

@@ -18,8 +18,8 @@ from cli.client.http_client import HttpClient
 from cli.client.login import Login, ServerAccess
 from cli.jobs.worker_sessions import access_of
 from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
-from kraft_log.core.requests.calls import Call
-from kraft_log.core.requests.retries import Attempts, NoAnswerError
+from kraft_log.core.protocol.calls import Call
+from kraft_log.core.protocol.retries import Attempts, NoAnswerError
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, JobThreads
 from tests.python.both_clients import values
 
@@ -200,7 +200,7 @@ def test_after_a_timeout_no_other_connection_to_the_frozen_node_is_used(connect,
         try:
             api = connect(f"127.0.0.1:{server.server_port}").api
             list(threads.map(lambda _: api.using(attempt_s=30).get_liveness(), range(3)))
-            monkeypatch.setattr("kraft_log.core.requests.retries.CONNECT_S", 0.2)
+            monkeypatch.setattr("kraft_log.core.protocol.retries.CONNECT_S", 0.2)
             api.using(attempt_s=0.2).get_liveness()
         finally:
             server.shutdown()

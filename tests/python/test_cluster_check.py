@@ -6,8 +6,8 @@ import math
 import pytest
 
 from kraft_log import Client, Refused, Unavailable
-from kraft_log.core.requests.calls import Answer, Call
-from kraft_log.core.requests.retries import NoAnswerError
+from kraft_log.core.protocol.calls import Answer, Call
+from kraft_log.core.protocol.retries import NoAnswerError
 from kraft_log.core.requests.session import Session
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 

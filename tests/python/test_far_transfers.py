@@ -11,9 +11,9 @@ import pytest
 from kraft_log import KraftError, Message, Refused
 from kraft_log.core.links import sizes, uploads_ahead
 from kraft_log.core.producing.producer import Producer
-from kraft_log.core.requests.calls import Answer
+from kraft_log.core.protocol.calls import Answer
+from kraft_log.core.protocol.retries import NoAnswerError
 from kraft_log.core.requests.requester import _LOOPBACK_PREFIXES, Requester
-from kraft_log.core.requests.retries import NoAnswerError
 
 SEED = int(os.environ.get("KRAFT_TEST_SEED", "1"))
 BATCH = 10
@@ -132,7 +132,7 @@ def test_a_large_batch_is_not_uploaded_again_while_its_quota_is_used_up(kraft, k
         return await send(requester, attempt)
 
     monkeypatch.setattr(Requester, "_send", send_within_quota)
-    monkeypatch.setattr("kraft_log.core.requests.retries.retry_after_s", lambda _: 0.001)
+    monkeypatch.setattr("kraft_log.core.protocol.retries.retry_after_s", lambda _: 0.001)
     monkeypatch.setattr("kraft_log.core.runtimes.runtime.JITTER_S_MAX", 0)
     kraft.send_many(topic, range(50))
     assert 20 == len(refusals)

@@ -14,9 +14,9 @@ from cli.client.bootstrap import Server
 from cli.client.http_client import HttpClient
 from cli.terminal.invocation import Invocation
 from kraft_log import Client
-from kraft_log.core.links import first_contact
-from kraft_log.core.requests import retries, session
-from kraft_log.core.requests.calls import Call
+from kraft_log.core.protocol import retries
+from kraft_log.core.protocol.calls import Call
+from kraft_log.core.requests import first_contact, session
 from tests.waiting import wait_until
 
 LONG_S = 600

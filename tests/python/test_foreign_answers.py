@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from kraft_log import Client, OutcomeUnknown, Refused, ScheduledMessage, Unavailable
+from kraft_log.core.protocol.calls import MSGPACK, Answer, Call
 from kraft_log.core.queues.job_locks import HeldJob, JobLocks
-from kraft_log.core.requests.calls import MSGPACK, Answer, Call
 from kraft_log.core.requests.session import CALLS, Session
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 from kraft_log.core.runtimes.runtime import no_answer

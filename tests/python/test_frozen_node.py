@@ -5,8 +5,8 @@ import pytest
 
 from kraft_log import OutcomeUnknown, Unavailable
 from kraft_log.core.consuming.instance import Instance, Reading
-from kraft_log.core.requests.calls import Answer
-from kraft_log.core.requests.retries import Attempts, NoAnswerError
+from kraft_log.core.protocol.calls import Answer
+from kraft_log.core.protocol.retries import Attempts, NoAnswerError
 from kraft_log.core.runtimes.blocking_runtime import run
 
 

@@ -5,9 +5,9 @@ import pytest
 from cli.main import run
 from kraft_log import Client, Unavailable
 from kraft_log.core.access.addresses import parse_server
-from kraft_log.core.requests import retries
-from kraft_log.core.requests.calls import Answer
-from kraft_log.core.requests.retries import Attempts
+from kraft_log.core.protocol import retries
+from kraft_log.core.protocol.calls import Answer
+from kraft_log.core.protocol.retries import Attempts
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes import runtime
 from tests.python.both_clients import values

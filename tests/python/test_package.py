@@ -16,9 +16,9 @@ import kraft_log
 from kraft_log import AsyncClient, Client, Message, OutcomeUnknown, Refused, Unavailable
 from kraft_log.core.access.addresses import parse_server
 from kraft_log.core.producing.producer import Producer
-from kraft_log.core.requests.calls import Answer, Call
+from kraft_log.core.protocol.calls import Answer, Call
+from kraft_log.core.protocol.retries import Attempts, NoAnswerError
 from kraft_log.core.requests.requester import read_answer
-from kraft_log.core.requests.retries import Attempts, NoAnswerError
 from kraft_log.core.requests.session import Session, usable_nodes
 from kraft_log.core.runtimes.async_runtime import AsyncRuntime
 from scripts.python_api import generated

@@ -137,7 +137,7 @@ def test_the_timeout_counts_from_when_the_page_is_needed_and_only_once(connect, 
     assert [0, 1] == offsets(records, 2)
     getattr(records, "_twin", records)._reader._session._requester.timeout_s = 0.2
     getattr(records, "_twin", records)._reader._session.timeout_s = 0.2
-    monkeypatch.setattr("kraft_log.core.requests.retries.WAIT_S_MIN", 0.25)  # so that one attempt uses up the timeout
+    monkeypatch.setattr("kraft_log.core.protocol.retries.WAIT_S_MIN", 0.25)  # so that one attempt uses up the timeout
     began_s = time.monotonic()
     with pytest.raises(Unavailable, match="timed out"):
         next(records)

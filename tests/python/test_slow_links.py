@@ -14,13 +14,13 @@ import pytest
 from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
 from kraft_log._clock import monotonic_with_sleep
 from kraft_log.core.links.sizes import TransferSize
-from kraft_log.core.links.transfer import Transfer
+from kraft_log.core.protocol.calls import Answer, Call
+from kraft_log.core.protocol.retries import Attempts, NoAnswerError
 from kraft_log.core.queues.acquire_size import AcquireSize
-from kraft_log.core.requests.calls import Answer, Call
 from kraft_log.core.requests.requester import Requester
-from kraft_log.core.requests.retries import Attempts, NoAnswerError
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.runtime import Attempt
+from kraft_log.core.runtimes.transfer import Transfer
 from tests.distance.slow_proxy import SlowProxy
 from tests.python.refusing_proxy import MESSAGE
 from tests.waiting import wait_until
@@ -38,8 +38,8 @@ def link(kraft_cluster):
 
 @pytest.fixture
 def short_attempts(monkeypatch):
-    for name in ("retries.READ_ATTEMPT_S", "retries.CONNECT_S", "session.WRITE_ATTEMPT_S"):
-        monkeypatch.setattr(f"kraft_log.core.requests.{name}", SILENCE_S)
+    for name in ("protocol.retries.READ_ATTEMPT_S", "protocol.retries.CONNECT_S", "requests.session.WRITE_ATTEMPT_S"):
+        monkeypatch.setattr(f"kraft_log.core.{name}", SILENCE_S)
 
 
 @pytest.fixture
@@ -238,7 +238,7 @@ def test_a_size_grows_in_steps_and_falls_only_after_a_slow_transfer():
 @pytest.mark.parametrize("unsent_bytes", [0, 100_000])
 def test_a_frozen_node_gets_no_extra_time_for_what_its_kernel_has_taken(monkeypatch, unsent_bytes):
     now_s = 0.0
-    monkeypatch.setattr("kraft_log.core.links.transfer.monotonic", lambda: now_s)
+    monkeypatch.setattr("kraft_log.core.runtimes.transfer.monotonic", lambda: now_s)
     transfer = Transfer(Attempt(None, None, Call("POST", "/", VALUE), {}, 5, 10), 10)
     now_s += transfer.interval_s
     while now_s < 10:

@@ -15,12 +15,12 @@ from urllib.parse import quote, quote_plus
 import pytest
 
 from kraft_log import AsyncClient, Client, Refused, Reject, Retry, Unavailable
+from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.queues import job_locks
 from kraft_log.core.queues.failure_texts import stored_reason, stored_traceback
 from kraft_log.core.queues.handlers import ACCEPT
 from kraft_log.core.queues.job_locks import HeldJob, JobLocks
 from kraft_log.core.queues.worker import LoneJobWait
-from kraft_log.core.requests.calls import Answer
 from kraft_log.core.requests.session import Session
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, run
 from tests.python.both_clients import configure

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from kraft_log import KraftError, OutcomeUnknown, Refused, ScheduledMessage
-from kraft_log.core.requests.calls import Answer
+from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.requests.requester import Requester
 from tests.python.both_clients import values
 

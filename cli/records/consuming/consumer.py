@@ -28,14 +28,14 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.offsets import START, Span
 from kraft_log.core.consuming.reader import MAY_BE_RECREATED, TOPIC_ID
 from kraft_log.core.links.sizes import TransferSize
-from kraft_log.core.requests.error_codes import DAMAGED
+from kraft_log.core.protocol.error_codes import DAMAGED
 from kraft_log.core.requests.session import CALLS
 
 if TYPE_CHECKING:
     from cli.records.consuming.decoded_records import DecodedRecords
     from cli.terminal.offsets import Point
     from kraft_log.api_types import ConsumedPartition, ConsumeRequest, ConsumeResponse, Error, PartitionData
-    from kraft_log.core.requests.calls import Answer
+    from kraft_log.core.protocol.calls import Answer
 
 POLL_RECORDS: Final = 20_000
 POLL_BYTES: Final = 2 << 20

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from cli.records.producing.resumption import numbers_text
+from cli.records.inputs.line_runs import numbers_text
 from cli.terminal.failure import Failure
 
 SEPARATORS: Final = ",;\t|"

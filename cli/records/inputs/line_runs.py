@@ -7,7 +7,7 @@ import math
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate, repeat
+from itertools import accumulate, groupby, repeat
 from operator import add
 from typing import Any, Final, NamedTuple
 
@@ -15,6 +15,7 @@ RUN_BYTES: Final = 512 * 1024  # well below Kafka's default max.message.bytes of
 RUN_RECORDS: Final = 10_000
 RECORDS_FACTOR_MAX: Final = 5
 """The text for `--resume-at` has a bit for each line of a run, and the operator must be able to copy it."""
+_RANGES_SHOWN_MAX: Final = 30
 
 
 class Line(NamedTuple):
@@ -140,3 +141,13 @@ class RunSplitter:
         """Return the collected records as a run, however few."""
         parts, self._parts, self._records, self._bytes = self._parts, [], 0, 0
         return InputRun.join(parts)
+
+
+def numbers_text(numbers: Sequence[int], noun: str) -> str:
+    """Name records by their numbers, as in "lines 2 to 5, 9". A long list is shortened, and keeps its last number."""
+    if len(numbers) == 1:
+        return f"{noun} {numbers[0]}"
+    ranges = [[number for _, number in pairs] for _, pairs in groupby(enumerate(numbers), lambda it: it[1] - it[0])]
+    texts = [f"{one[0]} to {one[-1]}" if len(one) > 1 else str(one[0]) for one in ranges[:_RANGES_SHOWN_MAX]]
+    others = sum(map(len, ranges[_RANGES_SHOWN_MAX:]))
+    return f"{noun}s {', '.join(texts)}" + (f" and {others:,} more up to {numbers[-1]}" if others else "")

@@ -9,9 +9,10 @@ from typing import Final
 
 import click
 
+from cli.records.inputs.line_runs import numbers_text
 from cli.records.producing.producer import Producer
 from cli.records.producing.resume_file import ResumeFile
-from cli.records.producing.resumption import ResumePoint, Resumption, numbers_text
+from cli.records.producing.resumption import ResumePoint, Resumption
 from cli.terminal.rendering import count
 
 _RESUME_OPTIONS: Final = ("--resume", "--resume-at", "--also-written")

@@ -9,7 +9,7 @@ from cli.records.producing.resumption import ResumePoint
 from cli.records.producing.scheduling import entry_of, with_body
 from cli.terminal.invocation import current
 from kraft_log.core.producing.write_rules import SCHEDULES_MAX, ask_once
-from kraft_log.core.requests.foreign_answers import check_receipts
+from kraft_log.core.protocol.foreign_answers import check_receipts
 from kraft_log.core.requests.session import CALLS
 from wire.compression import Compression
 

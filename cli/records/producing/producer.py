@@ -34,7 +34,7 @@ from cli.terminal.failure import ExitCode, Failure
 from kraft_log.core.links.sizes import RUN_TARGET_S, TransferSize, batch_slices
 from kraft_log.core.links.uploads_ahead import pays_to_upload_ahead
 from kraft_log.core.producing.write_rules import Identities, Sequencer, Stamp, is_about_records, send_batches
-from kraft_log.core.requests.foreign_answers import unconfirmed_write
+from kraft_log.core.protocol.foreign_answers import unconfirmed_write
 from kraft_log.core.requests.session import CALLS
 from kraft_log.errors import Refused, Unavailable
 from wire.compression import Compression
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 
     from cli.records.inputs.line_runs import Line
     from kraft_log.api_types import PartitionData, RecordBatchResponse
-    from kraft_log.core.requests.calls import Answer, Call
+    from kraft_log.core.protocol.calls import Answer, Call
 
 Acks = Literal["all", "-1", "0", "1"]
 

@@ -28,7 +28,7 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import count
-from kraft_log.core.requests.retries import WRITE_ATTEMPT_S
+from kraft_log.core.protocol.retries import WRITE_ATTEMPT_S
 from kraft_log.core.requests.session import CALLS
 from runtime.system.durable_files import PRIVATE, make_folder, write_file
 from wire.record_batch import iterate_batches

@@ -13,7 +13,7 @@ import zlib
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial, reduce
-from itertools import chain, groupby
+from itertools import chain
 from typing import Final, NamedTuple
 
 from cli.records.inputs.line_runs import InputRun, Line
@@ -21,7 +21,6 @@ from cli.terminal.failure import Failure
 
 _BITMAP_BYTES_MAX: Final = 16 << 20
 """More than the lines of one run need, even if each of its rows has many lines."""
-_RANGES_SHOWN_MAX: Final = 30
 
 
 class ResumePoint(NamedTuple):
@@ -207,13 +206,3 @@ def _checksum(run: InputRun, number: int) -> int | None:
     if line is None or line.number != number:
         return None
     return zlib.crc32(line.value or b"", zlib.crc32(line.key or b""))
-
-
-def numbers_text(numbers: Sequence[int], noun: str) -> str:
-    """Name records by their numbers, as in "lines 2 to 5, 9". A long list is shortened, and keeps its last number."""
-    if len(numbers) == 1:
-        return f"{noun} {numbers[0]}"
-    ranges = [[number for _, number in pairs] for _, pairs in groupby(enumerate(numbers), lambda it: it[1] - it[0])]
-    texts = [f"{one[0]} to {one[-1]}" if len(one) > 1 else str(one[0]) for one in ranges[:_RANGES_SHOWN_MAX]]
-    others = sum(map(len, ranges[_RANGES_SHOWN_MAX:]))
-    return f"{noun}s {', '.join(texts)}" + (f" and {others:,} more up to {numbers[-1]}" if others else "")

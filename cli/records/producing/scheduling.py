@@ -12,7 +12,7 @@ from cli.client.http_client import HttpClient
 from cli.terminal.durations import Duration
 from cli.terminal.rendering import age
 from kraft_log.core.producing import write_rules
-from kraft_log.core.requests.calls import Call, T
+from kraft_log.core.protocol.calls import Call, T
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
-    from kraft_log.core.requests.calls import RefusalPause, TokenKeeper
+    from kraft_log.core.protocol.calls import RefusalPause, TokenKeeper
 
 File: TypeAlias = str | os.PathLike[str]
 

@@ -20,8 +20,8 @@ import msgspec
 from kraft_log._clock import monotonic
 from kraft_log.core.consuming.reader import partitions_in
 from kraft_log.core.links.sizes import TransferSize
-from kraft_log.core.requests.calls import MSGPACK
-from kraft_log.core.requests.error_codes import (
+from kraft_log.core.protocol.calls import MSGPACK
+from kraft_log.core.protocol.error_codes import (
     CONSUMER_CONFIG,
     INSTANCE_EXISTS,
     INSTANCE_NOT_FOUND,
@@ -29,7 +29,7 @@ from kraft_log.core.requests.error_codes import (
     THROTTLED,
     TOPIC_NOT_FOUND,
 )
-from kraft_log.core.requests.retries import PAUSE_S
+from kraft_log.core.protocol.retries import PAUSE_S
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.runtime import jitter_s
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
     from kraft_log.api_types import InstanceOffset, NewInstance, Resumption
     from kraft_log.core.consuming.held_records import Partition, Ranges
-    from kraft_log.core.requests.calls import Answer, Call, Options
+    from kraft_log.core.protocol.calls import Answer, Call, Options
     from kraft_log.core.runtimes.runtime import Runtime
 
 INSTANCE_TIMEOUT_MS: Final = 30_000

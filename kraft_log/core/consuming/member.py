@@ -21,7 +21,7 @@ from kraft_log._durations import in_seconds
 from kraft_log.core.consuming.held_records import HeldRecords
 from kraft_log.core.consuming.instance import Instance
 from kraft_log.core.consuming.member_notices import Notices
-from kraft_log.core.requests.error_codes import (
+from kraft_log.core.protocol.error_codes import (
     DAMAGED,
     INSTANCE_NOT_FOUND,
     MUST_RELEASE,
@@ -29,7 +29,7 @@ from kraft_log.core.requests.error_codes import (
     OFFSET_MOVED,
     TOPIC_NOT_FOUND,
 )
-from kraft_log.core.requests.retries import PAUSE_S
+from kraft_log.core.protocol.retries import PAUSE_S
 from kraft_log.core.runtimes.runtime import Background
 from kraft_log.errors import KraftError, OutcomeUnknown, Unavailable
 

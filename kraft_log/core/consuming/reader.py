@@ -27,9 +27,9 @@ from msgspec import Raw, Struct
 from kraft_log._clock import monotonic
 from kraft_log.core.links.sizes import TransferSize
 from kraft_log.core.producing.rows import application_level
-from kraft_log.core.requests.calls import JSON, MSGPACK
-from kraft_log.core.requests.error_codes import OFFSET_OUT_OF_RANGE, PARTITION_NOT_FOUND, RETRIABLE, TOPIC_NOT_FOUND
-from kraft_log.core.requests.retries import PAUSE_S
+from kraft_log.core.protocol.calls import JSON, MSGPACK
+from kraft_log.core.protocol.error_codes import OFFSET_OUT_OF_RANGE, PARTITION_NOT_FOUND, RETRIABLE, TOPIC_NOT_FOUND
+from kraft_log.core.protocol.retries import PAUSE_S
 from kraft_log.core.requests.session import CALLS, TOPIC_AGE_S
 from kraft_log.errors import Refused, Unavailable
 from kraft_log.records import Header, Record
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from kraft_log.api_types import ConsumeRequest
     from kraft_log.core.access.addresses import Server
-    from kraft_log.core.requests.calls import Answer, Call
+    from kraft_log.core.protocol.calls import Answer, Call
     from kraft_log.core.requests.requester import EarlyAttempt
     from kraft_log.core.requests.session import Session
 

@@ -1,1 +1,1 @@
-"""What the client needs on a slow or long link: time limits that count silence, and transfers that fit the link."""
+"""Fits bulk transfers to a slow or long link, and to a quota."""

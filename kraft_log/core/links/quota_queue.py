@@ -11,13 +11,13 @@ import math
 from typing import TYPE_CHECKING, Any
 
 from kraft_log._clock import monotonic
-from kraft_log.core.requests.retries import ABOVE_QUOTA
+from kraft_log.core.protocol.retries import ABOVE_QUOTA
 from kraft_log.errors import Refused, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from kraft_log.core.requests.calls import Answer, Call, Options
+    from kraft_log.core.protocol.calls import Answer, Call, Options
     from kraft_log.core.runtimes.runtime import Runtime
 
 

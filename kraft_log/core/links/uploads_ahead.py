@@ -12,13 +12,13 @@ import contextlib
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 
-from kraft_log.core.requests.retries import NoAnswerError
+from kraft_log.core.protocol.retries import NoAnswerError
 from kraft_log.core.runtimes.runtime import Background
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from kraft_log.core.requests.calls import Answer, Call
+    from kraft_log.core.protocol.calls import Answer, Call
     from kraft_log.core.runtimes.runtime import Attempt, Runtime
 
 HOLD_S_MAX: Final = 5.0

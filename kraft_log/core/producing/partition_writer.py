@@ -18,7 +18,6 @@ from msgspec import Struct
 from kraft_log._clock import monotonic
 from kraft_log._mutex import new_mutex
 from kraft_log.core.links.sizes import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, batch_slices
-from kraft_log.core.links.transfer import amount_and_rate
 from kraft_log.core.producing.write_rules import (
     Identities,
     Sequencer,
@@ -27,16 +26,17 @@ from kraft_log.core.producing.write_rules import (
     send_batches,
     send_in_halves,
 )
-from kraft_log.core.requests.calls import MSGPACK
-from kraft_log.core.requests.error_codes import PAYLOAD
-from kraft_log.core.requests.foreign_answers import unconfirmed_write
+from kraft_log.core.protocol.calls import MSGPACK
+from kraft_log.core.protocol.error_codes import PAYLOAD
+from kraft_log.core.protocol.foreign_answers import unconfirmed_write
 from kraft_log.core.requests.session import CALLS
+from kraft_log.core.runtimes.transfer import amount_and_rate
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kraft_log.core.requests.calls import Call
+    from kraft_log.core.protocol.calls import Call
     from kraft_log.core.requests.session import Session
     from kraft_log.core.runtimes.runtime import Signal
     from kraft_log.records import Header

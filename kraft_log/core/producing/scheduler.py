@@ -17,7 +17,7 @@ from kraft_log.core.producing.partition_writer import REQUEST_BYTES_MAX
 from kraft_log.core.producing.rows import application_level
 from kraft_log.core.producing.write_rules import SCHEDULES_MAX, ask_once, send_in_halves
 from kraft_log.core.producing.writers import to_entry
-from kraft_log.core.requests.foreign_answers import check_receipts
+from kraft_log.core.protocol.foreign_answers import check_receipts
 from kraft_log.core.requests.session import CALLS
 from kraft_log.errors import Progress, Refused, Unavailable
 from kraft_log.records import Message, Schedule, ScheduledMessage

@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVa
 
 from kraft_log._clock import monotonic
 from kraft_log.core.links.uploads_ahead import UploadsAhead
-from kraft_log.core.requests.error_codes import FENCED_PRODUCER, OUT_OF_ORDER_SEQUENCE, WRITTEN_BEFORE
-from kraft_log.core.requests.foreign_answers import TOO_LARGE, is_from_node
+from kraft_log.core.protocol.error_codes import FENCED_PRODUCER, OUT_OF_ORDER_SEQUENCE, WRITTEN_BEFORE
+from kraft_log.core.protocol.foreign_answers import TOO_LARGE, is_from_node
 from kraft_log.core.requests.session import CALLS, empty_write
 from kraft_log.errors import KraftError, Refused
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from kraft_log.core.links.quota_queue import QuotaQueue
-    from kraft_log.core.requests.calls import Answer, Call, Options, T
+    from kraft_log.core.protocol.calls import Answer, Call, Options, T
     from kraft_log.core.runtimes.runtime import Runtime
 
 SCHEDULES_MAX: Final = 1_000

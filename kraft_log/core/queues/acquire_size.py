@@ -8,11 +8,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kraft_log.core.links.sizes import TARGET_S, TransferSize
-from kraft_log.core.links.transfer import amount_and_rate
 from kraft_log.core.queues.handlers import log
+from kraft_log.core.runtimes.transfer import amount_and_rate
 
 if TYPE_CHECKING:
-    from kraft_log.core.requests.calls import Answer
+    from kraft_log.core.protocol.calls import Answer
 
 FIRST_BYTES: Final = 256 * 1024
 BYTES_MAX: Final = 64 * 2**20

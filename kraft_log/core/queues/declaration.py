@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from kraft_log._durations import in_seconds
 from kraft_log.core.parts import topic_names
-from kraft_log.core.requests.error_codes import TOPIC_NOT_FOUND
+from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.requests.session import CALLS, setting_text
 from kraft_log.errors import Refused
 

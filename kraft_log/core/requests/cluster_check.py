@@ -20,14 +20,14 @@ from urllib.parse import quote, unquote
 
 from kraft_log._clock import monotonic
 from kraft_log._mutex import new_mutex
-from kraft_log.core.requests.error_codes import OTHER_CLUSTER
-from kraft_log.core.requests.retries import NoAnswerError, NotANodeError
+from kraft_log.core.protocol.error_codes import OTHER_CLUSTER
+from kraft_log.core.protocol.retries import NoAnswerError, NotANodeError
 from kraft_log.core.runtimes.runtime import Address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from kraft_log.core.requests.calls import Answer
+    from kraft_log.core.protocol.calls import Answer
 
 HEADER: Final = "Kraft-Cluster"
 UNKNOWN: Final = "-"

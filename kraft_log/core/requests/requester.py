@@ -17,11 +17,9 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, Typ
 
 from kraft_log._clock import monotonic
 from kraft_log.core.access.addresses import PUBLIC_PORT
-from kraft_log.core.links.first_contact import Race, may_race
 from kraft_log.core.links.sizes import FAR_S
-from kraft_log.core.requests.calls import JSON
-from kraft_log.core.requests.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, QuestionThrottledError, is_misdirected
-from kraft_log.core.requests.foreign_answers import (
+from kraft_log.core.protocol.calls import JSON
+from kraft_log.core.protocol.foreign_answers import (
     is_own_answer,
     is_proxy_failure,
     is_success,
@@ -29,7 +27,7 @@ from kraft_log.core.requests.foreign_answers import (
     node_error,
     summary,
 )
-from kraft_log.core.requests.retries import (
+from kraft_log.core.protocol.retries import (
     ABOVE_QUOTA,
     PAUSE_S,
     WAIT_S_MIN,
@@ -39,7 +37,9 @@ from kraft_log.core.requests.retries import (
     NotANodeError,
     ProxyFailureError,
 )
-from kraft_log.core.requests.routes import Routes
+from kraft_log.core.protocol.routes import Routes
+from kraft_log.core.requests.cluster_check import HEADER, NO_CLUSTER, UNKNOWN, QuestionThrottledError, is_misdirected
+from kraft_log.core.requests.first_contact import Race, may_race
 from kraft_log.core.runtimes.runtime import Address, Attempt, jitter_s
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused
 
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from kraft_log.core.access.passwords import Password
-    from kraft_log.core.requests.calls import Answer, Call, Options, RefusalPause, T, TokenKeeper
+    from kraft_log.core.protocol.calls import Answer, Call, Options, RefusalPause, T, TokenKeeper
     from kraft_log.core.requests.cluster_check import ClusterCheck
     from kraft_log.core.runtimes.runtime import Runtime, SentRequest
 

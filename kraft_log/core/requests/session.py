@@ -17,10 +17,10 @@ from kraft_log.core.access.addresses import Server
 from kraft_log.core.access.local_cluster import LOOPBACK_HOSTS
 from kraft_log.core.access.tokens import LastToken
 from kraft_log.core.links.quota_queue import QuotaQueue
+from kraft_log.core.protocol.retries import WRITE_ATTEMPT_S
+from kraft_log.core.protocol.routes import Routes
 from kraft_log.core.requests.cluster_check import ClusterCheck
 from kraft_log.core.requests.requester import Requester
-from kraft_log.core.requests.retries import WRITE_ATTEMPT_S
-from kraft_log.core.requests.routes import Routes
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from kraft_log.api_types import NewTopic
     from kraft_log.core.access.passwords import Password
     from kraft_log.core.access.settings import Settings
-    from kraft_log.core.requests.calls import Answer, Call, Options, T, TokenKeeper
+    from kraft_log.core.protocol.calls import Answer, Call, Options, T, TokenKeeper
     from kraft_log.core.requests.requester import EarlyAttempt
     from kraft_log.core.runtimes.runtime import Runtime
 

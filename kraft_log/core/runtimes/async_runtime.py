@@ -10,10 +10,10 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log._clock import monotonic, monotonic_with_sleep
-from kraft_log.core.links.transfer import IDLE_CONNECTION_S, Transfer, discard_at_close, unacknowledged_bytes
-from kraft_log.core.requests.calls import Answer
-from kraft_log.core.requests.retries import ANSWER_S_MAX, NoAnswerError
+from kraft_log.core.protocol.calls import Answer
+from kraft_log.core.protocol.retries import ANSWER_S_MAX, NoAnswerError
 from kraft_log.core.runtimes.runtime import Attempt, T, WaitEndedError, no_answer
+from kraft_log.core.runtimes.transfer import IDLE_CONNECTION_S, Transfer, discard_at_close, unacknowledged_bytes
 
 try:
     import aiohttp

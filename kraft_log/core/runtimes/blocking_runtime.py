@@ -21,15 +21,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kraft_log._clock import monotonic_with_sleep
 from kraft_log._mutex import new_mutex, start_safely
-from kraft_log.core.links.blocking_connection import Connection
-from kraft_log.core.links.transfer import IDLE_CONNECTION_S
-from kraft_log.core.requests.retries import WAIT_S_MIN, NoAnswerError
+from kraft_log.core.protocol.retries import WAIT_S_MIN, NoAnswerError
+from kraft_log.core.runtimes.blocking_connection import Connection
 from kraft_log.core.runtimes.runtime import Attempt, WaitEndedError, no_answer
+from kraft_log.core.runtimes.transfer import IDLE_CONNECTION_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from kraft_log.core.requests.calls import Answer
+    from kraft_log.core.protocol.calls import Answer
 
 T = TypeVar("T")
 

@@ -7,13 +7,13 @@ import os
 import ssl
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, Self, TypeVar
 
-from kraft_log.core.requests.retries import NoAnswerError
+from kraft_log.core.protocol.retries import NoAnswerError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping
     from contextlib import AbstractAsyncContextManager
 
-    from kraft_log.core.requests.calls import Answer, Call
+    from kraft_log.core.protocol.calls import Answer, Call
 
 T = TypeVar("T")
 

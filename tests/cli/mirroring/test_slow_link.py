@@ -5,7 +5,7 @@ import socket
 import pytest
 
 from cli.mirroring.source_connection import Address, _DistantConnection
-from kraft_log.core.requests.calls import Answer
+from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.requests.requester import Requester
 from tests.cli.copying.sites import records
 from tests.distance.slow_proxy import SlowProxy

@@ -9,12 +9,12 @@ import re
 from http.client import responses
 from typing import TYPE_CHECKING, Any, Final
 
-from kraft_log.core.requests.calls import JSON
-from kraft_log.core.requests.error_codes import THROTTLED
+from kraft_log.core.protocol.calls import JSON
+from kraft_log.core.protocol.error_codes import THROTTLED
 from kraft_log.errors import OutcomeUnknown
 
 if TYPE_CHECKING:
-    from kraft_log.core.requests.calls import Answer, Call
+    from kraft_log.core.protocol.calls import Answer, Call
     from kraft_log.errors import KraftError
 
 TOO_LARGE: Final = 413

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal
 
-from kraft_log.core.requests.calls import Call, build, route, segment
+from kraft_log.core.protocol.calls import Call, build, route, segment
 
 if TYPE_CHECKING:
     from kraft_log import api_types

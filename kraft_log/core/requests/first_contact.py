@@ -13,15 +13,15 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
-from kraft_log.core.requests.calls import JSON
+from kraft_log.core.protocol.calls import JSON
+from kraft_log.core.protocol.foreign_answers import is_success
 from kraft_log.core.requests.cluster_check import are_of_different_clusters
-from kraft_log.core.requests.foreign_answers import is_success
 from kraft_log.core.runtimes.runtime import Address
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from kraft_log.core.requests.calls import Answer, Call
+    from kraft_log.core.protocol.calls import Answer, Call
     from kraft_log.core.runtimes.runtime import Attempt, Runtime
 
 HEAD_START_S: Final = 0.2

@@ -11,8 +11,8 @@ import io
 from typing import TYPE_CHECKING, Any, Final
 
 from kraft_log._clock import monotonic
-from kraft_log.core.links.transfer import Transfer, discard_at_close, unacknowledged_bytes
-from kraft_log.core.requests.calls import Answer
+from kraft_log.core.protocol.calls import Answer
+from kraft_log.core.runtimes.transfer import Transfer, discard_at_close, unacknowledged_bytes
 
 if TYPE_CHECKING:
     import socket

@@ -15,12 +15,12 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kraft_log.core.requests.error_codes import DAMAGED
-from kraft_log.core.requests.foreign_answers import explain, node_error, not_ready, summary
+from kraft_log.core.protocol.error_codes import DAMAGED
+from kraft_log.core.protocol.foreign_answers import explain, node_error, not_ready, summary
 from kraft_log.errors import KraftError, OutcomeUnknown, Refused, Unavailable
 
 if TYPE_CHECKING:
-    from kraft_log.core.requests.calls import Answer, Call, Options
+    from kraft_log.core.protocol.calls import Answer, Call, Options
 
 CONNECT_S: Final = 5.0
 READ_ATTEMPT_S: Final = 5.0
