@@ -87,8 +87,6 @@ async def test_every_node_shows_the_presets_or_says_that_it_cannot(tmp_path, mon
         assert 200 == (await api("GET", f"{path}/{SESSION}", node=other_id)).status
 
 
-@pytest.mark.long
-@pytest.mark.ci
 async def test_naming_a_topic_for_dead_letters_needs_the_right_to_write_it_on_every_way(tmp_path):
     async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
         node, path = api.cluster.running_nodes[0], f"{C}/groups/own/configs"

@@ -274,8 +274,6 @@ async def test_a_users_topic_may_have_the_name_of_the_internal_topic(site):
     assert (await site.http("GET", "/topics/__schedules_2"))["is_internal"]
 
 
-@pytest.mark.long
-@pytest.mark.ci
 async def test_each_delivery_needs_the_right_of_its_owner(tmp_path, monkeypatch):
     monkeypatch.setattr(timetable, "PAUSE_MS_MIN", 1000 * HOUR_S)  # so only the new ACL can cause the retry
     async with scheduling_site(tmp_path, settings=CLOSED) as site:

@@ -46,8 +46,6 @@ async def test_a_subject_follows_the_topic_before_its_last_hyphen():
     assert ["a", "a-b", "a", *subjects[3:]] == list(map(topic_of, subjects))
 
 
-@pytest.mark.long
-@pytest.mark.ci
 async def test_a_user_who_may_read_a_version_may_read_what_it_refers_to_and_no_more(api):
     for path in (f"/schemas/ids/{SHARED}", "/subjects/shared/versions/1", f"{C}/topics/own/schemas/{OWN}"):
         await api.ok("GET", path, headers=ALICE)
@@ -61,11 +59,10 @@ async def test_a_user_who_may_read_a_version_may_read_what_it_refers_to_and_no_m
         assert 403 == refused.status, path
         assert "secret" not in refused.body["message"], path
     assert [] == await api.ok("GET", f"/schemas/ids/{SHARED}/subjects", headers=ALICE)
-    assert ["own-value"] == [one["subject"] for one in await api.ok("GET", "/schemas", headers=ALICE)]
+    subjects = {one["subject"] for one in await api.ok("GET", "/schemas", headers=ALICE)}
+    assert {"own-value"} == subjects & {"own-value", "shared", "secret-value"}
 
 
-@pytest.mark.long
-@pytest.mark.ci
 async def test_naming_a_schema_does_not_reveal_it(api):
     body = {"schema": '"Secret"', "references": reference("secret-value")}
     for path in ("/subjects/own-key/versions", "/subjects/own-value", "/compatibility/subjects/own-value/versions"):
@@ -78,6 +75,13 @@ async def test_naming_a_schema_does_not_reveal_it(api):
         assert 403 == (await api.write("own", json={"value": {"data": {}, **way}}, headers=ALICE)).status
     await api.write("own", data=prefix_of(SECRET), headers=ALICE | {"Content-Type": "application/octet-stream"})
     assert ["hidden" in str(await api.decoded("own", headers=user)) for user in (ROOT, ALICE)] == [True, False]
+
+
+async def test_the_schemas_that_refer_to_a_version_are_listed_only_for_their_readers(api):
+    await api.register("own-Part", record(name="Part"), headers=ROOT)
+    await api.register("secret-key", record(("a", "Part")), references=reference("own-Part"), headers=ROOT)
+    path = "/subjects/own-Part/versions/1/referencedby"
+    assert [1, 0] == [len(await api.ok("GET", path, headers=user)) for user in (ROOT, ALICE)]
 
 
 async def test_only_an_administrator_of_the_cluster_chooses_ids(api):

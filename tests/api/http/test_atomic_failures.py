@@ -80,8 +80,6 @@ async def test_a_single_node_needs_no_kafka_listener(tmp_path, monkeypatch):
         assert ["a"] == await api.values("t")
 
 
-@pytest.mark.long
-@pytest.mark.ci
 async def test_writers_and_instances_belong_to_their_users(tmp_path):
     async with transaction_cluster(tmp_path, size=1, settings=CLOSED) as api:
         node = api.cluster.running_nodes[0]

@@ -272,8 +272,6 @@ async def test_http_workers_are_listed_with_their_jobs(nodes):
     assert [("busy", 3), ("idle", 0)] == [(worker["user_agent"], worker["acquired_count"]) for worker in workers]
 
 
-@pytest.mark.long
-@pytest.mark.ci
 async def test_a_retry_needs_the_rights_of_a_reset_and_reasons_the_right_to_read_the_letters(tmp_path):
     async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
         node = api.cluster.running_nodes[0]

@@ -351,8 +351,6 @@ async def test_a_records_own_headers_do_not_pass_for_those_of_the_broker(nodes):
     assert [queue.name.encode()] == [value for name, value in headers if name == "__dlq.errors.topic"]
 
 
-@pytest.mark.long
-@pytest.mark.ci
 async def test_the_first_worker_needs_the_right_to_create_the_dead_letters(tmp_path):
     async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
         queue, node = await HttpQueue(api).create(), api.cluster.running_nodes[0]

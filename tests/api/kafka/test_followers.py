@@ -46,8 +46,6 @@ async def refused(client: RawClient, request, version: int | None = None) -> Err
     return ErrorCode(answer.error_code)
 
 
-@pytest.mark.long
-@pytest.mark.ci
 async def test_a_follower_from_outside_the_cluster_is_refused_as_a_whole_and_nothing_is_noted(led: Led, capsys):
     client = await RawClient.connect(led.leader.listener.port)
     clients = await RawClient.connect(led.leader.clients.port)

@@ -145,7 +145,6 @@ async def test_the_leader_epoch_is_checked_in_each_request(cluster, client):
     assert ErrorCode.UNKNOWN_LEADER_EPOCH == fetched(answer).error_code
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("change", ["ACL", "login", "guarded topic"])
 async def test_a_permission_that_ends_between_two_fetches_refuses_the_second(closed, change):
     node = closed.nodes[0].node

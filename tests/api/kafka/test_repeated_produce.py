@@ -21,6 +21,7 @@ from logstore.segments.segment import Segment
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Operation, ResourceType
 from metadata.requests import SetAccessControlRequest
+from tests.api.http.open_transactions import Transactions
 from tests.api.kafka.messages import NOW_MS, batch, fetch, fetched, produce, produced
 from tests.api.kafka.raw_client import RawClient
 from tests.api.kafka.rights import allow, connect_as, set_acls
@@ -196,6 +197,25 @@ async def test_s7_a_batch_has_the_epoch_of_its_leader_and_who_leads_no_more_refu
     successor = cluster.nodes[0].node._reconciler.replicas[replica.key] = Replica(replica.log, replica._context)
     successor.lead(state, min_in_sync_replicas=1)
     assert 0 == produced(await client.ask(ApiKey.PRODUCE, request)).error_code
+
+
+async def test_the_short_way_ends_with_the_right_to_the_transactional_id(cluster):
+    node, topic = cluster.nodes[0].node, await cluster.create("t")
+    producer = await (await Transactions(cluster).start()).begin("pay", "t")
+    writes = allow("alice", Operation.WRITE, ResourceType.TOPIC, "t")
+    await set_acls(node, writes, allow("alice", Operation.WRITE, ResourceType.TRANSACTIONAL_ID, "pay"))
+    await node.admin(SetAccessControlRequest(control=AccessControl.ON), timeout_s=5)
+    await until(lambda: not node.authorizer.is_off)
+    client = await connect_as(cluster.nodes[0].listener, "alice")
+    stamp = {"producer_id": producer.producer_id, "producer_epoch": producer.epoch, "is_transactional": True}
+    request = produce(topic.topic_id, records=batch(b"v", base_sequence=1, **stamp))
+    request = structs.replace(request, transactional_id="pay")
+    await known(client, request)
+    await set_acls(node, writes)
+    await known(client, produce(topic.topic_id, b"v"))  # so the node remembers that she may write to the topic
+    for _ in range(3):
+        refused = produced(await client.ask(ApiKey.PRODUCE, request))
+        assert ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED == refused.error_code
 
 
 async def test_a_lost_right_and_another_identity_count_at_once(cluster):

@@ -154,8 +154,6 @@ class TestProof:
         (known,) = cluster.nodes[0].clients._connections
         assert ("Node:2", LOOPBACK, True) == known.identity
 
-    @pytest.mark.long
-    @pytest.mark.ci
     async def test_a_broker_fetches_for_itself_only(self, cluster):
         node, topic = cluster.nodes[0].node, await cluster.create("t")
         at = Endpoint(LOOPBACK, cluster.nodes[0].listener.port)

@@ -138,8 +138,6 @@ async def test_nothing_of_a_transaction_is_written_before_the_upgrade(first_vers
     assert "0 ok" == await steps.marker()
 
 
-@pytest.mark.long
-@pytest.mark.ci
 async def test_a_forbidden_topic_is_neither_added_nor_shown(tmp_path):
     async with RealCluster(tmp_path, settings=[*KRAFT_SETTINGS, *CLOSED]) as cluster:
         node, listener = cluster.running_nodes[0], cluster.nodes[0].listener
