@@ -118,6 +118,14 @@ async def test_the_settings_of_all_brokers_are_refused_without_another_broker_to
     assert 403 == (await api("GET", f"{C}/brokers/-/configs")).status
 
 
+async def test_a_summary_of_lags_does_not_count_a_hidden_topic(api, node, queue):
+    path = f"{C}/consumer-groups/lagging/lag-summary"
+    await api.commit("lagging", {(queue.name, 0): 0})
+    assert 1 == (await api("GET", path)).body["partitions_count"]
+    await withhold(node, Operation.DESCRIBE, TOPIC, queue.name)
+    assert 0 == (await api("GET", path)).body["partitions_count"]
+
+
 async def test_a_topic_names_the_operations_that_the_client_may_do(api, node, queue):
     await withhold(node, Operation.WRITE, TOPIC, queue.name)
     answer = await api("GET", f"{C}/topics/{queue.name}?include_authorized_operations=true")
@@ -138,7 +146,9 @@ async def test_q6_a_backup_has_the_key_of_the_dead_letters_only_for_a_reader(api
 
 async def test_a_hanging_transaction_has_its_id_only_for_a_client_that_may_describe_it(api, node, monkeypatch):
     found = Hanging(cause=HangingCause.ORPHANED, topic="t", partition=0, producer_id=1, transactional_id="pay")
-    monkeypatch.setattr(node.hanging_watch, "list_all", AsyncMock(return_value=(HangingList([found], 1), [])))
+    monkeypatch.setattr(
+        node.coordinators.hanging_watch, "list_all", AsyncMock(return_value=(HangingList([found], 1), []))
+    )
     assert "pay" == (await listed(api, "/hanging-transactions", "t"))["transactional_id"]
     await withhold(node, Operation.DESCRIBE, ResourceType.TRANSACTIONAL_ID, "pay")
     assert (await listed(api, "/hanging-transactions", "t"))["transactional_id"] is None
