@@ -299,7 +299,7 @@ def test_the_files_that_a_page_names_exist():
     text = "\n".join(page.read_text() for page in (*PAGES, ROOT / "ARCHITECTURE.md", ROOT / "CONTRIBUTING.md"))
     named = set(
         re.findall(
-            r"`((?:api|archive|broker|cli|kraft|kraft_bundle|logstore|metadata|runtime|schemas|wire|scripts|tests)/[\w/]+\.(?:py|txt))`",
+            r"`((?:api|archive|broker|cli|kraft|kraft_bundle|kraft_log|logstore|metadata|runtime|schemas|wire|scripts|tests)/[\w/]+\.(?:py|txt))`",
             text,
         )
     )

@@ -305,7 +305,7 @@ class Channel(virtual.Channel):
             envelope["properties"]["delivery_info"]["redelivered"] = job is not None and job.delivery_count > 1
             message = self.Message(envelope, channel=self)
         except Exception:  # noqa: BLE001 - kombu's decoders raise many kinds, and no record may stop all workers
-            log.warning("rejected a record of %s that is no message of Celery", job.topic if job else "the signals")
+            log.warning("rejected a record of %s that is no message of Celery", job.topic if job else "a private queue")
             delivery.settle(JobOutcome("reject", "the record is no message of Celery"))
             return None
         if no_ack:

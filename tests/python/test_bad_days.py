@@ -54,7 +54,7 @@ async def test_a_send_does_not_overtake_one_that_waits_for_the_topics_size(kraft
 
 async def test_sends_that_wait_for_the_topics_size_count_against_the_memory(monkeypatch):
     monkeypatch.setattr("kraft_log.core.producing.producer.WAITING_BYTES_MAX", 2**20)
-    monkeypatch.setattr("kraft_log.core.producing.producer.STALLED_S", -1, raising=False)
+    monkeypatch.setattr("kraft_log.core.producing.producer.STALLED_S", -1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         async with AsyncClient(f"127.0.0.1:{silent.getsockname()[1]}", timeout_s=0.2) as kraft:
             errors = await asyncio.gather(*(kraft.send("t", bytes(600_000)) for _ in range(3)), return_exceptions=True)

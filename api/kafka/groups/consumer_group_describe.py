@@ -100,7 +100,7 @@ async def _describe(caller: Caller, group_id: str, operations: int, pace: Pace) 
     )
 
 
-def _member(member: members.ConsumerGroupMember, target: Iterable[Partition], image: Image) -> Member:
+def _member(member: members.ConsumerMember, target: Iterable[Partition], image: Image) -> Member:
     return Member(
         member_id=member.member_id,
         instance_id=member.instance_id,

@@ -10,7 +10,7 @@ Invariant (G6): a coordinator never loads a member whose departure is in the log
 from collections.abc import Iterable
 
 from broker.coordination.effects import LogRecord
-from broker.groups.classic.member import ClassicGroupMember
+from broker.groups.classic.member import ClassicMember
 from broker.groups.context import GroupContext
 from broker.groups.kind import kind_record
 from broker.groups.records import DepartureKey, DepartureValue
@@ -31,10 +31,10 @@ class Departures:
         self._context = context
         self.stored_ids: set[str] = set()
         """The member ids for which the log may have a departure."""
-        self._refused: dict[str, ClassicGroupMember] = {}
+        self._refused: dict[str, ClassicMember] = {}
         """The members whose departure the log has refused, by their last member id."""
 
-    def store(self, member: ClassicGroupMember) -> None:
+    def store(self, member: ClassicMember) -> None:
         """Write that the member is gone, if the group's record has it."""
         if member.stored_id is None or self._context.image().cluster_metadata_version < METADATA_V7:
             return

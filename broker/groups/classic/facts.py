@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from broker.groups.classic.member import NO_BYTES, ClassicGroupMember, Members
+from broker.groups.classic.member import NO_BYTES, ClassicMember, ClassicMembers
 from broker.groups.consumer_protocol import decode_assignment, decode_topics
 from broker.groups.group import CONSUMER, AwaitedStep, Group, GroupMember, GroupState, GroupType
 from broker.groups.offsets import TopicPartition
@@ -18,7 +18,7 @@ class ClassicFacts(Group):
     """
 
     type = GroupType.CLASSIC
-    members: Members
+    members: ClassicMembers
     protocol_name: str | None = None
     leader_id: str | None = None
 
@@ -27,7 +27,7 @@ class ClassicFacts(Group):
         return (self.protocol_name or "") if self.state is GroupState.STABLE else ""
 
     def awaited_step(self, member: GroupMember, /) -> AwaitedStep | None:
-        assert isinstance(member, ClassicGroupMember), member
+        assert isinstance(member, ClassicMember), member
         if self.state is GroupState.PREPARING_REBALANCE:
             return "JOIN" if member.joining is None else None
         is_assigning = self.state is GroupState.COMPLETING_REBALANCE and member.member_id == self.leader_id

@@ -19,7 +19,7 @@ from broker.coordination.effects import Call, Committed, Failed, LogRecord, Now,
 from broker.groups.classic.departures import Departures
 from broker.groups.classic.facts import ClassicFacts
 from broker.groups.classic.group_value import stored_member, stored_value
-from broker.groups.classic.member import NO_BYTES, ClassicGroupMember, Joining, Members, Protocol
+from broker.groups.classic.member import NO_BYTES, ClassicMember, ClassicMembers, Joining, Protocol
 from broker.groups.context import GroupContext
 from broker.groups.group import Cause, Deadline, Event, GroupNote, GroupState
 from broker.groups.offsets import OffsetsToCommit
@@ -66,7 +66,7 @@ class ClassicGroup(ClassicFacts):
 
     def __init__(self, group_id: str, context: GroupContext, *, wall_ms: int) -> None:
         super().__init__(group_id, wall_ms=wall_ms)
-        self.members = Members()
+        self.members = ClassicMembers()
         self._context = context
         self._effects = context.effects
         self._settings = context.settings
@@ -191,7 +191,7 @@ class ClassicGroup(ClassicFacts):
         self._wait_for_join(member, call)
         self._rebalance(now, Cause.CHANGED if has_changed else Cause.LEADER, member, request.reason)
 
-    def _add(self, call: Call[JoinGroupResponse], member: ClassicGroupMember, now: Now, protocol_type: str) -> None:
+    def _add(self, call: Call[JoinGroupResponse], member: ClassicMember, now: Now, protocol_type: str) -> None:
         if not len(self.members):
             self.protocol_type = protocol_type
         self.members.add(member)
@@ -202,7 +202,7 @@ class ClassicGroup(ClassicFacts):
         self._wait_for_join(member, call)
         self._rebalance(now, Cause.JOINED, member)
 
-    def _wait_for_join(self, member: ClassicGroupMember, call: Call[JoinGroupResponse]) -> None:
+    def _wait_for_join(self, member: ClassicMember, call: Call[JoinGroupResponse]) -> None:
         before = self.members.wait_for_join(member, call)
         if before is not None:
             self._refuse_join(before, ErrorCode.REBALANCE_IN_PROGRESS, member.member_id)
@@ -231,14 +231,14 @@ class ClassicGroup(ClassicFacts):
         self._renew_session(member, now)
         self._store_replacement(call, member, joining, old_leader)
 
-    def _fence(self, member: ClassicGroupMember, now: Now) -> None:
+    def _fence(self, member: ClassicMember, now: Now) -> None:
         """Answer the waiting JoinGroup and SyncGroup of a static member's old process with FENCED_INSTANCE_ID."""
         code = ErrorCode.FENCED_INSTANCE_ID
         if (call := self.members.end_join(member)) is not None:
             self._refuse_join(call, code, member.member_id)
         self._refuse_sync(member, code, now)
 
-    def _rename(self, member: ClassicGroupMember, member_id: str) -> None:
+    def _rename(self, member: ClassicMember, member_id: str) -> None:
         old_id = member.member_id
         self._clear_deadline(Event.SESSION, old_id)
         self.members.rename(member, member_id)
@@ -249,7 +249,7 @@ class ClassicGroup(ClassicFacts):
             self._unsynced[member_id] = None
 
     def _store_replacement(
-        self, call: Call[JoinGroupResponse], member: ClassicGroupMember, joining: Joining, old_leader: str | None
+        self, call: Call[JoinGroupResponse], member: ClassicMember, joining: Joining, old_leader: str | None
     ) -> None:
         """Store the new id of a static member that has returned, and then answer its JoinGroup without a rebalance.
 
@@ -271,7 +271,7 @@ class ClassicGroup(ClassicFacts):
     # ---- rebalancing
 
     def _rebalance(
-        self, now: Now, cause: Cause, member: ClassicGroupMember | None = None, client_reason: str | None = None
+        self, now: Now, cause: Cause, member: ClassicMember | None = None, client_reason: str | None = None
     ) -> None:
         """Start a rebalance unless one is under way. End its joining phase if all have joined."""
         if self.state is not GroupState.PREPARING_REBALANCE:
@@ -417,7 +417,7 @@ class ClassicGroup(ClassicFacts):
             member.assignment = NO_BYTES
             self._refuse_sync(member, code, now)
 
-    def _refuse_sync(self, member: ClassicGroupMember, code: ErrorCode, now: Now) -> None:
+    def _refuse_sync(self, member: ClassicMember, code: ErrorCode, now: Now) -> None:
         if member.syncing is not None:
             self._effects.answer(member.syncing, SyncGroupResponse(error_code=code))
             member.syncing = None
@@ -437,7 +437,7 @@ class ClassicGroup(ClassicFacts):
     def restore(self, value: GroupMetadataValue | None) -> None:
         """Replace the group's state with the value of a log record. Sessions do not start before `start_sessions`."""
         self.stored_count = 0 if value is None else 1
-        self.members = Members()
+        self.members = ClassicMembers()
         value = value or GroupMetadataValue()
         self.protocol_type = value.protocol_type or None
         self.generation_id, self.protocol_name, self.leader_id = value.generation, value.protocol, value.leader
@@ -529,19 +529,19 @@ class ClassicGroup(ClassicFacts):
 
     # ---- helpers
 
-    def _remove_and_rebalance(self, member: ClassicGroupMember, now: Now, cause: Cause = Cause.LEFT) -> None:
+    def _remove_and_rebalance(self, member: ClassicMember, now: Now, cause: Cause = Cause.LEFT) -> None:
         self._remove(member)
         self._rebalance(now, cause, member)
 
-    def _expire(self, member: ClassicGroupMember, event: Event) -> None:
+    def _expire(self, member: ClassicMember, event: Event) -> None:
         self._context.on_note(GroupNote(self.group_id, event, member))
         self._remove(member)
 
-    def _remove(self, member: ClassicGroupMember) -> None:
+    def _remove(self, member: ClassicMember) -> None:
         self._drop(member, ErrorCode.UNKNOWN_MEMBER_ID)
         self._departures.store(member)
 
-    def _drop(self, member: ClassicGroupMember, code: ErrorCode) -> None:
+    def _drop(self, member: ClassicMember, code: ErrorCode) -> None:
         """Forget a member in memory, and answer its waiting calls with `code`."""
         member_id = member.member_id
         if (call := self.members.end_join(member)) is not None:
@@ -555,7 +555,7 @@ class ClassicGroup(ClassicFacts):
         if self.leader_id == member_id:
             self.leader_id = next((one.member_id for one in self.members), None)
 
-    def _renew_session(self, member: ClassicGroupMember, now: Now) -> None:
+    def _renew_session(self, member: ClassicMember, now: Now) -> None:
         """Restart the member's session timeout, unless the member waits for an answer and so can't time out."""
         if member.joining is None and member.syncing is None:
             self._set_deadline(Event.SESSION, now.monotonic_ms + member.session_timeout_ms, member.member_id)
@@ -577,9 +577,7 @@ class ClassicGroup(ClassicFacts):
 # client gives up its partitions. So it can't commit offsets for partitions that another member has by now.
 
 
-def find_member(
-    group: ClassicFacts, member_id: str, instance_id: str | None
-) -> tuple[ClassicGroupMember | None, ErrorCode]:
+def find_member(group: ClassicFacts, member_id: str, instance_id: str | None) -> tuple[ClassicMember | None, ErrorCode]:
     """Return the member that has this member id and, if one is given, this instance id.
 
     If there is no such member, return None and the error code. The code has no meaning when a member is found.
@@ -594,7 +592,7 @@ def find_member(
 
 def find_current_member(
     group: ClassicFacts, member_id: str, instance_id: str | None, generation_id: int
-) -> tuple[ClassicGroupMember | None, ErrorCode]:
+) -> tuple[ClassicMember | None, ErrorCode]:
     """Return the member and NONE if it exists and `generation_id` is current, or else None and an error code."""
     member, refusal = find_member(group, member_id, instance_id)
     if member is None:
@@ -625,7 +623,7 @@ def commit_error(group: ClassicFacts, commit: OffsetsToCommit, *, in_transaction
 # Builds the answers to the JoinGroup and SyncGroup requests of a classic group. Pure, and decides nothing.
 
 
-def join_response(group: ClassicFacts, member: ClassicGroupMember) -> JoinGroupResponse:
+def join_response(group: ClassicFacts, member: ClassicMember) -> JoinGroupResponse:
     """Return the answer to a member's JoinGroup. Only the leader gets the list of members, to assign partitions."""
     return JoinGroupResponse(
         generation_id=group.generation_id,
@@ -638,7 +636,7 @@ def join_response(group: ClassicFacts, member: ClassicGroupMember) -> JoinGroupR
 
 
 def rejoin_response(
-    group: ClassicFacts, member: ClassicGroupMember, joining: Joining, old_leader: str | None
+    group: ClassicFacts, member: ClassicMember, joining: Joining, old_leader: str | None
 ) -> JoinGroupResponse:
     """Return the answer to the JoinGroup of a static member that returns without a rebalance.
 
@@ -651,7 +649,7 @@ def rejoin_response(
     return replace(response, leader=old_leader or NO_MEMBER, members=[])
 
 
-def sync_response(group: ClassicFacts, member: ClassicGroupMember) -> SyncGroupResponse:
+def sync_response(group: ClassicFacts, member: ClassicMember) -> SyncGroupResponse:
     return SyncGroupResponse(
         protocol_type=group.protocol_type, protocol_name=group.protocol_name, assignment=member.assignment
     )

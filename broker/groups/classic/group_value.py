@@ -7,7 +7,7 @@ the new coordinator has another generation, and so the rebalance starts again.
 from collections.abc import Mapping
 
 from broker.groups.classic.facts import ClassicFacts
-from broker.groups.classic.member import NO_BYTES, ClassicGroupMember, Protocol
+from broker.groups.classic.member import NO_BYTES, ClassicMember, Protocol
 from broker.groups.records import GroupMetadataValue, MemberMetadata
 
 
@@ -36,9 +36,9 @@ def stored_value(group: ClassicFacts, assignments: Mapping[str, bytes]) -> Group
     )
 
 
-def stored_member(value: GroupMetadataValue, one: MemberMetadata) -> ClassicGroupMember:
+def stored_member(value: GroupMetadataValue, one: MemberMetadata) -> ClassicMember:
     """Build a member from the group's record. It supports only the group's protocol, because no other is stored."""
-    return ClassicGroupMember(
+    return ClassicMember(
         member_id=one.member_id,
         instance_id=one.group_instance_id,
         client_id=one.client_id,

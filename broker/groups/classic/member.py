@@ -1,8 +1,8 @@
 """The members of a classic group.
 
-`Members` counts the waiting members and the supporters of each protocol, so that a join costs the same in a group of
-any size. Invariants: `joining_count` is the number of members whose JoinGroup waits for an answer, and an instance id
-belongs to one member (KIP-345).
+`ClassicMembers` counts the waiting members and the supporters of each protocol, so that a join costs the same in a
+group of any size. Invariants: `joining_count` is the number of members whose JoinGroup waits for an answer, and an
+instance id belongs to one member (KIP-345).
 """
 
 from collections import Counter
@@ -26,7 +26,7 @@ class Protocol(NamedTuple):
 
 
 @dataclass(eq=False, slots=True, kw_only=True)
-class ClassicGroupMember(GroupMember):
+class ClassicMember(GroupMember):
     """A member of a classic group. `joining` and `syncing` are its unanswered JoinGroup and SyncGroup calls, if any."""
 
     protocols: tuple[Protocol, ...]
@@ -62,10 +62,10 @@ class Joining(NamedTuple):
     def protocols(self) -> tuple[Protocol, ...]:
         return tuple(Protocol(one.name, one.metadata) for one in self.request.protocols)
 
-    def as_member(self, member_id: str, *, knows_its_id: bool) -> ClassicGroupMember:
+    def as_member(self, member_id: str, *, knows_its_id: bool) -> ClassicMember:
         request = self.request
         timeout_ms = request.rebalance_timeout_ms
-        return ClassicGroupMember(
+        return ClassicMember(
             member_id=member_id,
             instance_id=request.group_instance_id,
             client_id=self.client_id,
@@ -77,14 +77,14 @@ class Joining(NamedTuple):
         )
 
 
-class Members:
+class ClassicMembers:
     """The members of one group by id, in the order in which they joined."""
 
     __slots__ = ("_by_id", "_by_instance", "_speakers", "joining_count", "metadata_bytes")
 
     def __init__(self) -> None:
-        self._by_id: dict[str, ClassicGroupMember] = {}
-        self._by_instance: dict[str, ClassicGroupMember] = {}
+        self._by_id: dict[str, ClassicMember] = {}
+        self._by_instance: dict[str, ClassicMember] = {}
         self._speakers: Counter[str] = Counter()
         """For each protocol name, how many members support it."""
         self.joining_count = 0
@@ -93,19 +93,19 @@ class Members:
     def __len__(self) -> int:
         return len(self._by_id)
 
-    def __iter__(self) -> Iterator[ClassicGroupMember]:
+    def __iter__(self) -> Iterator[ClassicMember]:
         return iter(self._by_id.values())
 
     def __contains__(self, member_id: str) -> bool:
         return member_id in self._by_id
 
-    def get(self, member_id: str) -> ClassicGroupMember | None:
+    def get(self, member_id: str) -> ClassicMember | None:
         return self._by_id.get(member_id)
 
-    def of_instance(self, instance_id: str) -> ClassicGroupMember | None:
+    def of_instance(self, instance_id: str) -> ClassicMember | None:
         return self._by_instance.get(instance_id)
 
-    def add(self, member: ClassicGroupMember) -> None:
+    def add(self, member: ClassicMember) -> None:
         assert member.member_id not in self._by_id, member.member_id
         self._by_id[member.member_id] = member
         if member.instance_id is not None:
@@ -113,7 +113,7 @@ class Members:
             self._by_instance[member.instance_id] = member
         self._count(member, 1)
 
-    def remove(self, member: ClassicGroupMember) -> None:
+    def remove(self, member: ClassicMember) -> None:
         """Remove a member. The caller must have answered the member's waiting calls."""
         assert self._by_id.pop(member.member_id) is member
         assert member.joining is None, member
@@ -122,7 +122,7 @@ class Members:
             del self._by_instance[member.instance_id]
         self._count(member, -1)
 
-    def update(self, member: ClassicGroupMember, new: ClassicGroupMember) -> None:
+    def update(self, member: ClassicMember, new: ClassicMember) -> None:
         """Copy the client, timeouts and protocols from `new` to `member`, which keeps its ids and its assignment."""
         self._count(member, -1)
         member.client_id, member.client_host = new.client_id, new.client_host
@@ -131,21 +131,19 @@ class Members:
         member.protocols = new.protocols
         self._count(member, 1)
 
-    def rename(self, member: ClassicGroupMember, member_id: str) -> None:
+    def rename(self, member: ClassicMember, member_id: str) -> None:
         """Change the member id of a static member whose new process has joined."""
         assert self._by_id.pop(member.member_id) is member
         member.member_id = member_id
         self._by_id[member_id] = member
 
-    def wait_for_join(
-        self, member: ClassicGroupMember, call: Call[JoinGroupResponse]
-    ) -> Call[JoinGroupResponse] | None:
+    def wait_for_join(self, member: ClassicMember, call: Call[JoinGroupResponse]) -> Call[JoinGroupResponse] | None:
         """Make `call` the member's waiting JoinGroup. Return the call that waited before, if there was one."""
         before, member.joining = member.joining, call
         self.joining_count += before is None
         return before
 
-    def end_join(self, member: ClassicGroupMember) -> Call[JoinGroupResponse] | None:
+    def end_join(self, member: ClassicMember) -> Call[JoinGroupResponse] | None:
         """Take the waiting JoinGroup call away from the member and return it, or return None if there is none."""
         before, member.joining = member.joining, None
         self.joining_count -= before is not None
@@ -157,7 +155,7 @@ class Members:
     def all_support_one_of(self, protocols: Sequence[Protocol]) -> bool:
         return any(self._speakers[one.name] == len(self._by_id) for one in protocols)
 
-    def bytes_with(self, member: ClassicGroupMember | None, protocols: Sequence[Protocol]) -> int:
+    def bytes_with(self, member: ClassicMember | None, protocols: Sequence[Protocol]) -> int:
         """Return the total size of the members' metadata if `member` (None: a new member) had these protocols."""
         before = 0 if member is None else member.metadata_bytes
         return self.metadata_bytes - before + sum(len(one.metadata) for one in protocols)
@@ -169,7 +167,7 @@ class Members:
             votes[next(one.name for one in member.protocols if self.all_support(one.name))] += 1
         return votes.most_common(1)[0][0]
 
-    def _count(self, member: ClassicGroupMember, by: int) -> None:
+    def _count(self, member: ClassicMember, by: int) -> None:
         self.metadata_bytes += by * member.metadata_bytes
         for name in {one.name for one in member.protocols}:
             self._speakers[name] += by

@@ -13,7 +13,7 @@ from broker.groups.classic.member import Joining
 from broker.groups.consumer.current_assignment import AssignmentState
 from broker.groups.consumer.facts import NO_TARGET
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.consumer.members import ConsumerGroupMember, Interest
+from broker.groups.consumer.members import ConsumerMember, Interest
 from broker.groups.consumer_protocol import Subscription, decode_subscription, encode_assignment
 from broker.groups.group import CONSUMER
 from wire.codec import DecodeError
@@ -67,7 +67,7 @@ def _subscription(joining: Joining) -> Subscription | None:
         return None
 
 
-def _join_error(group: ConsumerGroup, joining: Joining, old: ConsumerGroupMember | None) -> ErrorCode:
+def _join_error(group: ConsumerGroup, joining: Joining, old: ConsumerMember | None) -> ErrorCode:
     request, members, settings = joining.request, group.members, group.context.settings
     has_both_ids = request.member_id and request.group_instance_id is not None
     if has_both_ids and (refusal := group.find_member(request.member_id, request.group_instance_id)[1]):
@@ -86,11 +86,9 @@ def _join_error(group: ConsumerGroup, joining: Joining, old: ConsumerGroupMember
     return ErrorCode.MEMBER_ID_REQUIRED if needs_id else ErrorCode.NONE
 
 
-def _member(
-    joining: Joining, member_id: str, subscription: Subscription, old: ConsumerGroupMember | None
-) -> ConsumerGroupMember:
+def _member(joining: Joining, member_id: str, subscription: Subscription, old: ConsumerMember | None) -> ConsumerMember:
     classic = joining.as_member(member_id, knows_its_id=True)
-    member = ConsumerGroupMember(
+    member = ConsumerMember(
         member_id=member_id,
         instance_id=classic.instance_id if old is None else old.instance_id,
         client_id=classic.client_id,
@@ -125,7 +123,7 @@ def sync(
     group.context.journal.when_committed(lambda code: answer(SyncGroupResponse(error_code=code) if code else response))
 
 
-def _sync_error(group: ConsumerGroup, member: ConsumerGroupMember, request: SyncGroupRequest) -> ErrorCode:
+def _sync_error(group: ConsumerGroup, member: ConsumerMember, request: SyncGroupRequest) -> ErrorCode:
     if request.protocol_type not in (None, CONSUMER) or request.protocol_name not in (None, member.protocols[0].name):
         return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
     if member.current_assignment.epoch < group.assignment_epoch and not member.current_assignment.revoking:
@@ -145,7 +143,7 @@ def heartbeat(group: ConsumerGroup, member_id: str, instance_id: str | None, gen
     return ErrorCode.REBALANCE_IN_PROGRESS
 
 
-def _has_step(group: ConsumerGroup, member: ConsumerGroupMember) -> bool:
+def _has_step(group: ConsumerGroup, member: ConsumerMember) -> bool:
     """Whether the member must join again now, to get a new epoch or to give up or receive partitions.
 
     A member that waits for partitions joins only when all of them are free, because each join may pause the member.
@@ -171,7 +169,7 @@ def leave(group: ConsumerGroup, member_id: str, instance_id: str | None, now: No
 
 def _find(
     group: ConsumerGroup, member_id: str, instance_id: str | None, generation_id: int
-) -> tuple[ConsumerGroupMember | None, ErrorCode]:
+) -> tuple[ConsumerMember | None, ErrorCode]:
     member, refusal = group.find_member(member_id, instance_id)
     if member is None or not member.is_classic:
         return None, refusal or ErrorCode.UNKNOWN_MEMBER_ID

@@ -11,11 +11,11 @@ from broker.coordination.effects import Now
 from broker.groups.assigning.subscriptions import Partition
 from broker.groups.classic.group import ClassicGroup
 from broker.groups.classic.group_value import stored_value
-from broker.groups.classic.member import ClassicGroupMember
+from broker.groups.classic.member import ClassicMember
 from broker.groups.consumer.current_assignment import AssignmentState, CurrentAssignment
 from broker.groups.consumer.facts import FIRST_EPOCH
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.consumer.members import ConsumerGroupMember, Interest
+from broker.groups.consumer.members import ConsumerMember, Interest
 from broker.groups.consumer_protocol import (
     decode_assignment,
     decode_subscription,
@@ -56,7 +56,7 @@ def from_classic(classic: ClassicGroup, context: GroupContext, now: Now) -> Cons
     return group
 
 
-def _add_members(group: ConsumerGroup, classic: ClassicGroup, members: list[ClassicGroupMember]) -> None:
+def _add_members(group: ConsumerGroup, classic: ClassicGroup, members: list[ClassicMember]) -> None:
     """Add the classic members to the new group, each with the partitions that it may be reading.
 
     A member holds its last assignment. During a rebalance it may still own more partitions, which its subscription
@@ -64,7 +64,7 @@ def _add_members(group: ConsumerGroup, classic: ClassicGroup, members: list[Clas
     """
     epoch, holders = classic.generation_id, dict[Partition, str]()
 
-    def claim(member: ClassicGroupMember, partitions: list[Partition]) -> dict[Partition, int]:
+    def claim(member: ClassicMember, partitions: list[Partition]) -> dict[Partition, int]:
         free = [one for one in partitions if one not in holders]
         holders.update(dict.fromkeys(free, member.member_id))
         return dict.fromkeys(free, 0)
@@ -73,7 +73,7 @@ def _add_members(group: ConsumerGroup, classic: ClassicGroup, members: list[Clas
     for one, assigned in zip(members, assignments, strict=True):
         subscription = decode_subscription(one.metadata_for(classic.protocol_name) or one.protocols[0].metadata)
         assigned.update(claim(one, group.by_id(subscription.owned)))
-        member = ConsumerGroupMember(
+        member = ConsumerMember(
             member_id=one.member_id,
             instance_id=one.instance_id,
             client_id=one.client_id,
@@ -111,7 +111,7 @@ def to_classic(group: ConsumerGroup, now: Now) -> ClassicGroup:
     classic.protocol_type, classic.stored_count = CONSUMER, 1
     classic.generation_id = next((one.current_assignment.epoch for one in group.members), group.generation_id)
     for one in group.members:
-        member = ClassicGroupMember(
+        member = ClassicMember(
             member_id=one.member_id,
             instance_id=one.instance_id,
             client_id=one.client_id,

@@ -9,7 +9,7 @@ from typing import Final
 
 from broker.groups.assigning.assignors import ASSIGNORS, DEFAULT_ASSIGNOR
 from broker.groups.assigning.subscriptions import Partition, Topics
-from broker.groups.consumer.members import ConsumerGroupMember, Members
+from broker.groups.consumer.members import ConsumerMember, ConsumerMembers
 from broker.groups.consumer_protocol import encode_assignment, encode_subscription
 from broker.groups.context import GroupContext
 from broker.groups.group import CONSUMER, AwaitedStep, Group, GroupMember, GroupType
@@ -25,13 +25,13 @@ NO_TARGET: Final[frozenset[Partition]] = frozenset()
 
 class ConsumerFacts(Group):
     type = GroupType.CONSUMER
-    members: Members
+    members: ConsumerMembers
 
     def __init__(self, group_id: str, context: GroupContext, *, wall_ms: int) -> None:
         super().__init__(group_id, wall_ms=wall_ms)
         self.context = context
         self.protocol_type = CONSUMER
-        self.members = Members()
+        self.members = ConsumerMembers()
         self.generation_id = self.assignment_epoch = FIRST_EPOCH
         self.targets: dict[str, frozenset[Partition]] = {}
         """The target assignment of each member, by member id. It was computed for the epoch `assignment_epoch`."""
@@ -58,10 +58,10 @@ class ConsumerFacts(Group):
         return max(ASSIGNORS, key=votes.__getitem__) if votes else DEFAULT_ASSIGNOR
 
     def protocol_of(self, member: GroupMember, /) -> GroupType:
-        return GroupType.CLASSIC if isinstance(member, ConsumerGroupMember) and member.is_classic else self.type
+        return GroupType.CLASSIC if isinstance(member, ConsumerMember) and member.is_classic else self.type
 
     def awaited_step(self, member: GroupMember, /) -> AwaitedStep | None:
-        assert isinstance(member, ConsumerGroupMember), member
+        assert isinstance(member, ConsumerMember), member
         current, target = member.current_assignment, self.targets.get(member.member_id, NO_TARGET)
         if current.revoking or not target.issuperset(current.assigned):
             return "REVOKE"
@@ -93,7 +93,7 @@ class ConsumerFacts(Group):
 
     # ---- fencing
 
-    def find_member(self, member_id: str, instance_id: str | None) -> tuple[ConsumerGroupMember | None, ErrorCode]:
+    def find_member(self, member_id: str, instance_id: str | None) -> tuple[ConsumerMember | None, ErrorCode]:
         """Return the member that has this member id and any given instance id, or else None and the error code."""
         member = self.members.get(member_id) if instance_id is None else self.members.of_instance(instance_id)
         if member is None:
@@ -116,7 +116,7 @@ class ConsumerFacts(Group):
             return ErrorCode.NONE
         return ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH
 
-    def _may_commit(self, member: ConsumerGroupMember, commit: OffsetsToCommit) -> bool:
+    def _may_commit(self, member: ConsumerMember, commit: OffsetsToCommit) -> bool:
         """Whether the member may commit these partitions with the epoch that the commit has.
 
         An older epoch is accepted if the member has held all the partitions since that epoch (KIP-1251). The current
@@ -129,7 +129,7 @@ class ConsumerFacts(Group):
         held = (current.held_since((topic_ids[name], at)) if name in topic_ids else None for name, at in commit.offsets)
         return all(since is not None and since <= epoch for since in held)
 
-    def _names_lost_partition(self, member: ConsumerGroupMember, commit: OffsetsToCommit) -> bool:
+    def _names_lost_partition(self, member: ConsumerMember, commit: OffsetsToCommit) -> bool:
         """Whether the commit has a partition that belongs to another member.
 
         A transaction with such a commit must abort, because the partition's next owner processes the same records (G2).
@@ -138,7 +138,7 @@ class ConsumerFacts(Group):
         known = ((one, (topic_ids[one.topic], one.partition)) for one in commit.offsets if one.topic in topic_ids)
         return any(self._is_of_another(member, one.topic, partition) for one, partition in known)
 
-    def _is_of_another(self, member: ConsumerGroupMember, topic: str, partition: Partition) -> bool:
+    def _is_of_another(self, member: ConsumerMember, topic: str, partition: Partition) -> bool:
         """Whether another member holds the partition, or it is free, subscribed to and not in this member's target."""
         if partition in self.members.holders:
             return member.current_assignment.held_since(partition) is None

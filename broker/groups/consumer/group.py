@@ -19,7 +19,7 @@ from broker.groups.assigning.subscriptions import Partition, Topics
 from broker.groups.consumer import records
 from broker.groups.consumer.current_assignment import AssignmentState, next_assignment
 from broker.groups.consumer.facts import NO_TARGET, ConsumerFacts
-from broker.groups.consumer.members import ConsumerGroupMember
+from broker.groups.consumer.members import ConsumerMember
 from broker.groups.context import GroupContext
 from broker.groups.group import Cause, Deadline, Event, GroupNote, GroupState
 from broker.groups.journal import Undo
@@ -50,7 +50,7 @@ class ConsumerGroup(ConsumerFacts):
 
     # ---- members
 
-    def put(self, member: ConsumerGroupMember, now: Now) -> ConsumerGroupMember:
+    def put(self, member: ConsumerMember, now: Now) -> ConsumerMember:
         """Add or update a member, and return the member that the group has afterwards.
 
         A new member or a changed `interest` raises the group's epoch, so that a new assignment becomes due.
@@ -64,7 +64,7 @@ class ConsumerGroup(ConsumerFacts):
             self._raise_epoch(Cause.JOINED if old is None else Cause.CHANGED, member, now)
         return member
 
-    def hand_over(self, old: ConsumerGroupMember, member_id: str, now: Now) -> ConsumerGroupMember:
+    def hand_over(self, old: ConsumerMember, member_id: str, now: Now) -> ConsumerMember:
         """Replace a static member with its next process, which gets the assigned partitions and the target."""
         current = old.current_assignment._replace(
             epoch=0,
@@ -81,7 +81,7 @@ class ConsumerGroup(ConsumerFacts):
         self._set_targets({member_id: target})
         return new
 
-    def keep_place(self, member: ConsumerGroupMember, now: Now) -> None:
+    def keep_place(self, member: ConsumerMember, now: Now) -> None:
         """Keep a static member that has stopped in the group, until it returns or its session ends.
 
         The member keeps the partitions that it has of its target. Its other partitions are free at once.
@@ -94,7 +94,7 @@ class ConsumerGroup(ConsumerFacts):
         if current != member.current_assignment:
             self.store_current_assignment(replace(member, current_assignment=current), now)
 
-    def remove(self, member: ConsumerGroupMember, now: Now, cause: Cause = Cause.LEFT) -> None:
+    def remove(self, member: ConsumerMember, now: Now, cause: Cause = Cause.LEFT) -> None:
         """Remove a member; its partitions are free at once."""
         self._drop(member, now)
         self._forget_unused_pattern(member)
@@ -103,7 +103,7 @@ class ConsumerGroup(ConsumerFacts):
             # This record's timestamp stores when the group became empty. The retention of the offsets counts from then.
             self._finish_assignment({}, now)
 
-    def leave(self, member: ConsumerGroupMember, now: Now, *, keeps_place: bool) -> None:
+    def leave(self, member: ConsumerMember, now: Now, *, keeps_place: bool) -> None:
         """Let a member leave for good, or with `keeps_place` until the next start of its process."""
         self.joined_here.discard(member.member_id)
         if keeps_place:
@@ -112,8 +112,8 @@ class ConsumerGroup(ConsumerFacts):
             self.remove(member, now)
 
     def reconcile(
-        self, member: ConsumerGroupMember, owned: AbstractSet[Partition] | None, known_epoch: int, now: Now
-    ) -> ConsumerGroupMember:
+        self, member: ConsumerMember, owned: AbstractSet[Partition] | None, known_epoch: int, now: Now
+    ) -> ConsumerMember:
         """Move a member one step toward its target assignment, and return the updated member.
 
         `known_epoch` is the epoch in the member's request. `owned` has the partitions that the member says it owns, or
@@ -141,17 +141,17 @@ class ConsumerGroup(ConsumerFacts):
         self.store_current_assignment(member, now)
         return member
 
-    def store_current_assignment(self, member: ConsumerGroupMember, now: Now) -> None:
+    def store_current_assignment(self, member: ConsumerMember, now: Now) -> None:
         self._store(member, now, records.current_assignment_record(self.group_id, member))
 
-    def is_settled(self, member: ConsumerGroupMember) -> bool:
+    def is_settled(self, member: ConsumerMember) -> bool:
         """Whether the member has exactly its target assignment, and that target is for the group's current epoch."""
         current = member.current_assignment
         return current.progress is AssignmentState.SETTLED and current.epoch == self.generation_id
 
     # ---- patterns
 
-    def store_matches(self, member: ConsumerGroupMember, before: frozenset[str], version: int, now: Now) -> None:
+    def store_matches(self, member: ConsumerMember, before: frozenset[str], version: int, now: Now) -> None:
         """Store the topics that match the member's pattern, and copy them to members with the same pattern.
 
         Only members whose matches were `before` get the copy. This lets the group divide a new topic among all members
@@ -167,7 +167,7 @@ class ConsumerGroup(ConsumerFacts):
             if is_alike and self.matched_at.get(other.member_id) != version:
                 self._store(replace(other, interest=other.interest._replace(matches=interest.matches)), now)
 
-    def _forget_unused_pattern(self, old: ConsumerGroupMember | None) -> None:
+    def _forget_unused_pattern(self, old: ConsumerMember | None) -> None:
         if old is not None and old.interest.pattern and old.interest.pattern not in self.members.patterns:
             self._write([records.pattern_record(self.group_id, old.interest.pattern, None)])
 
@@ -220,7 +220,7 @@ class ConsumerGroup(ConsumerFacts):
         written = [records.target_record(self.group_id, *one) for one in targets.items()]
         self._write(written, lambda _: self.targets.update(before))
 
-    def _raise_epoch(self, cause: Cause, member: ConsumerGroupMember | None, now: Now) -> None:
+    def _raise_epoch(self, cause: Cause, member: ConsumerMember | None, now: Now) -> None:
         def undo(now: Now) -> None:
             self.generation_id -= 1
             self.update_state(now)
@@ -261,13 +261,13 @@ class ConsumerGroup(ConsumerFacts):
         if (member := self.members.get(member_id)) is not None and member.is_classic:
             self.restart_session(member, now)
 
-    def restart_session(self, member: ConsumerGroupMember, now: Now) -> None:
+    def restart_session(self, member: ConsumerMember, now: Now) -> None:
         if not member.is_classic:
             member.session_timeout_ms = self.session_timeout_ms
         deadline = Deadline(Event.HEARTBEAT, self.group_id, member.member_id)
         self.context.effects.deadlines.set(deadline, now.monotonic_ms + member.session_timeout_ms)
 
-    def await_member(self, member: ConsumerGroupMember, now: Now) -> None:
+    def await_member(self, member: ConsumerMember, now: Now) -> None:
         """Start the member's rebalance timeout, unless it runs already. At its end the member is removed."""
         deadline = Deadline(Event.REVOCATION, self.group_id, member.member_id)
         self.context.effects.deadlines.set_if_earlier(deadline, now.monotonic_ms + member.rebalance_timeout_ms)
@@ -330,12 +330,12 @@ class ConsumerGroup(ConsumerFacts):
         if state is not self.state:
             self.state, self.state_since_ms = state, now.wall_ms
 
-    def _store(self, member: ConsumerGroupMember, now: Now, *written: LogRecord) -> None:
+    def _store(self, member: ConsumerMember, now: Now, *written: LogRecord) -> None:
         old = self.members.get(member.member_id)
         self._set_in_memory(member.member_id, member, now)
         self._write(list(written), lambda now: self._set_in_memory(member.member_id, old, now))
 
-    def _drop(self, member: ConsumerGroupMember, now: Now) -> None:
+    def _drop(self, member: ConsumerMember, now: Now) -> None:
         member_id, target = member.member_id, self.targets.get(member.member_id, NO_TARGET)
 
         def undo(now: Now) -> None:
@@ -345,7 +345,7 @@ class ConsumerGroup(ConsumerFacts):
         self._set_in_memory(member_id, None, now)
         self._write(records.member_tombstones(self.group_id, member_id), undo)
 
-    def _set_in_memory(self, member_id: str, new: ConsumerGroupMember | None, now: Now) -> None:
+    def _set_in_memory(self, member_id: str, new: ConsumerMember | None, now: Now) -> None:
         """Set a member in memory, or remove it if `new` is None, and adjust its deadlines. This writes no record."""
         old = self.members.get(member_id)
         self.members.put(member_id, new)
@@ -370,7 +370,7 @@ class ConsumerGroup(ConsumerFacts):
         self.context.journal.write(written, undo)
 
 
-def _metadata(member: ConsumerGroupMember) -> tuple[object, ...]:
+def _metadata(member: ConsumerMember) -> tuple[object, ...]:
     """Return all that a member says about itself, so that `put` can see whether anything has changed."""
     timeouts = (member.rebalance_timeout_ms, member.session_timeout_ms if member.is_classic else None)
     client = (member.instance_id, member.client_id, member.client_host, member.rack_id)

@@ -14,7 +14,7 @@ from broker.coordination.effects import Now
 from broker.groups.assigning.assignors import ASSIGNORS
 from broker.groups.assigning.subscriptions import Names, Partition, by_topic
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.consumer.members import NO_NAMES, ConsumerGroupMember, Interest
+from broker.groups.consumer.members import NO_NAMES, ConsumerMember, Interest
 from metadata.group_configs import CONSUMER_HEARTBEAT_INTERVAL
 from wire.decoding import TEXT_BYTES_MAX
 from wire.errors import ErrorCode, RefusedError
@@ -186,7 +186,7 @@ def leave(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest, answer: 
     group.context.journal.when_committed(lambda code: answer(_not_stored(code) if code else response))
 
 
-def _find(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupMember:
+def _find(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest) -> ConsumerMember:
     member, code = group.find_member(request.member_id, request.instance_id)
     if code is ErrorCode.FENCED_INSTANCE_ID:
         raise RefusedError(code, "another member has this group.instance.id now: give each process its own")
@@ -215,7 +215,7 @@ def _owned(request: ConsumerGroupHeartbeatRequest) -> AbstractSet[Partition] | N
 
 
 def _answer_member(
-    group: ConsumerGroup, before: ConsumerGroupMember | None, beat: Heartbeat, answer: Answer, now: Now
+    group: ConsumerGroup, before: ConsumerMember | None, beat: Heartbeat, answer: Answer, now: Now
 ) -> None:
     """Apply a heartbeat to its member, move the member toward its target, and answer. `before` is None if it is new."""
     request, member_id = beat.request, beat.request.member_id
@@ -250,7 +250,7 @@ def _answer_member(
     group.context.journal.when_committed(on_outcome)
 
 
-def _update(group: ConsumerGroup, old: ConsumerGroupMember | None, beat: Heartbeat, now: Now) -> ConsumerGroupMember:
+def _update(group: ConsumerGroup, old: ConsumerMember | None, beat: Heartbeat, now: Now) -> ConsumerMember:
     """Create or update the member with the fields of the heartbeat, and return the member."""
     request, matches = beat.request, beat.matches
     before = Interest() if old is None else old.interest
@@ -261,7 +261,7 @@ def _update(group: ConsumerGroup, old: ConsumerGroupMember | None, beat: Heartbe
     else:
         instance_id, rack_id = old.instance_id, request.rack_id or old.rack_id
         timeout_ms = old.rebalance_timeout_ms if timeout_ms == UNCHANGED else timeout_ms
-    new = ConsumerGroupMember(
+    new = ConsumerMember(
         member_id=request.member_id,
         instance_id=instance_id,
         client_id=beat.client_id,
@@ -295,9 +295,7 @@ def _interest(before: Interest, beat: Heartbeat) -> Interest:
     return Interest(before.names if names is None else frozenset(names), pattern, matching, assignor)
 
 
-def _response(
-    group: ConsumerGroup, member: ConsumerGroupMember, *, has_assignment: bool
-) -> ConsumerGroupHeartbeatResponse:
+def _response(group: ConsumerGroup, member: ConsumerMember, *, has_assignment: bool) -> ConsumerGroupHeartbeatResponse:
     default_ms = group.context.settings.consumer_heartbeat_interval_ms
     interval_ms = group.context.number(group.group_id, CONSUMER_HEARTBEAT_INTERVAL, default_ms)
     interval_ms = min(interval_ms, member.session_timeout_ms // 2)

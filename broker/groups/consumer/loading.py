@@ -17,7 +17,7 @@ from broker.groups.assigning.subscriptions import Partition
 from broker.groups.consumer import records
 from broker.groups.consumer.current_assignment import AssignmentState, CurrentAssignment, Grants
 from broker.groups.consumer.group import ConsumerGroup
-from broker.groups.consumer.members import ConsumerGroupMember
+from broker.groups.consumer.members import ConsumerMember
 from broker.groups.context import GroupContext
 from broker.groups.kind import Kind, KindRecord, kind_record
 
@@ -57,11 +57,11 @@ def _name_of(key: Any) -> str:
     return getattr(key, "member_id", None) or getattr(key, "regular_expression", "")
 
 
-def _members(values: dict[type, dict[str, Any]]) -> list[ConsumerGroupMember]:
+def _members(values: dict[type, dict[str, Any]]) -> list[ConsumerMember]:
     patterns = {
         pattern: frozenset(value.topics) for pattern, value in values[records.ConsumerGroupRegularExpressionKey].items()
     }
-    members: dict[tuple[bool, str], ConsumerGroupMember] = {}
+    members: dict[tuple[bool, str], ConsumerMember] = {}
     for member_id, value in sorted(values[records.ConsumerGroupMemberMetadataKey].items()):
         member = records.read_member(member_id, value, patterns.get(value.subscribed_topic_regex, ()))
         if (current := values[records.ConsumerGroupCurrentMemberAssignmentKey].get(member_id)) is not None:
@@ -71,7 +71,7 @@ def _members(values: dict[type, dict[str, Any]]) -> list[ConsumerGroupMember]:
     return list(members.values())
 
 
-def _first_holders(members: list[ConsumerGroupMember]) -> dict[Partition, str]:
+def _first_holders(members: list[ConsumerMember]) -> dict[Partition, str]:
     """Return for each partition the id of the member that has held it the longest."""
     first: dict[Partition, tuple[int, str]] = {}
     for member in members:
@@ -82,7 +82,7 @@ def _first_holders(members: list[ConsumerGroupMember]) -> dict[Partition, str]:
     return {partition: member_id for partition, (_, member_id) in first.items()}
 
 
-def _only_own(member: ConsumerGroupMember, holders: dict[Partition, str]) -> CurrentAssignment:
+def _only_own(member: ConsumerMember, holders: dict[Partition, str]) -> CurrentAssignment:
     """Return the member's current assignment without the partitions that `holders` gives to another member."""
 
     def own(grants: Grants) -> Grants:

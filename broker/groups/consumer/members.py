@@ -1,7 +1,7 @@
 """The members of a group of KIP-848.
 
-Pure. `Members` keeps indexes and counts, so that a heartbeat costs the same in a group of any size. Invariants: a
-partition has at most one holder (G1); an instance id belongs to one member.
+Pure. `ConsumerMembers` keeps indexes and counts, so that a heartbeat costs the same in a group of any size. Invariants:
+a partition has at most one holder (G1); an instance id belongs to one member.
 """
 
 from collections import Counter
@@ -33,7 +33,7 @@ class Interest(NamedTuple):
 
 
 @dataclass(eq=False, slots=True, kw_only=True)
-class ConsumerGroupMember(GroupMember):
+class ConsumerMember(GroupMember):
     """A member of a group of KIP-848, which may use either protocol.
 
     The group replaces the object to change a member, so that it can put the old object back if the log refuses the
@@ -51,11 +51,11 @@ class ConsumerGroupMember(GroupMember):
         return bool(self.protocols)
 
 
-class Members:
+class ConsumerMembers:
     """The members of one group by id, in the order in which they joined."""
 
     def __init__(self) -> None:
-        self._by_id: dict[str, ConsumerGroupMember] = {}
+        self._by_id: dict[str, ConsumerMember] = {}
         self._by_instance: dict[str, str] = {}
         self.topics: dict[str, Names] = {}
         """The topics to which each member is subscribed, by name or by pattern. The key is the member id."""
@@ -73,17 +73,17 @@ class Members:
     def __len__(self) -> int:
         return len(self._by_id)
 
-    def __iter__(self) -> Iterator[ConsumerGroupMember]:
+    def __iter__(self) -> Iterator[ConsumerMember]:
         return iter(self._by_id.values())
 
-    def get(self, member_id: str) -> ConsumerGroupMember | None:
+    def get(self, member_id: str) -> ConsumerMember | None:
         return self._by_id.get(member_id)
 
-    def of_instance(self, instance_id: str) -> ConsumerGroupMember | None:
+    def of_instance(self, instance_id: str) -> ConsumerMember | None:
         member_id = self._by_instance.get(instance_id)
         return None if member_id is None else self._by_id[member_id]
 
-    def put(self, member_id: str, new: ConsumerGroupMember | None) -> None:
+    def put(self, member_id: str, new: ConsumerMember | None) -> None:
         """Add or replace a member, or remove it if `new` is None. This keeps all indexes and counts up to date."""
         old = self._by_id.get(member_id)
         if old is None or new is None or old.interest is not new.interest:
@@ -106,7 +106,7 @@ class Members:
             assert new.instance_id not in self._by_instance, new.instance_id
             self._by_instance[new.instance_id] = member_id
 
-    def _subscribe(self, member_id: str, new: ConsumerGroupMember | None) -> None:
+    def _subscribe(self, member_id: str, new: ConsumerMember | None) -> None:
         before = self.topics.pop(member_id, None)
         if new is not None:
             shared = self.topics[member_id] = self.subscriptions.add(new.interest.topics)
@@ -115,7 +115,7 @@ class Members:
         if before is not None:
             self.subscriptions.remove(before)
 
-    def _count(self, member: ConsumerGroupMember, by: int) -> None:
+    def _count(self, member: ConsumerMember, by: int) -> None:
         if member.interest.pattern:
             _add(self.patterns, member.interest.pattern, by)
         if member.interest.assignor is not None:

@@ -13,7 +13,7 @@ from broker.coordination.effects import LogRecord
 from broker.groups.assigning.subscriptions import Partition, by_topic
 from broker.groups.classic.member import Protocol
 from broker.groups.consumer.current_assignment import AssignmentState, CurrentAssignment, Grants
-from broker.groups.consumer.members import ConsumerGroupMember, Interest
+from broker.groups.consumer.members import ConsumerMember, Interest
 from broker.groups.kind import kind_record
 from wire.schema import NEVER, NO_UUID, Int8, Int32, Int64, Message, Versions, empty, tag
 
@@ -135,7 +135,7 @@ def assignment_record(group_id: str, epoch: int, wall_ms: int) -> LogRecord:
     return kind_record(ConsumerGroupTargetAssignmentMetadataKey(group_id), value)
 
 
-def member_value(member: ConsumerGroupMember) -> ConsumerGroupMemberMetadataValue:
+def member_value(member: ConsumerMember) -> ConsumerGroupMemberMetadataValue:
     classic = None
     if member.is_classic:
         classic = ClassicMemberMetadata(member.session_timeout_ms, [ClassicProtocol(*one) for one in member.protocols])
@@ -152,7 +152,7 @@ def member_value(member: ConsumerGroupMember) -> ConsumerGroupMemberMetadataValu
     )
 
 
-def member_record(group_id: str, member: ConsumerGroupMember) -> LogRecord:
+def member_record(group_id: str, member: ConsumerMember) -> LogRecord:
     return kind_record(ConsumerGroupMemberMetadataKey(group_id, member.member_id), member_value(member))
 
 
@@ -161,7 +161,7 @@ def target_record(group_id: str, member_id: str, target: Iterable[Partition]) ->
     return kind_record(ConsumerGroupTargetAssignmentMemberKey(group_id, member_id), value)
 
 
-def current_assignment_record(group_id: str, member: ConsumerGroupMember) -> LogRecord:
+def current_assignment_record(group_id: str, member: ConsumerMember) -> LogRecord:
     epoch, previous_epoch, progress, assigned, revoking = member.current_assignment
     value = ConsumerGroupCurrentMemberAssignmentValue(epoch, previous_epoch, progress, _held(assigned), _held(revoking))
     return kind_record(ConsumerGroupCurrentMemberAssignmentKey(group_id, member.member_id), value)
@@ -199,11 +199,11 @@ def group_tombstones(group_id: str) -> list[LogRecord]:
 # ---- reading
 
 
-def read_member(member_id: str, value: ConsumerGroupMemberMetadataValue, matches: Iterable[str]) -> ConsumerGroupMember:
+def read_member(member_id: str, value: ConsumerGroupMemberMetadataValue, matches: Iterable[str]) -> ConsumerMember:
     """Build a member without partitions from its metadata record. `matches` has the topics that match its pattern."""
     classic = value.classic_member_metadata or ClassicMemberMetadata()
     names, pattern = frozenset(value.subscribed_topic_names), value.subscribed_topic_regex or ""
-    return ConsumerGroupMember(
+    return ConsumerMember(
         member_id=member_id,
         instance_id=value.instance_id,
         client_id=value.client_id,

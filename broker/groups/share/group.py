@@ -49,7 +49,7 @@ class ShareMember(GroupMember):
     assigned: Assigned
 
 
-class Members:
+class ShareMembers:
     def __init__(self) -> None:
         self._by_id: dict[str, ShareMember] = {}
         self._by_topic: dict[str, set[str]] = {}
@@ -105,11 +105,11 @@ def state_record(group_id: str, partition: SharedPartition, state: ShareState | 
 class ShareGroup(Group):
     type = GroupType.SHARE
     expires = False
-    members: Members
+    members: ShareMembers
 
     def __init__(self, group_id: str, context: GroupContext, *, wall_ms: int) -> None:
         super().__init__(group_id, wall_ms=wall_ms)
-        self.members = Members()
+        self.members = ShareMembers()
         self.protocol_type = PROTOCOL_TYPE
         self.stored_count = 1
         self.presets: Presets | None = None

@@ -1,8 +1,8 @@
 """The output formats of `kraft consume`: `-f` templates, JSON documents and plain values.
 
 The formatters take many records at once, column by column, so that their loops run in C. Templates print values as
-bytes, without decoding them. Invariant: `record_documents.py` converts a document of `json_document` back to the same
-record, byte for byte.
+bytes, without decoding them. Invariant: `inputs/record_documents.py` converts a document of `json_document` back to the
+same record, byte for byte.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Sends a request to one node after another, as `retries.py` decides, and only where `cluster_check.py` allows.
+"""Sends a request to one node after another, as `protocol/retries.py` decides, and where `cluster_check.py` allows.
 
 It logs each attempt at DEBUG, and each lost or regained server at INFO. Invariant: the log has no header, query or
 body, and no node's message, because these may have a secret or a record's content.

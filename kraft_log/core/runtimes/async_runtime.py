@@ -90,7 +90,7 @@ class _BrokenConnectionError(Exception):
 async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
     """Keep aiohttp from repeating a GET, PUT or DELETE whose connection broke. It has no public switch for that.
 
-    A repeated poll would skip the records of the lost answer, and only `retries.py` knows what may be repeated.
+    A repeated poll would skip the records of the lost answer, and only `protocol/retries.py` may decide on a retry.
     """
     try:
         return await send(request)

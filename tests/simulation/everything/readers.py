@@ -16,7 +16,7 @@ from tests.simulation.clients import Client
 from tests.simulation.consumer import FETCH_VERSION
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.ledger import TIERED, TOPICS, Ledger, Record
-from tests.simulation.groups.members import ClassicMember, ConsumerMember, Member
+from tests.simulation.groups.members import Member, SimulatedClassicMember, SimulatedConsumerMember
 from tests.simulation.queues.ledger import Delivery
 from tests.simulation.queues.workers import GROUP as QUEUE
 from tests.simulation.racks.route import Route
@@ -267,7 +267,7 @@ class GroupReader(Fetcher, Member):
                 position.is_committed = True
 
 
-class ConsumerReader(GroupReader, ConsumerMember):
+class ConsumerReader(GroupReader, SimulatedConsumerMember):
     group_id = "consumer"
 
     def __init__(self, cluster: WholeCluster, number: int) -> None:
@@ -275,7 +275,7 @@ class ConsumerReader(GroupReader, ConsumerMember):
         self._begin()
 
 
-class ClassicReader(GroupReader, ClassicMember):
+class ClassicReader(GroupReader, SimulatedClassicMember):
     """Its commits have no leader epoch, as those of older clients and of the HTTP API."""
 
     group_id = "classic"

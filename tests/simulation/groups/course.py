@@ -12,7 +12,14 @@ from metadata.requests import CreatePartitionsRequest, CreateTopicRequest
 from tests.simulation.clients import Client
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.course import HEALED_WITHIN_S, Course
-from tests.simulation.groups.members import GROUP, INTERVAL_MS, SESSION_MS, ClassicMember, ConsumerMember, Member
+from tests.simulation.groups.members import (
+    GROUP,
+    INTERVAL_MS,
+    SESSION_MS,
+    Member,
+    SimulatedClassicMember,
+    SimulatedConsumerMember,
+)
 from tests.simulation.groups.owners import Owners
 from tests.simulation.nemesis import POINTS, Nemesis
 from tests.simulation.transactions.topics import LASTING_TOPIC, leader_of
@@ -120,7 +127,11 @@ class GroupCourse(Course):
     def _start(self, slot: int, classic_share: float) -> None:
         parts = (self._cluster, next(self._numbers), self._owners)
         is_classic = self._rng.random() < classic_share
-        member = ClassicMember(*parts) if is_classic else ConsumerMember(*parts, None if slot else "static")
+        member = (
+            SimulatedClassicMember(*parts)
+            if is_classic
+            else SimulatedConsumerMember(*parts, None if slot else "static")
+        )
         member.outcomes, self._members[slot] = self._outcomes, member
         member.start()
 

@@ -108,7 +108,7 @@ class Member(Client, ABC):
             if not self._past or not self.epoch:
                 continue
             member_id, (epoch, partition) = self.member_id, self.rng.choice(self._past)
-            if isinstance(self, ConsumerMember) and self.rng.random() < 0.5:
+            if isinstance(self, SimulatedConsumerMember) and self.rng.random() < 0.5:
                 epoch = self.epoch
             offset, is_late = next(self._owners.offsets), epoch < self.epoch
             topics = [OffsetCommitRequestTopic("", partition[0], [OffsetCommitRequestPartition(partition[1], offset)])]
@@ -126,7 +126,7 @@ class Member(Client, ABC):
                 self._owners.committed(member_id, partition, offset, sent_s, is_late=is_late)
 
 
-class ConsumerMember(Member):
+class SimulatedConsumerMember(Member):
     """As Kafka's clients, it sends all fields after a failure, and otherwise only what has changed."""
 
     def __init__(self, cluster: SimulatedCluster, number: int, owners: Owners, instance_id: str | None) -> None:
@@ -171,7 +171,7 @@ class ConsumerMember(Member):
         await self._send(ApiKey.CONSUMER_GROUP_HEARTBEAT, request)
 
 
-class ClassicMember(Member):
+class SimulatedClassicMember(Member):
     """Eager or cooperative. As the leader of a classic group it assigns, and watches the number of partitions."""
 
     def __init__(self, cluster: SimulatedCluster, number: int, owners: Owners) -> None:
