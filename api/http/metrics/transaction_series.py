@@ -27,10 +27,8 @@ async def transaction_families(node: Node, pace: Pace) -> list[Family]:
         ended.add(counts[outcome], labels_of(outcome=outcome))
     hanging = Family("kraft_transactions_hanging")
     for cause in HangingCause:
-        hanging.add(
-            sum(one.count for one in node.coordinators.hanging_watch.summary if one.cause == cause),
-            labels_of(cause=cause),
-        )
+        count = sum(one.count for one in node.coordinators.hanging_watch.summary if one.cause == cause)
+        hanging.add(count, labels_of(cause=cause))
     open_count = 0
     for shard in node.coordinators.transaction_search.shards():
         open_count += len(node.coordinators.transaction_search.unfinished_in(shard))
