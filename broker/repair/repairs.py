@@ -216,10 +216,21 @@ class Repairs:
         logs = dict.fromkeys((*self._opened_damaged, *self.damaged))
         return [log for log in logs if not log.is_closed and log.damaged_from is not None]
 
+    def _needs_donors(self, log: PartitionLog) -> bool:
+        """Return whether the log has a gap for whose sake a reassignment must keep the other replicas.
+
+        No replica can fill the gap that has stopped the log of an unclean leader. The operator ends that damage by
+        making this replica the only one, so that reassignment must not wait.
+        """
+        state, own_id = self._node.image.partition(*log.key), self._node.broker_id
+        leads_alone = state is not None and state.leader == own_id and len(state.in_sync_replicas) == 1
+        return bool(log.retained_gaps) and not (leads_alone and log.stopped_from == log.damaged_from)
+
     def report(self) -> DamageReport | None:
         if not (self.damaged or self._opened_damaged or self.history.has_entries):
             return None
-        keys, paths = tuple(log.key for log in self._damaged_logs() if log.retained_gaps), (*self.history.failures(),)
+        keys = tuple(log.key for log in self._damaged_logs() if self._needs_donors(log))
+        paths = (*self.history.failures(),)
         if not (keys or paths) or not self._is_upgraded:
             return None
         return DamageReport(broker_id=self._node.broker_id, partitions=keys[:NAMED_MAX], failing_paths=paths)

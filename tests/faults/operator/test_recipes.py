@@ -53,6 +53,7 @@ class Shell:
             shell.wait(200)
         finally:
             subprocess.run(["bash", "-c", f"kill -9 -- -{shell.pid}"], capture_output=True, check=False)
+            shell.wait()  # after a timeout, its ResourceWarning would fail a later test
         assert may_fail or shell.returncode == 0, f"{lines}\n{out.read_text()[-2000:]}\n{err.read_text()[-3000:]}"
         return out.read_text()
 
