@@ -334,14 +334,14 @@ async def test_the_metadata_version_rises_and_never_falls(api, cluster):
         assert 200 == answer.status, answer
         return tuple(answer.body[name] for name in ("version", "latest_version", "older_broker_ids"))
 
-    assert (1, 12, []) == state(await api("GET", path))
-    assert (2, 12, []) == state(await api("PUT", path, json={"version": 2}))
-    assert (2, 12, []) == state(await api("PUT", path, json={"version": 2}))
-    for body, reason in (({"version": 1}, "no way back"), ({"version": 13}, "from 1 to 12"), ({}, "version")):
+    assert (1, 13, []) == state(await api("GET", path))
+    assert (2, 13, []) == state(await api("PUT", path, json={"version": 2}))
+    assert (2, 13, []) == state(await api("PUT", path, json={"version": 2}))
+    for body, reason in (({"version": 1}, "no way back"), ({"version": 14}, "from 1 to 13"), ({}, "version")):
         answer = await api("PUT", path, json=body)
         assert 400 == answer.status, answer
         assert reason in answer.body["message"], answer
-    assert (2, 12, []) == state(await api("GET", path))
+    assert (2, 13, []) == state(await api("GET", path))
 
 
 USERS = "/v3/clusters/-/users"
