@@ -1,0 +1,69 @@
+"""The question before a command destroys something: it says how much is lost, and on which cluster."""
+
+import sys
+import threading
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from cli.client.http_client import HttpClient
+from cli.terminal.failure import Failure
+from cli.terminal.invocation import current
+from cli.terminal.plain_text import printable
+
+COUNTING_S_MAX: Final = 2.0
+
+FindLosses = Callable[[], Iterable[str]]
+"""Asks the cluster what a change would destroy, and returns or yields a whole sentence for each loss.
+
+It runs in another thread, so it must not print or use `current()`.
+"""
+
+
+def ask_or_warn(client: HttpClient, action: str, find_losses: FindLosses) -> None:
+    """Tell the operator what `action`, such as "Delete queue mails", would destroy. Raise Failure if they decline.
+
+    This is for commands that scripts run without -y. So it asks only if stdin, stdout and stderr are all terminals, and
+    otherwise warns on stderr. If nothing is lost, it prints nothing. With -y, it does not call `find_losses`.
+    """
+    invocation = current()
+    asks = invocation.may_ask and sys.stdout.isatty()
+    if invocation.assume_yes or (invocation.quiet and not asks):
+        return
+    cluster = name_cluster(client)
+    if not (losses := count_losses(find_losses)):
+        return
+    if asks:
+        invocation.confirm("\n".join([*losses, f"{printable(action)} on {cluster}?"]))
+    else:
+        invocation.notice(f"Warning for {cluster}: {' '.join(losses)}")
+
+
+def name_cluster(client: HttpClient) -> str:
+    """Return the words that name the client's cluster in a question, and keep the client with that cluster.
+
+    Call it before `count_losses`, because the first request of a command may ask for a password.
+    """
+    cluster_id = client.api.list_clusters()["data"][0]["cluster_id"]
+    client.cluster.follows = False
+    return printable(f"cluster {cluster_id} at {client.server}")
+
+
+def count_losses(find_losses: FindLosses) -> list[str]:
+    """Return the sentences that `find_losses` yields in time, and one more if it has failed or is still counting."""
+    found: list[str] = []
+    problem: str | None = f"counting took more than {COUNTING_S_MAX:g} s"
+
+    def collect() -> None:
+        nonlocal problem
+        try:
+            for loss in find_losses():
+                found.append(loss)  # noqa: PERF402 - the caller may read the list before it is complete
+            problem = None
+        except Failure as failure:
+            problem = failure.problem
+
+    counting = threading.Thread(target=collect, name="kraft-counting", daemon=True)
+    counting.start()
+    counting.join(COUNTING_S_MAX)
+    unknown = [] if problem is None else [f"Could not count what would be lost: {problem.removesuffix('.')}."]
+    return [printable(sentence) for sentence in (*found, *unknown)]
