@@ -54,6 +54,9 @@ def test_a_wrong_policy_from_an_earlier_release_can_be_corrected_and_blocks_no_o
     name = "__consumer_offsets"
     world = world_with(name)
     topic_id = world.image.topic(name).topic_id
-    world.propose(AlterTopicConfigs(topic_id=topic_id, set_configs={}, deleted_configs=("cleanup.policy",)))
+    wrong = {"cleanup.policy": "delete"}
+    world.propose(
+        AlterTopicConfigs(topic_id=topic_id, set_configs=wrong, deleted_configs=(), min_in_sync_replicas=None)
+    )
     assert "2" == alter(world, name, "min.insync.replicas", "2")["min.insync.replicas"]
     assert "compact" == alter(world, name, "cleanup.policy", "compact")["cleanup.policy"]
