@@ -85,6 +85,8 @@ class _Snapshot(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The field is left out before metadata version 6."""
     deleted_epochs: DeletedEpochs | UnsetType = UNSET
     """The field is left out before metadata version 8."""
+    file_defaults: dict[bounds.BrokerIdField, Configs] | UnsetType = UNSET
+    """The field is left out before metadata version 13."""
 
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
@@ -176,6 +178,7 @@ def encode_snapshot(image: Image) -> bytes:
             first_voters_count=image.first_voters_count or UNSET,
             losses=image.losses or UNSET,
             deleted_epochs=image.deleted_epochs or UNSET,
+            file_defaults=dict(image.file_defaults) or UNSET,
             session_timeout_ms=(
                 UNSET if image.session_timeout_ms == EARLIER_SESSION_TIMEOUT_MS else image.session_timeout_ms
             ),
@@ -218,6 +221,7 @@ def decode_snapshot(data: bytes) -> Image:
         first_voters_count=parts.first_voters_count or 0,
         losses=parts.losses or (),
         deleted_epochs=parts.deleted_epochs or (),
+        file_defaults=parts.file_defaults or None,
         session_timeout_ms=parts.session_timeout_ms or EARLIER_SESSION_TIMEOUT_MS,
     )
 

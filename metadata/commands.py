@@ -23,6 +23,7 @@ from metadata.image import (
     FIRST_METADATA_VERSION,
     METADATA_V4,
     METADATA_V5,
+    METADATA_V13,
     TRANSACTIONS_METADATA_VERSION,
     BrokerIds,
     BrokerMark,
@@ -283,6 +284,26 @@ class AlterBrokerConfigs(_Command, frozen=True, kw_only=True):
     min_in_sync_replicas: Annotated[int, Meta(ge=1, le=MAX_INT32)] | UnsetType = UNSET
 
 
+class StatedDefaults(Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """The names and values that one process of a broker has stated from its file (`metadata.file_defaults`)."""
+
+    broker_id: bounds.BrokerIdField
+    broker_epoch: bounds.EpochField
+    values: Annotated[
+        tuple[tuple[bounds.ConfigNameField, bounds.ConfigValueField], ...], Meta(max_length=bounds.MAX_CONFIGS)
+    ]
+
+
+class StoreFileDefaults(_Command, frozen=True, kw_only=True):
+    """Replace what these brokers have stated from their files. Precondition: each broker has the given epoch.
+
+    If the default of `min.insync.replicas` changes, that acts as in `AlterBrokerConfigs` (S3).
+    """
+
+    METADATA_VERSION: ClassVar[int] = METADATA_V13
+    files: Annotated[tuple[StatedDefaults, ...], Meta(min_length=1, max_length=bounds.MAX_CHANGES_PER_COMMAND)]
+
+
 class AlterGroupConfigs(_Command, frozen=True, kw_only=True):
     """Set and delete settings of a group. Precondition: no more than `GROUPS_MAX` groups have settings afterwards."""
 
@@ -412,6 +433,7 @@ Command: TypeAlias = (
     | AllocateProducerIds
     | SetReplicationThrottle
     | AlterBrokerConfigs
+    | StoreFileDefaults
     | AlterGroupConfigs
     | SetMetadataVersion
     | ChangeRemote

@@ -38,6 +38,7 @@ class Delta(Struct, frozen=True, kw_only=True):
     metadata_version_changed: bool = False
     replication_throttle_changed: bool = False
     broker_configs_changed: bool = False
+    """Whether dynamic settings have changed, or the defaults that nodes have stated from their files."""
     remote_changed: bool = False
     access_changed: bool = False
     transaction_version_changed: bool = False
@@ -103,7 +104,9 @@ class Delta(Struct, frozen=True, kw_only=True):
             replication_throttle_changed=(
                 before.replication_throttle_bytes_per_s != after.replication_throttle_bytes_per_s
             ),
-            broker_configs_changed=before.broker_configs != after.broker_configs,
+            broker_configs_changed=(
+                before.broker_configs != after.broker_configs or before.file_defaults != after.file_defaults
+            ),
             remote_changed=before.remote != after.remote,
             access_changed=before.access != after.access,
             transaction_version_changed=before.transaction_version != after.transaction_version,

@@ -1,4 +1,4 @@
-"""Describes the settings in force for a group. Its own values override its presets, which override this node's."""
+"""Describes the settings in force for a group. Its own values override its presets, which override the nodes'."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -6,6 +6,7 @@ from typing import Final
 from broker.configuration.broker_configs import describe_setting
 from broker.configuration.config_keys import KEYS
 from broker.configuration.node_config import NodeConfig
+from broker.configuration.stated_defaults import overruled_defaults
 from metadata.group_configs import GROUP_CONFIGS, LAST_DECLARATION
 from metadata.image import Image
 from metadata.topic_configs import ConfigEntry, ConfigSource, ConfigSynonym, TopicConfig
@@ -17,10 +18,10 @@ PRESET_PREFIX: Final = "preset."
 def describe_group(group_id: str, presets: Mapping[str, str], config: NodeConfig, image: Image) -> list[ConfigEntry]:
     """Describe all settings of a group, even if the group does not exist. `presets` come from `Shares.presets_of`."""
     own = image.group_configs.get(group_id, {})
-    entries = []
+    entries, overruled = [], overruled_defaults(config, image)
     internal = [LAST_DECLARATION] if LAST_DECLARATION.name in own else []
     for setting in (*GROUP_CONFIGS.values(), *internal):
-        synonyms = _defaults(setting, config)
+        synonyms = _defaults(setting, config, overruled)
         if (preset := presets.get(setting.name)) is not None:
             name = PRESET_PREFIX + setting.name
             synonyms = (ConfigSynonym(name=name, value=preset, source=ConfigSource.PRESET), *synonyms)
@@ -32,9 +33,9 @@ def describe_group(group_id: str, presets: Mapping[str, str], config: NodeConfig
     return entries
 
 
-def _defaults(setting: TopicConfig, config: NodeConfig) -> tuple[ConfigSynonym, ...]:
+def _defaults(setting: TopicConfig, config: NodeConfig, overruled: Mapping[str, str]) -> tuple[ConfigSynonym, ...]:
     if setting.broker_key in KEYS:
-        # Groups use only the node's own value. A dynamic broker setting of the same name is accepted but has no effect,
+        # Groups use only the nodes' files. A dynamic broker setting of the same name is accepted but has no effect,
         # so no dynamic settings are passed here.
-        return describe_setting(setting.broker_key, config, {}).synonyms
+        return describe_setting(setting.broker_key, config, {}, overruled).synonyms
     return (ConfigSynonym(name=setting.name, value=setting.default, source=ConfigSource.DEFAULT),)

@@ -117,9 +117,14 @@ class ActiveController:
             self._keeping_task.cancel()
 
     def on_image_change(self, image: Image, delta: Delta) -> None:
-        """Tick soon if brokers have changed, or if partitions may have lost their leader."""
+        """Tick soon if brokers or their settings have changed, or if partitions may have lost their leader."""
         self._keeping.on_image_change(image, delta)
-        if delta.changed_brokers or (delta.changed_partitions and not delta.created_topics):
+        if (
+            delta.changed_brokers
+            or delta.broker_configs_changed
+            or delta.metadata_version_changed
+            or (delta.changed_partitions and not delta.created_topics)
+        ):
             self._soon.set()
 
     async def handle(self, envelope: Envelope, timeout_s: float) -> AdminAnswer:

@@ -55,6 +55,7 @@ from metadata.commands import (
     SetMetadataVersion,
     SetReplicationThrottle,
     SetTransactionVersion,
+    StoreFileDefaults,
     UnfenceBroker,
     UnregisterBroker,
 )
@@ -214,6 +215,7 @@ _HANDLERS: Final[dict[type, Callable[[Image, int, Any], ApplyResult]]] = {
     AllocateProducerIds: _allocate_producer_ids,
     SetReplicationThrottle: _set_replication_throttle,
     AlterBrokerConfigs: broker_entries.alter_configs,
+    StoreFileDefaults: broker_entries.store_file_defaults,
     AlterGroupConfigs: group_entries.alter_configs,
     ChangeRemote: change_remote,
     AlterUser: access_entries.alter_user,

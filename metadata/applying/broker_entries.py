@@ -17,11 +17,14 @@ from metadata.commands import (
     BeginControlledShutdown,
     FenceBroker,
     RegisterBroker,
+    StoreFileDefaults,
     UnfenceBroker,
     UnregisterBroker,
 )
 from metadata.delta import NOTHING, Delta
+from metadata.file_defaults import most_cautious
 from metadata.image import METADATA_V4, Broker, BrokerMark, Image
+from metadata.topic_configs import MIN_IN_SYNC
 from wire.errors import ErrorCode, RefusedError
 
 
@@ -108,10 +111,37 @@ def unregister(image: Image, index: int, command: UnregisterBroker) -> ApplyResu
         brokers={b: kept for b, kept in image.brokers.items() if b != broker.broker_id},
         answers={b: kept for b, kept in image.answers.items() if b != broker.broker_id},
         broker_configs={b: kept for b, kept in image.broker_configs.items() if b != broker.broker_id},
+        file_defaults={b: kept for b, kept in image.file_defaults.items() if b != broker.broker_id},
     )
-    had_configs = broker.broker_id in image.broker_configs
+    had_configs = broker.broker_id in image.broker_configs or broker.broker_id in image.file_defaults
     delta = Delta(changed_brokers=frozenset((broker.broker_id,)), broker_configs_changed=had_configs)
+    return _with_files_minimum(image, after, delta, index)
+
+
+def store_file_defaults(image: Image, index: int, command: StoreFileDefaults) -> ApplyResult:
+    files = dict(image.file_defaults)
+    for stated in command.files:
+        files[registered_broker(image, stated.broker_id, stated.broker_epoch).broker_id] = dict(stated.values)
+    if files == image.file_defaults:
+        return ApplyResult(image, NOTHING, Done(index=index))
+    after = structs.replace(image, file_defaults=files)
+    return _with_files_minimum(image, after, Delta(broker_configs_changed=True), index)
+
+
+def _with_files_minimum(before: Image, after: Image, delta: Delta, index: int) -> ApplyResult:
+    """Finish an entry that has changed `file_defaults`: adapt the partitions if their minimum has changed (S3)."""
+    minimum = _files_minimum(after)
+    if minimum is not None and minimum != _files_minimum(before):
+        after, partitions = with_default_min_in_sync_replicas(after, minimum)
+        delta = structs.replace(delta, changed_partitions=partitions)
     return ApplyResult(after, delta, Done(index=index))
+
+
+def _files_minimum(image: Image) -> int | None:
+    """Return the files' default of `min.insync.replicas`, or None if none is stated or a dynamic one overrides it."""
+    if not image.file_defaults or MIN_IN_SYNC in image.broker_configs.get(CLUSTER_WIDE, {}):
+        return None
+    return int(most_cautious(MIN_IN_SYNC, image.file_defaults.values()))
 
 
 def alter_configs(image: Image, index: int, command: AlterBrokerConfigs) -> ApplyResult:

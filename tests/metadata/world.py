@@ -111,7 +111,7 @@ class World:
         decided = self.controller.register(self.image, request, now_ms=self.now_ms)
         return self.propose(decided) if isinstance(decided, Proposal) else decided
 
-    def beat(self, broker_id: int, **requests: bool) -> HeartbeatAnswer:
+    def beat(self, broker_id: int, **requests) -> HeartbeatAnswer:
         heartbeat = Heartbeat(
             broker_id=broker_id,
             broker_epoch=self.image.brokers[broker_id].epoch,

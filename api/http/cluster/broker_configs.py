@@ -33,6 +33,7 @@ from api.http.routing.resources import Links
 from api.http.routing.route import SecondCopy
 from broker.configuration.broker_configs import BrokerConfigEntry, describe_broker, describe_cluster_wide
 from broker.configuration.restart_settings import without_settled
+from broker.configuration.stated_defaults import overruled_defaults
 from broker.node import Node
 from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS
 from metadata.image import Broker
@@ -113,7 +114,10 @@ class BrokerConfigs(_DynamicConfigs[BrokerConfigData]):
     async def settings(self, request: web.Request, owner: int) -> list[BrokerConfigData]:
         links, node = Links(request), context_of(request).node
         entries = describe_broker(
-            node.config, node.image.broker_configs, session_timeout_ms=node.image.session_timeout_ms
+            node.config,
+            node.image.broker_configs,
+            session_timeout_ms=node.image.session_timeout_ms,
+            overruled=overruled_defaults(node.config, node.image),
         )
         return [BrokerConfigData(broker_id=owner, **_fields(links, self.path(owner), entry)) for entry in entries]
 

@@ -161,7 +161,9 @@ async def get_share_group(received: GroupRequest) -> ListReply[ShareGroupData]:
     described = ShareGroupData(
         **structs.asdict(entry) | structs.asdict(counts_of(views, now_ms)),
         presets=group.presets or {},
-        settings=values_in_force(node.image.group_configs.get(group_id, {}), group.presets, node.groups.settings),
+        settings=values_in_force(
+            node.image.group_configs.get(group_id, {}), group.presets, node.groups.settings, node.image
+        ),
         http_workers=_http_workers(views),
         partitions=[],
     )

@@ -24,6 +24,7 @@ from broker.steps import collect
 from metadata.access.acls import Operation, ResourceType
 from metadata.answers import TopicCreated
 from metadata.broker_settings import dynamic_topic_defaults
+from metadata.file_defaults import cautious_topic_defaults
 from metadata.requests import ConfigChange, CreateTopicRequest
 from metadata.topic_configs import describe
 from wire.errors import ErrorCode, RefusedError
@@ -133,7 +134,11 @@ def _result(call: AdminCall, topic_request: CreateTopicRequest, answer: TopicCre
     configs = {change.name: change.value for change in topic_request.configs if change.value is not None}
     topic = call.node.image.topics.get(answer.topic_id)
     dynamic = dynamic_topic_defaults(call.node.image.broker_configs)
-    entries = describe(configs if topic is None else topic.configs, call.node.config.topic_defaults, dynamic)
+    entries = describe(
+        configs if topic is None else topic.configs,
+        cautious_topic_defaults(call.node.config.topic_defaults, call.node.image),
+        dynamic,
+    )
     return CreatableTopicResult(
         answer.name,
         topic_id=NO_UUID if topic_request.validate_only else answer.topic_id,

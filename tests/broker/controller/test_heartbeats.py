@@ -4,6 +4,7 @@ import asyncio
 from types import SimpleNamespace
 from uuid import UUID
 
+from broker.configuration.config import load_config
 from broker.controller.controller_session import ControllerSession
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.registration import Registration
@@ -62,7 +63,7 @@ def heartbeats(link: FakeLink) -> Heartbeats:
         peer=Endpoint("127.0.0.1", 2),
         clean_shutdown=True,
     )
-    node = stand_in_node(quorum=FakeQuorum(), config=SimpleNamespace(broker_heartbeat_interval_ms=100))
+    node = stand_in_node(quorum=FakeQuorum(), config=load_config(None, {}, ["broker.heartbeat.interval.ms=100"])[0])
     return Heartbeats(
         node,
         link,
