@@ -373,10 +373,13 @@ def _span(span_ms: int) -> str:
 def full_disk_reasons(disks: Iterable[FullDisk]) -> Iterator[Finding]:
     for disk in disks:
         refused = "records, offsets of groups or transactions" if disk.refuses_coordinators else "records"
+        problem = f"and accepts no {refused} (log.dir.reserved.bytes): free space, or lower retention"
+        if disk.lacks_inodes:
+            problem = "but no free inodes, so it can't create files: delete files on that disk, or unused topics"
         yield Finding(
             Condition.DISK_FULL,
             f"the disk of node {disk.broker_id} is full: log directory {disk.path} has {_size(disk.free_bytes)} free "
-            f"and accepts no {refused} (log.dir.reserved.bytes): free space, or lower retention",
+            + problem,
         )
         if (log := disk.unfreed) is not None:
             others = f" and of {disk.unfreed_count - 1} more" if disk.unfreed_count > 1 else ""

@@ -430,6 +430,9 @@ class SimulatedStorage:
     def total_bytes(self, path: str) -> int:
         return self.capacity_bytes
 
+    def lacks_inodes(self, path: str) -> bool:
+        return False
+
     def lock(self, path: str) -> int:
         handle = self.open(path, create=True)
         if path in self._locks.values():

@@ -2,10 +2,13 @@
 
 import errno
 from random import Random
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from logstore.log_config import LogConfig
+from logstore.storage import PosixStorage
 from tests.logstore.owner import TOPIC_ID, Owner, append, batch, copied, read_all
 from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import ErrorCode, RefusedError
@@ -147,7 +150,7 @@ def test_a_disk_is_full_until_the_write_that_it_refused_would_fit():
     assert owner.directory.shortage() is None
     with pytest.raises(RefusedError):
         append(log, [bytes(1000)], now_ms=5000)
-    assert ((64 << 20) + 500, False) == owner.directory.shortage()
+    assert ((64 << 20) + 500, False, False) == owner.directory.shortage()
     storage.capacity_bytes += 1000
     assert owner.directory.shortage() is None
 
@@ -162,6 +165,44 @@ def test_a_disk_that_reports_space_and_takes_no_write_is_full_for_a_while():
     assert owner.directory.shortage().refuses_coordinators
     owner.directory.tick(3000)
     assert owner.directory.shortage() is None
+
+
+def test_a_disk_that_refuses_a_new_file_is_full_for_a_while():
+    storage, owner, log = a_log_with_ten_records()
+    owner.directory.tick(0)
+    storage.fail("open", errno.EDQUOT, path=".log")
+    with pytest.raises(RefusedError, match=r"no space for a new segment of [^(]*$"):
+        log.roll()
+    assert (True, False) == owner.directory.shortage()[1:]
+
+
+def test_a_disk_without_inodes_is_full_until_it_has_some_and_its_refusals_say_so():
+    storage, owner, log = a_log_with_ten_records()
+    storage.lacks_inodes = lambda _: True
+    assert owner.directory.shortage().lacks_inodes
+    storage.fail("open", errno.ENOSPC, path=".log")
+    with pytest.raises(RefusedError, match="the disk has no free inodes"):
+        log.roll()
+    owner.directory.tick(0)
+    owner.directory.tick(60_000)
+    assert owner.directory.shortage().lacks_inodes
+    del storage.lacks_inodes
+    assert owner.directory.shortage() is None
+
+
+@pytest.mark.parametrize(
+    ("inodes_count", "free_count", "creates_files", "is_lacking"),
+    [(200, 50, True, False), (200, 2, True, True), (200, 0, False, True), (200, 0, True, False), (0, 0, False, False)],
+)
+def test_inodes_are_lacking_only_where_the_file_system_limits_them(
+    tmp_path, monkeypatch, inodes_count, free_count, creates_files, is_lacking
+):
+    with monkeypatch.context() as patch:
+        patch.setattr("os.statvfs", lambda _: SimpleNamespace(f_files=inodes_count, f_favail=free_count))
+        if not creates_files:
+            patch.setattr("os.open", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+        assert is_lacking == PosixStorage().lacks_inodes(str(tmp_path))
+    assert [] == [*tmp_path.iterdir()]
 
 
 def test_free_space_is_asked_for_seldom():

@@ -85,3 +85,17 @@ async def test_full_replicas_free_what_was_trimmed_and_health_names_what_does_no
     await one.cluster.until(lambda: "can't free" not in one.reasons(one.first), "freed", 3)
     assert 20 == one.replica(one.third).log.segments[0].base_offset
     one.cluster.fail_power(one.third)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@scenario
+async def test_a_leader_without_inodes_hands_over_and_health_says_what_is_lacking(one: Partition):
+    disk = one.cluster.machines[one.first].disk
+    disk.lacks_inodes = lambda _: True
+    await one.led_by(one.second)
+    await one.write()
+    assert "free but no free inodes" in one.reasons(one.third)
+    del disk.lacks_inodes
+    await one.led_by(one.first, 12)
+    assert "inodes" not in one.reasons(one.third)
