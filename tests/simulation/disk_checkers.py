@@ -19,7 +19,7 @@ NEVER_RETRIED: Final = ("pwrite", "fdatasync", "fsync_directory")
 RESERVED_BYTES: Final = 64 << 20
 """The default of `log.dir.reserved.bytes`."""
 COORDINATORS_LEAVE_BYTES: Final = 16 << 20
-COORDINATOR_TOPICS: Final = ("__consumer_offsets", "__transaction_state")
+COORDINATOR_TOPICS: Final = ("__consumer_offsets", "__transaction_state", "__schedules")
 ASKED_WITHIN_S: Final = SPACE_CHECK_MS / 1000 + 0.01
 
 
