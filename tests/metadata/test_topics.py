@@ -4,10 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from broker.configuration.config import load_config
+from broker.controller.controller_settings import controller_settings_of
 from metadata.answers import Done, Refused, TopicCreated
 from metadata.codec import encode_snapshot
 from metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, PartitionAssignment
-from metadata.image import METADATA_V7
+from metadata.image import METADATA_V7, METADATA_V12, METADATA_V13
 from metadata.requests import (
     AlterConfigsRequest,
     ConfigChange,
@@ -349,3 +351,36 @@ def test_an_entry_with_an_unregistered_replica_is_refused(world):
     answer = world.propose(CreateTopic(topic_id=an_id(5), name="t", assignments=stray, configs={}))
     assert isinstance(answer, Refused)
     assert ErrorCode.INVALID_REPLICA_ASSIGNMENT == answer.code
+
+
+def test_l10_half_of_a_nodes_memory_is_for_replicas_of_10_kib():
+    config, _ = load_config(None, {}, [f"node.memory.bytes={500 * 2**20}"])
+    assert 25_600 == controller_settings_of(config).topics.replicas_max
+
+
+def test_l10_new_partitions_are_refused_at_the_limit_of_memory_but_restores_and_internal_topics_are_not():
+    world = World(brokers=3, policy=replace(DEFAULT_SETTINGS.topics, replicas_max=4))
+    world.ask(SetMetadataVersionRequest(version=METADATA_V13))
+    world.ask(CreateTopicRequest(name="a", partitions_count=3, replication_factor=3))
+    world.ask(CreateTopicRequest(name="b", partitions_count=3, replication_factor=1))
+    for request in (
+        CreateTopicRequest(name="c", partitions_count=1),
+        CreateTopicRequest(name="c", replicas_assignments=((1,),), validate_only=True),
+        CreatePartitionsRequest(name="b", partitions_count=4),
+    ):
+        refused = refusal(world, request)
+        assert ErrorCode.POLICY_VIOLATION is refused.code
+        assert "memory for 12 replicas, and has 12, so 1 more" in refused.message
+    world.ask(DeleteTopicRequest(name="b"))
+    world.ask(CreatePartitionsRequest(name="a", partitions_count=4))
+    world.ask(CreateTopicRequest(name="restored", configs=(ConfigChange(name="mirror.source", value="backup"),)))
+    world.ask(CreatePartitionsRequest(name="restored", partitions_count=50))
+    world.ask(CreateTopicRequest(name="taken-over", topic_id=an_id(77)))
+    world.ask(CreateTopicRequest(name="__consumer_offsets", internal=True))
+    assert {"a", "restored", "taken-over", "__consumer_offsets"} == world.image.topic_ids.keys()
+
+
+def test_l10_partitions_have_no_limit_of_memory_before_metadata_version_13():
+    world = World(brokers=1, policy=replace(DEFAULT_SETTINGS.topics, replicas_max=4))
+    world.ask(SetMetadataVersionRequest(version=METADATA_V12))
+    assert 5 == world.ask(CreateTopicRequest(name="a", partitions_count=5)).partitions_count
