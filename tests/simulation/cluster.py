@@ -25,6 +25,7 @@ from tests.simulation.network import Network
 from tests.simulation.partition_checkers import PartitionCheckers
 from tests.simulation.process import SHORT_TIMES, SimulatedProcess, config_of
 from tests.simulation.quorum import MetadataLog
+from tests.simulation.retention_checker import RetentionChecker
 from tests.simulation.virtual_loop import VirtualLoop, virtual_loop
 from tests.simulation.watch import TOPIC, Watch
 from wire.errors import RefusedError
@@ -67,6 +68,7 @@ class SimulatedCluster:
         self.metadata.on_commit = self.watch.committed
         self.metadata.on_propose = self.watch.proposed
         self.watch.knows_topic = self._knows_topic
+        self.retention = RetentionChecker(self)
         self.machines = {
             node_id: SimulatedMachine(node_id, loop, Random(f"{seed} machine {node_id}")) for node_id in self.node_ids
         }
@@ -320,5 +322,5 @@ def simulated_cluster(
     # Long work pauses when a clock says so. With the real clock, a busy machine would add pauses to the run.
     with virtual_loop() as loop, patch("broker.steps.perf_counter", loop.time):
         cluster = make(loop, seed, **settings)
-        with cluster.watch.installed(), cluster.network.with_descriptors():
+        with cluster.watch.installed(), cluster.retention.installed(), cluster.network.with_descriptors():
             yield cluster

@@ -7,6 +7,7 @@ from tests.simulation.clock_faults import ClockCourse, OnlyClocks
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.course import Course, ReplicationCourse
 from tests.simulation.damage.course import DamageCourse, DivergedDonorCourse
+from tests.simulation.differing_files import ClusterWithFiles, DifferingFilesCourse
 from tests.simulation.distance.course import DistanceCourse
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.course import EverythingCourse
@@ -53,6 +54,7 @@ DISTANCE: Final = "distance"
 FLOODS: Final = "floods"
 LATE_JOINS: Final = "late-joins"
 FEW_PRODUCERS: Final = "few-producers"
+DIFFERING_FILES: Final = "differing-files"
 OUTAGES: Final = "outages"
 SOLE_REPLICAS: Final = "sole-replicas"
 DAMAGE: Final = "damage"
@@ -95,6 +97,7 @@ KINDS: Final = {
     FLOODS: Kind(FloodCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     LATE_JOINS: Kind(LateJoinCourse, Nemesis),
     FEW_PRODUCERS: Kind(FewProducersCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
+    DIFFERING_FILES: Kind(DifferingFilesCourse, Nemesis, ((3, 3), (3, 3), (4, 3)), ClusterWithFiles),
     OUTAGES: Kind(OutageCourse, Nemesis, ((3, 3), (3, 3), (4, 3))),
     SOLE_REPLICAS: Kind(SoleReplicaCourse, Nemesis, ((1, 1),)),
     FLAPPING: Kind(ReplicationCourse, FlappingLinks),

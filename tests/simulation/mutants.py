@@ -5,7 +5,7 @@ A mutant breaks one rule while its context is active. Those of the cores are sha
 """
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from types import SimpleNamespace
@@ -15,6 +15,7 @@ from uuid import UUID
 from weakref import WeakKeyDictionary
 
 from api.kafka.flow.outgoing import OutgoingAnswers
+from broker import reconciler
 from broker.clock_check import ClockCheck
 from broker.controller.heartbeats import Heartbeats
 from broker.controller.registration import Registration
@@ -37,6 +38,7 @@ from logstore.producers.log_producers import LogProducers
 from logstore.producers.producer_state import ProducerState
 from logstore.producers.producer_table import NEVER, ProducerTable
 from logstore.storage import Bytes, Storage, parent_directory, write_fully
+from metadata import broker_settings
 from metadata.deciding.disk_speeds import DiskSpeeds
 from metadata.deciding.fitness import Impairment
 from metadata.directory_proofs import DirectoryTrust, judge
@@ -45,6 +47,7 @@ from runtime.background import work_queue
 from tests.broker.replication import model_mutants
 from tests.simulation.kinds import (
     CLOCKS,
+    DIFFERING_FILES,
     FEW_PRODUCERS,
     FLAPPING,
     FLOODS,
@@ -246,7 +249,7 @@ def a_restart_forgets_what_was_committed() -> Iterator[None]:
         yield
 
 
-@mutant("followers delete committed records", "S1")
+@mutant("followers delete committed records", "S1", "S32")
 def followers_delete_what_is_committed() -> Iterator[None]:
     committed = LeaderFetcher._commit
 
@@ -390,6 +393,20 @@ def _never_judged(verdict: DirectoryTrust) -> AbstractContextManager[Any]:
         return DirectoryTrust.FITS if judge(*of) is verdict else judge(*of)
 
     return patch("metadata.deciding.controller.judge", believe)
+
+
+# ---- the nodes' files
+
+
+@mutant("a node takes the retention from its own file", "S32", kind=DIFFERING_FILES)
+def retention_of_the_own_file() -> Iterator[None]:
+    in_force = broker_settings.topic_defaults
+
+    def of_own_file(own: Mapping[str, str], image: Image) -> dict[str, str]:
+        return in_force(own, image) | {name: value for name, value in own.items() if name.startswith("retention.")}
+
+    with patch.object(reconciler, "topic_defaults", of_own_file):
+        yield
 
 
 # ---- clocks

@@ -17,9 +17,11 @@ from typing import Any
 import pytest
 
 from tests.simulation.campaign import checked
+from tests.simulation.differing_files import EXPIRIES
 from tests.simulation.kinds import (
     BACKUPS,
     CLOCKS,
+    DIFFERING_FILES,
     DISTANCE,
     EVERYTHING,
     FEW_PRODUCERS,
@@ -101,6 +103,13 @@ def test_l9_a_flood_moves_nothing_and_a_node_that_freezes_in_it_is_fenced(seed: 
 @each_seed(few(range(2)), many(range(2, 4)))
 def test_s9_a_request_for_a_follower_s_former_process_does_not_put_it_in_sync(seed: int) -> None:
     assert checked(seed, LATE_JOINS).faults["late join"]
+
+
+@each_seed(few(range(2), ci=1), many(range(2, 20)))
+def test_s32_one_nodes_file_costs_no_record_that_the_other_files_keep(seed: int) -> None:
+    ran = checked(seed, DIFFERING_FILES)
+    assert ran.faults["edited file"]
+    assert ran.outcomes[EXPIRIES]
 
 
 @each_seed(few(range(1)), many(range(1, 8)))

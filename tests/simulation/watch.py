@@ -319,6 +319,8 @@ class Watch:
 
     def _may_be_old(self, log: PartitionLog, now_ms: int) -> None:
         address = current_process().address
+        if log.config.retention_bytes >= 0:
+            return  # a size limit needs no clock, and `retention_checker.py` judges the deletion
         if now_ms < self._clocks_ms[address]:
             raise ViolationError("S20", f"the clock of node {address} jumped back, and it deletes up to {log}")
         if self.only_clocks_jump:

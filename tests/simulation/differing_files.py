@@ -1,0 +1,90 @@
+"""Runs in which the operator edits the nodes' files one at a time, and restarts them, beside all other faults (S32).
+
+The topic has no settings of its own. One node's file always has `min.insync.replicas=2` and forbids unclean elections,
+so the usual promises hold whatever the other files say. The retention begins short in all files, and then goes up and
+down. A restarted node begins with stale metadata (`quorum.py`), which often has a shorter retention than the cluster.
+"""
+
+from collections import Counter
+from contextvars import Context
+from random import Random
+from typing import Any, Final
+
+from broker.configuration.node_config import NodeConfig
+from metadata.image import Image
+from metadata.requests import ConfigChange
+from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.course import FAULTS_S, ReplicationCourse
+from tests.simulation.process import config_of
+from tests.simulation.retention_checker import Limits
+from tests.simulation.virtual_loop import VirtualLoop
+
+RETENTIONS: Final = (
+    (("log.retention.ms=1500",), ("log.retention.ms=5000",), ("log.retention.ms=-1",)),
+    (("log.retention.bytes=4000",), ("log.retention.bytes=20000",), ("log.cleanup.policy=",)),
+)
+"""By the seed, the choice of lines for a file, from careless to cautious."""
+CARELESS: Final = ("min.insync.replicas=1", "unclean.leader.election.enable=true", "log.flush.interval.messages=1000")
+EDITS_COUNT: Final = 6
+EXPIRIES: Final = "deletions by retention"
+
+
+class ClusterWithFiles(SimulatedCluster):
+    def __init__(self, loop: VirtualLoop, seed: int, **sizes: int) -> None:
+        super().__init__(loop, seed, **sizes)
+        self.settings += ("log.segment.bytes=4096",)
+        self.retentions = RETENTIONS[seed % len(RETENTIONS)]
+        self.files = dict.fromkeys(self.node_ids, self.retentions[0])
+        self._cautious_id = Random(f"{seed} cautious").choice(self.node_ids)
+        self._counted: list[tuple[int, dict[int, Limits]]] = [(0, {})]
+        """From each index of the metadata log on, the limits with which each node counts at least."""
+        self._registered: dict[object, Limits] = {}
+        self.metadata.on_commit = self._on_commit
+        self.retention.files_at = self._files_at
+
+    @property
+    def topic_configs(self) -> tuple[ConfigChange, ...]:
+        return ()
+
+    def config_of(self, node_id: int) -> NodeConfig:
+        own = self.files[node_id] + (() if node_id == self._cautious_id else CARELESS)
+        return config_of(node_id, self.voters, (self.redo_setting, *self.settings, *own))
+
+    def _on_commit(self, index: int, command: bytes) -> None:
+        """Note which files count: that of a node in service, and for a fenced one either that or its next file."""
+        self.watch.committed(index, command)
+        for process in self.processes.values():
+            if (node := process.node) is not None:
+                self._registered[node._directories.proofs.incarnation_id] = Limits.of(node.config.topic_defaults)
+        counted = dict(self._counted[-1][1])
+        for node_id, broker in self.watch.image.brokers.items():
+            if (file := self._registered.get(broker.incarnation_id)) is None:
+                continue
+            if not broker.fenced:
+                counted[node_id] = file
+            elif (former := counted.get(node_id)) is not None:
+                counted[node_id] = Limits(*map(min, former[:2], file[:2]), former.deletes or file.deletes)
+        self._counted.append((index, counted))
+
+    def _files_at(self, image: Image) -> list[Limits]:
+        return next(list(files.values()) for index, files in reversed(self._counted) if index <= image.applied_index)
+
+
+class DifferingFilesCourse(ReplicationCourse):
+    def outcomes(self) -> Counter[str]:
+        return super().outcomes() + Counter({EXPIRIES: self._cluster.retention.expiries_count})
+
+    async def _before_faults(self) -> None:
+        rng = Random(f"{self._cluster.seed} files")
+        await self._cluster.run_for(2.0)
+        for _ in range(EDITS_COUNT):
+            self._cluster.loop.call_later(rng.uniform(0, FAULTS_S), self._edit, rng, context=Context())
+
+    def _edit(self, rng: Random) -> None:
+        cluster: Any = self._cluster
+        node_id = rng.choice(cluster.node_ids)
+        cluster.files[node_id] = rng.choice(cluster.retentions)
+        self._nemesis.note(f"edit-{cluster.loop.time()}", "edited file", f"node {node_id}: {cluster.files[node_id]}")
+        if node_id in cluster.processes:
+            cluster.kill(node_id)
+            cluster.start(node_id)
