@@ -17,12 +17,14 @@ class UnfinishedJobs(Struct, frozen=True, array_like=True, gc=False):
     wait_ms: int
 
 
-class SealedLetters(Struct, frozen=True, array_like=True, gc=False):
+class SealedLetters(Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
     """What a share group needs to try its dead letters again."""
 
     seal_key: int
     waiting: tuple[tuple[int, int, int], ...]
     """The dead letters that wait, as ranges of (first seal number, count, lowest offset of the letters' jobs)."""
+    copied: tuple[int, ...] = ()
+    """The first numbers of the ranges whose letters have copies of their records. Only with `retention.queue`."""
 
 
 class QueueCopy(Struct, frozen=True, kw_only=True, array_like=True, gc=False, omit_defaults=True):

@@ -116,7 +116,7 @@ class LetterWriter:
                 claim.release()
             for offset, letter in letters.items():
                 if letter.number is not None and self._core.is_unfinished(offset):
-                    self._book.add(letter.number, offset)
+                    self._book.add(letter.number, offset, has_copy=letter.has_copy and self._context.has_version_13)
                 self._context.tracebacks.forget(self._last_delivery(offset))
                 self._core.finish_dead_letters(offset, offset + 1)
             self._queue.changed()

@@ -271,6 +271,7 @@ def _queue_restores(group_id: str, kept: list[tuple[GroupOffset, int]]) -> Itera
         del partition["has_presets"], partition["letters"]
         if queue.letters is not None:
             partition |= {"seal_key": queue.letters.seal_key, "waiting_letters": queue.letters.waiting}
+            partition |= {"copied_letters": queue.letters.copied} if queue.letters.copied else {}
             entries_count += len(queue.letters.waiting)
         partitions.append(cast("RestoredPartition", partition))  # the stored state has the names of the route
         entries_count += 1 + len(queue.unfinished)

@@ -18,6 +18,7 @@ READ_ELSEWHERE = {
     "errors.deadletterqueue.group.enable",
     "min.insync.replicas",
     "remote.log.delete.on.disable",
+    "retention.queue",
     "schema.validation.payload",
     "unclean.leader.election.enable",
 }

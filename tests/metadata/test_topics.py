@@ -384,3 +384,20 @@ def test_l10_partitions_have_no_limit_of_memory_before_metadata_version_13():
     world = World(brokers=1, policy=replace(DEFAULT_SETTINGS.topics, replicas_max=4))
     world.ask(SetMetadataVersionRequest(version=METADATA_V12))
     assert 5 == world.ask(CreateTopicRequest(name="a", partitions_count=5)).partitions_count
+
+
+def test_retention_queue_needs_version_13_and_is_deleted_only_by_name():
+    world, queue = World(brokers=1), ConfigChange(name="retention.queue", value="mails")
+    empty = ConfigChange(name="retention.queue", value="")
+    world.ask(SetMetadataVersionRequest(version=METADATA_V12))
+    world.ask(CreateTopicRequest(name="a", configs=(empty,)))
+    for request in (CreateTopicRequest(name="b", configs=(queue,)), AlterConfigsRequest(name="a", changes=(queue,))):
+        assert "retention.queue" in refusal(world, request).message
+    world.ask(SetMetadataVersionRequest(version=METADATA_V13))
+    world.ask(AlterConfigsRequest(name="a", changes=(queue,)))
+    world.ask(AlterConfigsRequest(name="a", changes=(), replaces=True))
+    assert {"retention.queue": "mails"} == world.image.topic("a").configs
+    world.ask(AlterConfigsRequest(name="a", changes=(empty,), replaces=True))
+    assert {} == world.image.topic("a").configs
+    world.ask(CreateTopicRequest(name="__consumer_offsets", internal=True))
+    assert "internal topic" in refusal(world, AlterConfigsRequest(name="__consumer_offsets", changes=(queue,))).message

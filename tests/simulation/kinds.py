@@ -27,6 +27,7 @@ from tests.simulation.progress.course import LastingPartition, ProgressCourse
 from tests.simulation.queues.course import QueueCourse, QueueNemesis
 from tests.simulation.queues.ordering import KeyedCluster, OrderedCourse, OrderedEverythingCourse, OrderedNemesis
 from tests.simulation.queues.throttling import ThrottledCourse
+from tests.simulation.queues.trimming import TrimmedCourse
 from tests.simulation.racks.course import (
     RackedCluster,
     RackedTieredCluster,
@@ -67,6 +68,7 @@ BACKUPS: Final = "backups"
 MIRRORS: Final = "mirrors"
 QUEUES: Final = "queues"
 THROTTLED_QUEUES: Final = "throttled-queues"
+TRIMMED_QUEUES: Final = "trimmed-queues"
 ORDERED_QUEUES: Final = "ordered-queues"
 ORDERED_EVERYTHING: Final = "ordered-everything"
 SCHEDULES: Final = "schedules"
@@ -109,6 +111,7 @@ KINDS: Final = {
     BACKUPS: Kind(BackupCourse, BackupNemesis, ((3, 3), (3, 3), (4, 3))),
     QUEUES: Kind(QueueCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
     THROTTLED_QUEUES: Kind(ThrottledCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
+    TRIMMED_QUEUES: Kind(TrimmedCourse, QueueNemesis, ((3, 3), (3, 3), (4, 3))),
     ORDERED_QUEUES: Kind(OrderedCourse, OrderedNemesis, ((3, 3), (3, 3), (4, 3)), KeyedCluster),
     ORDERED_EVERYTHING: Kind(OrderedEverythingCourse, MachineFaults, ((3, 3), (3, 1), (3, 3), (4, 3)), WholeCluster),
     SCHEDULES: Kind(ScheduleCourse, ScheduleNemesis, ((3, 3), (3, 3), (4, 3))),

@@ -47,9 +47,11 @@ from tests.simulation.kinds import (
     TIERED_TRANSACTIONS,
     TIERING,
     TRANSACTIONS,
+    TRIMMED_QUEUES,
 )
 from tests.simulation.progress.course import NETWORK_FAULTS
 from tests.simulation.queues.ordering import KEPT_OPEN, NODE_FULL, PARTITION_FULL, RETRIED, SAME_KEY, SEEKS
+from tests.simulation.queues.trimming import TRIMS
 from tests.simulation.racks.course import FOLLOWER_READS, SENT_BACK
 from tests.simulation.run import RunResult, run
 from tests.simulation.series import RecordCounts, few, many
@@ -179,6 +181,11 @@ def test_a_paused_and_limited_queue_keeps_its_rate_and_loses_no_job_whatever_fai
     counts = checked(seed, THROTTLED_QUEUES).transactions
     assert 1 == counts["pauses"]
     record_counts(counts)
+
+
+@each_seed(few(range(2), ci=1, means={TRIMS: 3}), many(range(2, 22), means={TRIMS: 3}))
+def test_only_finished_jobs_are_trimmed_whatever_fails(seed: int, record_counts: RecordCounts) -> None:
+    record_counts(checked(seed, TRIMMED_QUEUES).transactions)
 
 
 @each_seed(

@@ -122,3 +122,17 @@ async def write_transaction(queue, count, *, commits):
     replica.append_now(build_batch([(b"key", b"t", (), 1)] * count, **stamp), acks=ACKS_ALL, in_transaction=True)
     offset = replica.append_marker(Marker(producer_id, 0, commits, 0)).last_offset
     await until(lambda: replica.log.last_stable_offset > offset)
+
+
+async def retry(queue, *offsets, node=2, **body):
+    if offsets:
+        body["letters"] = [{"offset": offset} for offset in offsets]
+    answer = await queue.api("POST", f"{queue.path}/dead-letters:retry", json=body, node=node)
+    assert 200 == answer.status, answer
+    return answer.body
+
+
+def outcome(answer):
+    """The cleared count, the first four words of each kept letter's problem, and the letters that still count."""
+    kept = {letter["offset"]: " ".join(letter["problem"].split()[:4]).strip(":,") for letter in answer["kept"]}
+    return answer["cleared_count"], kept, answer["dead_count"]

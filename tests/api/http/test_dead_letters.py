@@ -18,7 +18,7 @@ from cli.copying.state_restore import _queue_restores
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
-from tests.api.http.queues import HttpQueue, deliveries
+from tests.api.http.queues import HttpQueue, deliveries, outcome, retry
 from tests.api.http.real_groups import C, group_cluster
 from tests.api.kafka.rights import CLOSED, allow, set_acls
 from tests.waiting import until
@@ -43,20 +43,6 @@ async def failed_queue(api, *values, **settings):
         await queue.acknowledge("reject", [job], reason=job["value"]["data"])
     await queue.described(dead_count=len(values), lag=0)
     return queue
-
-
-async def retry(queue, *offsets, node=2, **body):
-    if offsets:
-        body["letters"] = [{"offset": offset} for offset in offsets]
-    answer = await queue.api("POST", f"{queue.path}/dead-letters:retry", json=body, node=node)
-    assert 200 == answer.status, answer
-    return answer.body
-
-
-def outcome(answer):
-    """The cleared count, the first four words of each kept letter's problem, and the letters that still count."""
-    kept = {letter["offset"]: " ".join(letter["problem"].split()[:4]).strip(":,") for letter in answer["kept"]}
-    return answer["cleared_count"], kept, answer["dead_count"]
 
 
 async def reasons(queue):

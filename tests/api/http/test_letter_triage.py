@@ -201,7 +201,7 @@ async def test_q6_a_resend_writes_each_expired_record_once_and_as_it_was(nodes, 
     await queue.acknowledge("reject", originals := await queue.acquire(**WAIT))
     await queue.described(dead_count=2)
     expire_all(queue)
-    assert "--resend writes" in (await group("retry", queue.name))[1]
+    assert "needs --resend" in (await group("retry", queue.name))[1]
     assert "trimmed on purpose come back" in (await group("retry", queue.name, "--resend"))[1]
     for count in 2, 0:
         expected = f"Retrying: 0 dead letters. Resent: {count}. Still waiting: 0."

@@ -320,7 +320,7 @@ def test_a_backup_and_a_leader_with_a_late_clock_get_only_the_rest_of_an_unchang
     walk.now_ms, walk.wall_ms = walk.now_ms + 200_000, walk.wall_ms + 200_000
     write_quickly(walk)
     loaded = Coordinator(walk.coordinator.log)
-    loaded.image.topics[TOPIC_ID] = None
+    loaded.image.topics[TOPIC_ID] = SimpleNamespace(configs={})
     (copy,) = loaded.group.copies()
     assert [(offset, 1, 1, "delayed", 400_000) for offset in range(20)] == [
         structs.astuple(jobs) for jobs in copy.queue.unfinished
@@ -361,7 +361,7 @@ def starts_of(coordinator):
 def test_a_reset_is_undone_if_the_log_refuses_it_and_else_loads_whole(known_count, indexes):
     coordinator = Coordinator([])
     group, image = coordinator.group, coordinator.image
-    image.topics[TOPIC_ID] = SimpleNamespace(topic_id=TOPIC_ID, name="jobs", partitions=[None] * WIDTH)
+    image.topics[TOPIC_ID] = SimpleNamespace(topic_id=TOPIC_ID, name="jobs", partitions=[None] * WIDTH, configs={})
     image.partition = lambda _topic_id, index: index < WIDTH
     for index in range(known_count):
         group.put_state(SharedPartition(TOPIC_ID, index), ShareState("jobs", next_offset=5))

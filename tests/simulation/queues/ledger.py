@@ -43,6 +43,8 @@ class Job:
 class Ledger:
     def __init__(self, cluster: SimulatedCluster, history: History, counts: Counter[str]) -> None:
         self.counts = counts
+        self.trimmed: defaultdict[Key, set[int]] = defaultdict(set)
+        """The offsets that `retention.queue` has deleted. Unlike other deleted jobs, they must all have ended."""
         self._cluster = cluster
         self._history = history
         self._jobs: defaultdict[tuple[Key, int], Job] = defaultdict(Job)
@@ -82,12 +84,16 @@ class Ledger:
         elif verdict is not Verdict.RENEW:
             job.finished_s = min(job.finished_s, now_s)
 
+    def is_rejected(self, key: Key, offset: int) -> bool:
+        job = self._jobs.get((key, offset), Job())
+        return job.finished_s < NEVER_S and not job.sent[Verdict.ACCEPT]
+
     def check_all_ended(self, key: Key, dead_offsets: set[int]) -> None:
         """Q2 to Q4, when the lag is 0 and a reader has seen the outcome of every transaction."""
         checkers = self._cluster.checkers(*key)
         for offset, (_, value) in enumerate(checkers.committed):
             job = self._jobs.get((key, offset), Job())
-            if offset < checkers.deleted_to:
+            if offset < checkers.deleted_to and offset not in self.trimmed[key]:
                 continue
             if job.deliveries:
                 self._check_committed(job, is_final=True)

@@ -9,13 +9,13 @@ from msgspec import structs
 
 from broker.errors import OutcomeUnknownError
 from broker.groups.share.state import RecordState, Verdict
-from broker.shares import context, letter_writer, queue
+from broker.shares import context, finished_jobs, letter_writer, queue
 from broker.shares.job_log import JobLog
 from broker.shares.key_order import KeyOrder
 from broker.shares.partition import Form, SharePartition
 from broker.shares.rate_limit import PermitBucket
 from broker.shares.state_writer import StateWriter
-from tests.simulation.kinds import ORDERED_QUEUES, QUEUES, THROTTLED_QUEUES
+from tests.simulation.kinds import ORDERED_QUEUES, QUEUES, THROTTLED_QUEUES, TRIMMED_QUEUES
 from tests.simulation.mutant import Mutants
 from wire.errors import RefusedError
 
@@ -163,4 +163,19 @@ def retries_lose_their_position() -> Iterator[None]:
             core._unblock(core.order.remove(run.first, run.end))
 
     with patch.object(SharePartition, "_release", release_and_free):
+        yield
+
+
+@mutant("finished jobs are trimmed before the queue's state is stored", "Q10", kind=TRIMMED_QUEUES)
+def trims_before_the_commit() -> Iterator[None]:
+    async def begin_to_store(one: queue.Queue) -> None:
+        one.changed()
+
+    with patch.object(queue.Queue, "store", begin_to_store):
+        yield
+
+
+@mutant("the job of a dead letter without a copy is trimmed", "Q10", kind=TRIMMED_QUEUES)
+def trims_ignore_dead_letters() -> Iterator[None]:
+    with patch.object(finished_jobs, "first_kept_offset", lambda one: one.core.start_offset):
         yield
