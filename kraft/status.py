@@ -89,6 +89,10 @@ class QuorumStatus:
     """The origin of this quorum (peers/origins.py); empty until the voters are in the log."""
     member_claims: tuple[MemberClaim, ...] = ()
     """The claims of the last few seconds in which other quorums have said that this node is their member."""
+    repaired_file: str | None = None
+    """The name of a damaged file of the metadata directory that this node has written again within the last day."""
+    repair_failure: str | None = None
+    """The name of a damaged file that this node can't write again, with the reason in parentheses."""
 
     @property
     def voter_ids(self) -> list[int]:

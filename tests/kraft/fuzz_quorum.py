@@ -55,7 +55,20 @@ class Misfortune:
     def run(self) -> None:
         self.cluster.at(self.cluster.now, self._client)
         self.cluster.at(self.cluster.now + 1.0, self._calamity)
+        self.cluster.at(self.cluster.now + MISFORTUNE_S * self.chance.random(), self._rot)
         self.cluster.run(MISFORTUNE_S)
+
+    def _rot(self) -> None:
+        """A bit flips in a file of each running node, and the node rereads its files before it stops."""
+        for node in self.cluster.running:
+            core, disk = node.core, node.disk
+            has_fault = disk.sync_fails or disk.free_bytes is not None or disk.fail_power_at is not None
+            if core.failure is None and not has_fault and node.paused_until <= self.cluster.now:
+                data = bytearray(disk.read(name := self.chance.choice(core.files).name))
+                data[self.chance.randrange(len(data))] ^= 1
+                disk.overwrite(name, bytes(data))
+                core.damaged_files |= core.find_damage(core.files)
+                self.cluster.tick(node)
 
     def _client(self) -> None:
         if self.cluster.now >= self.end:

@@ -78,7 +78,7 @@ def votes_are_not_synced() -> Iterator[None]:
         yield
 
 
-@mutant("the vote's name is not synced", TwoLeadersError, NodeFailedError)
+@mutant("the vote's name is not synced", DamagedError, TwoLeadersError, NodeFailedError)
 def votes_names_are_not_synced() -> Iterator[None]:
     def write(disk: Disk, name: str, data: bytes) -> None:
         file = disk.create(name + NEW_SUFFIX)

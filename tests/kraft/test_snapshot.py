@@ -17,10 +17,10 @@ SNAPSHOT = Snapshot(index=42, term=3, directories={1: UUID(int=1), 2: UUID(int=2
 
 def test_a_snapshot_is_read_back():
     disk = SimulatedDisk()
-    assert load_snapshot(disk) is None
+    assert load_snapshot(disk)[0] is None
     store_snapshot(disk, SNAPSHOT.encode())
     disk.crash()
-    assert SNAPSHOT == load_snapshot(disk)
+    assert SNAPSHOT == load_snapshot(disk)[0]
 
 
 def test_a_snapshot_with_any_flipped_bit_or_truncation_is_refused():
@@ -49,7 +49,7 @@ def test_power_failing_at_any_step_leaves_the_old_snapshot_or_the_new():
         with suppress(PowerFailure):
             store_snapshot(disk, newer.encode())
         disk.crash()
-        assert load_snapshot(disk) in (SNAPSHOT, newer)
+        assert load_snapshot(disk)[0] in (SNAPSHOT, newer)
 
 
 def test_chunks_are_taken_in_order_once_and_not_beyond_what_was_announced():
