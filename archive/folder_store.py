@@ -78,6 +78,16 @@ class FolderStore:
 
         return await self._run("read", key, read)
 
+    async def drop_from_cache(self, key: str) -> None:
+        """Ask the kernel to forget the file's content, so that the next read shows what the disk has."""
+
+        def drop() -> None:
+            # The read reports any failure. macOS lacks the call.
+            with contextlib.suppress(OSError, AttributeError), (self._root / key).open("rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+        await self._run("read", key, drop)
+
     async def list(self, prefix: str) -> AsyncIterator[str]:
         folders = [prefix]
         while folders:

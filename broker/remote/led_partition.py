@@ -53,6 +53,8 @@ class LedPartition:
 
     While it is lower than `checks_asked`, the store may have lost a file, so the next upload checks all files first.
     """
+    damaged_objects: set[str] = field(default_factory=set)
+    """The names of the objects that failed when they were read back. A listing does not show such damage."""
     loss: Loss | None = None
     broken_manifest: str | None = None
     """The manifest of a compacted log's copy that has lost a file. A fresh copy of the whole log must replace it."""

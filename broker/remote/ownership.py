@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final
 
 from archive.checkpoints import CheckpointHead, checkpoint_numbers, read_checkpoint_head
-from archive.store import Store, StoreError
+from archive.store import DamagedFileError, Store, StoreError
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from broker.location.node_location import Placement
@@ -107,6 +107,11 @@ class Ownership:
                     self.newest = await read_checkpoint_head(store, numbers[-1])
         except TimeoutError:
             raise StoreError(f"{store.url} does not respond within {CHECK_TIMEOUT_S:g} s") from None
+        except DamagedFileError as error:
+            advice = "Put an intact copy of that file back"
+            if len(numbers) > 1:  # a take-over needs an earlier checkpoint
+                advice += f", or delete the file and run `kraft restore {shlex.quote(store.url)} --take-over`"
+            raise DamagedFileError(f"{error}. {advice}") from None
 
     async def confirm(self) -> bool:
         """Check the store again, and return whether this cluster owns it. Return False if the store fails."""

@@ -1,18 +1,21 @@
 """A store that loses files, or is slow: no last copy leaves a disk, what can be mended is, and the rest is named."""
 
 import asyncio
+import errno
 import re
 import shlex
 from itertools import product
+from pathlib import Path
 
 import pytest
 
-from archive import objects
+from archive import objects, partition_files
 from archive.folder_store import FolderStore
 from archive.lost_index import Candidate, chain
 from archive.manifests import Entry
 from archive.store import DeniedError
-from tests.broker.remote.sites import files_in, tiered_site
+from broker.remote import repairs
+from tests.broker.remote.sites import TIERED, files_in, tiered_site
 from tests.cli.copying.conftest import target
 from tests.cli.copying.sites import records
 from tests.waiting import until
@@ -46,7 +49,8 @@ def lose(path, how):
     if how == "missing":
         path.unlink()
     else:
-        path.write_bytes(path.read_bytes()[:-1])
+        data = path.read_bytes()
+        path.write_bytes(data[:-1] + (bytes([data[-1] ^ 1]) if how == "flipped" else b""))
 
 
 def forget_caches(site):
@@ -69,7 +73,7 @@ async def run_advice(site, kraft):
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize("how", ["missing", "cut"])
+@pytest.mark.parametrize("how", ["missing", "cut", "flipped"])
 async def test_r1_a_disk_is_freed_only_after_its_lost_object_is_uploaded_again(site, folder, how):
     written = await fill(site)
     before = files_in(folder / "topics")
@@ -78,6 +82,81 @@ async def test_r1_a_disk_is_freed_only_after_its_lost_object_is_uploaded_again(s
     await until(lambda: site.replica().log.log_start_offset == COUNT)
     assert before == files_in(folder / "topics")
     assert written == await site.read()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_r1_a_large_object_with_a_bad_sector_is_uploaded_again_and_the_disk_is_freed_in_steps(
+    site, folder, monkeypatch
+):
+    monkeypatch.setattr(partition_files, "WHOLE_READ_BYTES_MAX", 0)
+    monkeypatch.setattr(repairs, "READ_BACK_BYTES", 1)
+    written = await fill(site)
+    path, real_open = objects_in(folder)[3], Path.open
+    bad_inode = path.stat().st_ino
+
+    def open_file(opened, *arguments, **options):
+        if opened == path and path.stat().st_ino == bad_inode:
+            raise OSError(errno.EIO, "Input/output error")
+        return real_open(opened, *arguments, **options)
+
+    monkeypatch.setattr(Path, "open", open_file)
+    await site.configure(local_retention_bytes="0")
+    await until(lambda: site.replica().log.log_start_offset == COUNT)
+    assert written == await site.read()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_r1_the_rest_of_a_damaged_object_stays_on_the_disk_until_the_file_is_back(site, folder):
+    await site.create(**KEPT, remote_log_copy_disable="true")
+    await site.fill(COUNT)
+    written = await site.read()
+    await site.configure(remote_log_copy_disable="false")
+    await site.checkpoint()
+    await free(site, "5000")
+    log, (path,) = site.replica().log, objects_in(folder)
+    start_offset, intact = log.log_start_offset, path.read_bytes()
+    lose(path, "flipped")
+    await site.configure(local_retention_bytes="0")
+    await until(lambda: f"{path.name} in {folder} is damaged: the CRC" in site.reasons())
+    assert start_offset == log.log_start_offset < COUNT
+    path.write_bytes(intact)
+    await until(lambda: not site.reasons() and log.log_start_offset == COUNT)
+    assert written == await site.read()
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_health_names_the_remedy_for_a_damaged_newest_checkpoint(site, folder, kraft):
+    """Records have left the disk of which only the damaged checkpoint knows, or no checkpoint at all."""
+    await site.create(**TIERED)
+    await site.create("table", cleanup_policy="compact")
+    for number, name in enumerate(["t", "late"], 1):
+        if name == "late":
+            await site.create(name, **TIERED)
+        await site.fill(30, name)
+        await site.write(records(b"%d" % number, key=b"key"), "table")
+        await site.commit("g", 10 * number)
+        await site.free(name)
+    await site.fill(30)
+    await until(lambda: site.replica().log.log_start_offset > 30)
+    written = [await site.read(name) for name in site.topic_names], await site.offsets()
+    await site.cluster.members[1].stop()
+    lose(path := max(folder.glob("checkpoints/*")), "flipped")
+    await site.start_again()
+    await until(lambda: f"{path.name} in {folder} is damaged" in site.reasons())
+    assert "delete the file" in site.reasons()
+    commands = re.findall("`kraft (.*?)`", site.reasons())
+    path.unlink()
+    for command in commands:
+        await kraft(site, *shlex.split(command), "-y")
+    await until(lambda: not site.reasons())
+    for _ in range(3):
+        await site.checkpoint()
+    forget_caches(site)
+    assert written == ([await site.read(name) for name in site.topic_names], await site.offsets())
+    await kraft(None, "restore", folder, "--dry-run")
 
 
 @pytest.mark.sampled(1)
