@@ -12,7 +12,7 @@ from enum import StrEnum
 from typing import Annotated, Final
 from uuid import UUID
 
-from msgspec import Meta, Raw, Struct, msgpack
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType, msgpack
 from msgspec.structs import replace
 
 from archive.frames import SCHEDULE_FILES_VERSION, damaged_file, decode_frame, encode_frame
@@ -104,6 +104,11 @@ class TopicCopy(Struct, frozen=True, kw_only=True):
     """The topic's setting `mirror.source`, which a restore does not bring back.
 
     It is not empty if the topic was being restored, or was a mirror of another cluster's topic.
+    """
+    verified_ms: int | UnsetType = UNSET
+    """The time up to which backups have verified the objects that were due (`archive.object_checks`).
+
+    Nodes never set it, and releases before 0.11.0 ignore it.
     """
 
 

@@ -86,6 +86,12 @@ def _keep(text: str) -> Keep:
     help="With --topics, skip the previous checkpoint's topics and groups that the user may no longer see. Use this "
     "once.",
 )
+@click.option(
+    *("--verify/--no-verify", "verifies"),
+    default=None,
+    help="Whether to read a share of the backup's older files, so that all are checked once a month, and to copy "
+    "damaged files again.  [default: yes for a folder, no for S3]",
+)
 def backup(
     *,
     url: FolderUrl | S3Url | None,
@@ -97,6 +103,7 @@ def backup(
     checks_cluster: bool,
     takes_over: bool,
     leaves_out_hidden: bool,
+    verifies: bool | None,
 ) -> None:
     """Back up a running cluster to URL: topics, records, group offsets, settings, users, ACLs and quotas.
 
@@ -122,10 +129,10 @@ def backup(
         raise click.UsageError("--check-cluster needs --check-age; a backup always checks whose URL it writes to.")
     if leaves_out_hidden and pattern is None:
         raise click.UsageError("--leave-out-hidden needs --topics; a backup of the whole cluster leaves nothing out.")
-    choices = BackupChoices(pattern, takes_over=takes_over, leaves_out_hidden=leaves_out_hidden)
+    choices = BackupChoices(pattern, takes_over=takes_over, leaves_out_hidden=leaves_out_hidden, verifies=verifies)
     if url is None:
         given = {"--topics": pattern, "--keep": keep, "--wait": wait_s, "--check-age": age_s_max}
-        given["--take-over"] = takes_over or None
+        given |= {"--take-over": takes_over or None, "--verify": verifies or None}
         if options := [name for name, value in given.items() if value is not None]:
             raise click.UsageError(
                 f"{options[0]} needs a URL: the cluster manages the checkpoints in its own remote storage."
@@ -134,9 +141,9 @@ def backup(
     elif age_s_max is not None:
         if keep is not None or wait_s is not None:
             raise click.UsageError("--check-age makes no backup, so it can't be combined with --keep or --wait.")
-        if takes_over or leaves_out_hidden:
+        if takes_over or leaves_out_hidden or verifies:
             raise click.UsageError(
-                "--check-age makes no backup, so it can't be combined with --take-over or --leave-out-hidden."
+                "--check-age makes no backup, so it can't be combined with --take-over, --leave-out-hidden or --verify."
             )
         run_with_store(_check_age(url, pattern, round(age_s_max * 1000), checks_cluster=checks_cluster))
     elif dry_run and keep is not None:
@@ -150,7 +157,8 @@ async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | 
     client = HttpClient.of_one_cluster(invocation)
     result = await copy_cluster(client, store, choices, wait_s=wait_s)
     checkpoint = result.checkpoint
-    pruning = Pruning(store, keep) if keep is not None and is_complete(checkpoint) else None
+    may_delete = is_complete(checkpoint) and not result.lost_objects
+    pruning = Pruning(store, keep) if keep is not None and may_delete else None
     if pruning is not None:
         await pruning.list_files()
     await publish(store, result)
@@ -166,14 +174,21 @@ async def _back_up(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep | 
     # This is printed even with --quiet, because the operator must learn that the backup keeps growing.
     if deletion.failure is not None:
         click.echo(f"kraft: the backup succeeded, but --keep could not delete everything: {deletion.failure}", err=True)
+    consequence = "" if keep is None else ", so nothing was deleted"
+    lost = [
+        lines_text(f"the cluster no longer has the records of damaged files{consequence}", result.lost_objects),
+        "earlier checkpoints can't restore these partitions in full: check the backup's disk",
+    ]
     if lacks := lack_lines(checkpoint):
-        heading = f"checkpoint {checkpoint.number} is incomplete" + ("" if keep is None else ", so nothing was deleted")
-        hints = result.failures[:1]
+        heading = f"checkpoint {checkpoint.number} is incomplete{consequence}"
+        hints = [*result.failures[:1], *(lost if result.lost_objects else ())]
         if any(gap.cause == GapCause.TRANSACTION for topic in checkpoint.topics for gap in topic.gaps):
             hints.append("--wait gives transactions more time, and `kraft transaction list --open` shows them")
         if any(gap.damaged for topic in checkpoint.topics for gap in topic.gaps):
             hints.append("`kraft partition repair` repairs damaged records, or accepts their loss")
         raise Failure("\nkraft: ".join([lines_text(heading, lacks), *hints]))
+    if result.lost_objects:
+        raise Failure("\nkraft: ".join([*lost, f"checkpoint {checkpoint.number} is complete, and needs none of them"]))
 
 
 async def _show_deletion(url: FolderUrl | S3Url, choices: BackupChoices, keep: Keep) -> None:

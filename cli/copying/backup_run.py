@@ -4,7 +4,7 @@ The groups' offsets are read first, and each partition is then copied up to the 
 So no group is ahead of the records that it reads, or of the results that it has written (R5).
 
 The checkpoint is written last, so an interrupted backup changes nothing for a restore. The file `unfinished` lets the
-next backup continue the work. This module deletes or replaces no file that an earlier checkpoint needs.
+next backup continue the work. No file that an earlier checkpoint needs is deleted, or replaced unless it is damaged.
 """
 
 import asyncio
@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from uuid import UUID
 
 import click
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from archive.archived_files import find_archived_file
@@ -66,6 +67,8 @@ class BackupResult(NamedTuple):
     new_bytes: int
     failures: list[str]
     """A message for each partition that could not be brought up to date because a request for it failed."""
+    lost_objects: list[str]
+    """A message for each damaged object of earlier checkpoints that the cluster could not replace."""
 
 
 class BackupChoices(NamedTuple):
@@ -74,6 +77,8 @@ class BackupChoices(NamedTuple):
     pattern: re.Pattern[str] | None
     takes_over: bool = False
     leaves_out_hidden: bool = False
+    verifies: bool | None = None
+    """Whether to verify a share of the earlier objects. None means yes in a folder, and no in S3."""
 
 
 async def prepare(client: HttpClient, store: Store, choices: BackupChoices) -> tuple[Checkpoint, EarlierBackups]:
@@ -105,7 +110,11 @@ async def copy_cluster(client: HttpClient, store: Store, choices: BackupChoices,
         store.make_folder()
     has_archived_files = isinstance(store, S3Store) and await _examine_bucket(store, earlier)
     run = _BackupRun(
-        store, await _with_newest_schedules(client, store, state), earlier, may_be_archived=has_archived_files
+        store,
+        await _with_newest_schedules(client, store, state),
+        earlier,
+        may_be_archived=has_archived_files,
+        verifies=not isinstance(store, S3Store) if choices.verifies is None else choices.verifies,
     )
     await run.copy_records(client, wait_s)
     checkpoint = run.checkpoint(_transactional_ids(client) if run.waiting_jobs() else {})
@@ -126,7 +135,7 @@ async def copy_cluster(client: HttpClient, store: Store, choices: BackupChoices,
         for index in topic.stale_partitions
         if (topic.topic_id, index) in run.failures
     ]
-    return BackupResult(checkpoint, earlier.bases, run.progress.size_bytes, failures)
+    return BackupResult(checkpoint, earlier.bases, run.progress.size_bytes, failures, run.lost_objects())
 
 
 async def _examine_bucket(store: S3Store, earlier: EarlierBackups) -> bool:
@@ -243,13 +252,18 @@ def _compaction_lag_ms(topic: TopicCopy) -> int | None:
 class _BackupRun:
     """Copies the records of all partitions for one backup, and saves its progress every few seconds."""
 
-    def __init__(self, store: Store, state: Checkpoint, earlier: EarlierBackups, *, may_be_archived: bool) -> None:
+    def __init__(
+        self, store: Store, state: Checkpoint, earlier: EarlierBackups, *, may_be_archived: bool, verifies: bool
+    ) -> None:
         self._store = store
         self._state = state
         self._earlier_numbers = earlier.own_numbers
         self._partitions: dict[tuple[UUID, int], PartitionBackup] = {}
+        self._verified_ms: dict[UUID, int] = {}
         for topic in state.topics:
-            copies = dict(enumerate(earlier.copies.get(topic.topic_id, topic).partitions))
+            former = earlier.copies.get(topic.topic_id, topic)
+            copies = dict(enumerate(former.partitions))
+            self._verified_ms[topic.topic_id] = state.created_ms if former.verified_ms is UNSET else former.verified_ms
             lag_ms = None if earlier.is_resumed else _compaction_lag_ms(topic)
             for index in range(len(topic.partitions)):
                 files, name = PartitionFiles(store, topic.topic_id, index), f"{topic.name}-{index}"
@@ -261,6 +275,7 @@ class _BackupRun:
                     may_be_archived=may_be_archived,
                     now_ms=state.created_ms,
                     lag_ms=lag_ms,
+                    verified_ms=self._verified_ms[topic.topic_id] if verifies else None,
                 )
         self._jobs = [(topic, index) for topic in state.topics for index in range(len(topic.partitions))]
         self.failures: dict[tuple[UUID, int], Failure] = {}
@@ -300,6 +315,9 @@ class _BackupRun:
             for topic, index in self._jobs
             if (key := (topic.topic_id, index)) not in self.failures and self._partitions[key].gap is not None
         ]
+
+    def lost_objects(self) -> list[str]:
+        return [text for partition in self._partitions.values() for text in partition.lost_objects]
 
     async def _copy(self, client: HttpClient, job: tuple[TopicCopy, int], *, wait_until_s: float = 0.0) -> None:
         """Copy one partition. Note an error of only this partition in `failures`, and raise any other error."""
@@ -349,7 +367,10 @@ class _BackupRun:
             indexes = range(len(topic.partitions))
             copies = tuple(self._partitions[topic.topic_id, index].copy for index in indexes)
             gaps = filter(None, (gap_of(topic.topic_id, index) for index in indexes))
-            topics.append(with_gaps(replace(topic, partitions=copies), gaps))
+            # After a failure the time stays, so that the next backup finds the same damage before it deletes anything.
+            is_verified = all(self._partitions[topic.topic_id, index].is_verified for index in indexes)
+            verified_ms = self._state.created_ms if is_verified else self._verified_ms[topic.topic_id]
+            topics.append(with_gaps(replace(topic, partitions=copies, verified_ms=verified_ms), gaps))
         abandoned = {
             self._earlier_numbers[topic_id]
             for (topic_id, _), partition in self._partitions.items()

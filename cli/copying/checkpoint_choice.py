@@ -16,6 +16,7 @@ from cli.copying.archived_records import CurrentCopies, read_manifest_of, read_p
 from cli.copying.arguments import CheckpointChoice
 from cli.copying.checkpoint_texts import lines_text, size_of
 from cli.copying.cluster_state import select_topics
+from cli.copying.damaged_topics import earlier_copy_advice
 from cli.copying.earlier_backups import UNFINISHED
 from cli.copying.workers import CopyProgress, run_jobs
 from cli.terminal.failure import ExitCode, Failure
@@ -140,8 +141,10 @@ def copies_in(store: Store, checkpoint: Checkpoint) -> list[tuple[str, Partition
     ]
 
 
-async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bool) -> None:
-    """Check the checkpoint's files, and raise UnusableFilesError if partitions have a missing or damaged file.
+async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bool) -> dict[str, str]:
+    """Check the checkpoint's files, and return the first error of each topic with a missing or damaged file, by name.
+
+    Raise UnusableFilesError instead with `reads_objects`, if no topic is intact, or if the checkpoint is gone.
 
     With `reads_objects`, every byte is read and checked. Otherwise the objects only have to exist. A lost manifest or
     page is a Failure only with `reads_objects`, and otherwise a notice, because a restore works without it.
@@ -150,6 +153,7 @@ async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bo
     progress = CopyProgress("Checked", len(copies), total_bytes=size_of(checkpoint) if reads_objects else None)
     problems, current_copies = [], CurrentCopies(store, checkpoint)
     rebuilt: list[str] = []
+    damaged: dict[str, str] = {}
 
     async def check(job: tuple[str, PartitionFiles, PartitionCopy]) -> None:
         name, files, first_copy = job
@@ -172,19 +176,25 @@ async def check_files(store: Store, checkpoint: Checkpoint, *, reads_objects: bo
             await current_copies.read(files, first_copy, check_rest)
         except (DamagedFileError, MissingFileError) as error:
             problems.append(f"{name}: {error}")
+            damaged.setdefault(name.rpartition("-")[0], str(error))
         progress.add(partitions=1)
 
     with progress.line:
         await run_jobs(copies, check)
-    if problems:
+    has_intact_topics = len(damaged) < len(checkpoint.topics)
+    if problems and (
+        reads_objects or not has_intact_topics or checkpoint.number not in await checkpoint_numbers(store)
+    ):
         heading = (
             f"{count(len(problems), 'partition')} of checkpoint {checkpoint.number} can't be restored; "
             "--topics restores other topics, and --checkpoint another checkpoint"
         )
-        raise UnusableFilesError(lines_text(heading, sorted(problems)))
+        advice = await earlier_copy_advice(store, checkpoint, damaged)
+        raise UnusableFilesError("\nkraft: ".join([lines_text(heading, sorted(problems)), *advice]))
     # A cluster deletes the manifests of all but its last two checkpoints, and that is no loss.
     if rebuilt and checkpoint.number in (await checkpoint_numbers(store))[0 if checkpoint.token is None else -2 :]:
         heading = f"checkpoint {checkpoint.number} has lost lists of its files, but all its records can be restored"
         if reads_objects:
             raise Failure(lines_text(heading, sorted(rebuilt)))
         current().notice(lines_text(heading, sorted(rebuilt)))
+    return damaged

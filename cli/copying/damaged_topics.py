@@ -1,25 +1,28 @@
-"""Finds damaged topics before a take-over, and decides what becomes of them, so that they do not block the others.
+"""Decides what becomes of topics with a missing or damaged file, so that they do not block the others.
 
-A compacted topic with a missing or damaged file can't be copied to the disks. Its damaged copy stays in the store as a
-read-only topic, so that no file is deleted that an operator might still repair. If the previous checkpoint has an
-intact copy, the topic is restored from there, and the damaged copy gets another name.
+A take-over can't copy such a topic to the disks if it is compacted. Its damaged copy stays in the store as a read-only
+topic, so that no file is deleted that an operator might still repair. If the previous checkpoint has an intact copy,
+the topic is restored from there, and the damaged copy gets another name. An uncompacted topic is adopted even if it
+lacks a file, and the command names that file.
 
-An uncompacted topic is adopted even if it lacks a file, and the command names that file.
+Any other restore only names an earlier checkpoint with an intact copy, which may be much older.
 """
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from archive.checkpoints import Checkpoint, TopicCopy, checkpoint_numbers, is_adoptable, read_checkpoint
+from archive.lost_index import LOST_FILE
 from archive.partition_files import PartitionFiles
-from archive.store import DamagedFileError, MissingFileError, Store
+from archive.store import DamagedFileError, MissingFileError, Store, StoreError
 from cli.copying.archived_records import read_manifest_of, read_pieces
-from cli.copying.checkpoint_texts import time_text
+from cli.copying.checkpoint_texts import names_text, time_text
 from cli.copying.workers import CopyProgress, run_jobs
+from cli.terminal.invocation import current
 
 _SUFFIX: Final = "-damaged"
 _NAME_CHARACTERS_MAX: Final = 249
@@ -150,3 +153,56 @@ async def _damage(store: Store, topics: Sequence[TopicCopy]) -> dict[str, str]:
     with progress.line:
         await run_jobs(jobs, check)
     return reasons
+
+
+async def earlier_copy_advice(
+    store: Store, checkpoint: Checkpoint, names: Collection[str], prefix: str = ""
+) -> list[str]:
+    """Return messages that name, for each of these topics, the newest earlier checkpoint that can restore it."""
+    wanted = {topic.topic_id: topic.name for topic in checkpoint.topics if topic.name in names}
+    if not wanted:
+        return []
+    lines, is_intact = [], dict[str, bool]()
+    with suppress(StoreError):  # the damage is the error to report
+        numbers = [number for number in reversed(await checkpoint_numbers(store)) if number < checkpoint.number]
+        if numbers:
+            current().notice(f"Looking for an intact copy of {names_text(sorted(names))} in earlier checkpoints.")
+        for number in numbers:
+            try:
+                earlier = await read_checkpoint(store, number)
+            except LOST_FILE:
+                continue
+            copies = [topic for topic in earlier.topics if topic.topic_id in wanted]
+            if found := [wanted.pop(one.topic_id) for one in copies if await _is_intact(store, one, is_intact)]:
+                pattern = "|".join(sorted(found)).replace(".", "[.]")
+                words = ["kraft", "restore", store.url, "--topics", pattern, "--checkpoint", str(number)]
+                lines.append(
+                    f"checkpoint {number} of {time_text(earlier.created_ms)} has an intact copy of "
+                    f"{names_text(sorted(found))}: `{shlex.join([*words, *(['--prefix', prefix] if prefix else [])])}`"
+                )
+            if not wanted:
+                return lines
+        lines.append(f"no earlier checkpoint has intact records of {names_text(sorted(wanted.values()))}")
+    return lines
+
+
+async def _is_intact(store: Store, topic: TopicCopy, is_intact: dict[str, bool]) -> bool:
+    """Return whether the copy has records, and all its objects are intact.
+
+    `is_intact` remembers the result for each object, because checkpoints share most of their objects.
+    """
+    for index, copy in enumerate(topic.partitions):
+        if copy.manifest is None:
+            continue
+        files = PartitionFiles(store, topic.topic_id, index)
+        try:
+            async for entry in files.objects_from(await read_manifest_of(files, copy), copy.start_offset):
+                if entry.name not in is_intact:
+                    is_intact[entry.name] = False
+                    await files.verify_object(entry)
+                    is_intact[entry.name] = True
+                if not is_intact[entry.name]:
+                    return False
+        except LOST_FILE:
+            return False
+    return any(copy.manifest is not None for copy in topic.partitions)

@@ -2,6 +2,7 @@
 
 import dataclasses
 import re
+from collections.abc import Collection
 from functools import partial
 
 import click
@@ -32,7 +33,8 @@ from cli.copying.checkpoint_texts import (
     size_of,
     time_text,
 )
-from cli.copying.cluster_state import read_cluster_state
+from cli.copying.cluster_state import keep_topics, read_cluster_state
+from cli.copying.damaged_topics import earlier_copy_advice
 from cli.copying.earlier_backups import note_how_backups_go_on
 from cli.copying.left_groups import groups_behind, left_by_earlier_run, running_groups
 from cli.copying.left_settings import note_left_out_settings
@@ -148,7 +150,7 @@ def restore(
 
     A restore changes no existing topic or user, and nothing at URL. Restored topics are read-only until they are
     complete. After a failure, run the same command again to resume. That also sets the offsets of groups that were in
-    use.
+    use. If a topic has a damaged file, the other topics are restored, and the exit code is 1.
 
     With --take-over, this cluster replaces a lost cluster that used tiered storage. URL is the lost cluster's remote
     storage, and must also be this cluster's remote.storage.url. The records of uncompacted topics stay there, and this
@@ -263,8 +265,9 @@ async def _restore(source: _Source, choices: TopicChoices, *, takes_over: bool) 
         for topic in checkpoint.topics
         if is_half_restored(topic)
     ]
-    if (failure := outcome.failure_text(checkpoint, can_repeat=not takes_over)) is not None:
-        raise Failure(failure)
+    if (failure := outcome.failure_text(checkpoint, can_repeat=not (takes_over or outcome.damaged))) is not None:
+        advice = await earlier_copy_advice(store, checkpoint, outcome.damaged, choices.prefix)
+        raise Failure("\nkraft: ".join([failure, *advice]))
 
 
 async def _take_back(source: _Source) -> None:
@@ -284,10 +287,12 @@ async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choice
         return RestoreOutcome(left, refused_groups=refused, has_only_groups=True)
     note_empty_topics(checkpoint)
     present = None if checkpoint.access is None else read_cluster_state(client, is_whole=True)
-    await check_files(store, checkpoint, reads_objects=False)
+    left_out = await check_files(store, checkpoint, reads_objects=False)
+    whole, checkpoint = checkpoint, _without(checkpoint, left_out)
     topics = TopicRestore(client, store, checkpoint, choices)
     await topics.check()
     schemas, outcome = schemas_to_restore(client, checkpoint), RestoreOutcome(checkpoint)
+    outcome.damaged = {name: f"topic {choices.prefix}{name}: {error}" for name, error in left_out.items()}
     if not topics.is_opening and (running := await running_groups(client, checkpoint)):
         current().confirm(
             f"These groups have members or workers, so their offsets can't be restored: {names_text(running)}. "
@@ -295,10 +300,15 @@ async def _copy(client: HttpClient, store: Store, checkpoint: Checkpoint, choice
         )
     if present is not None and present.access is not None and checkpoint.access is not None:
         outcome.problems += await state_restore.restore_access(client, checkpoint.access, present.access)
-        outcome.problems += await state_restore.restore_settings(client, checkpoint, present)
+        outcome.problems += await state_restore.restore_settings(client, whole, present)
     import_copy(client, schemas)
     await _write(client, topics, outcome, present)
     return outcome
+
+
+def _without(checkpoint: Checkpoint, names: Collection[str]) -> Checkpoint:
+    """Return the checkpoint without these topics, and so without their groups' offsets and their schedules."""
+    return keep_topics(checkpoint, lambda topic: topic.name not in names) if names else checkpoint
 
 
 async def _write(client: HttpClient, topics: TopicRestore, outcome: RestoreOutcome, present: Checkpoint | None) -> None:
@@ -312,6 +322,12 @@ async def _write(client: HttpClient, topics: TopicRestore, outcome: RestoreOutco
             groups = groups_behind(checkpoint, read_cluster_state(client, is_whole=False))
         else:
             outcome.problems += await topics.write_records()
+            checkpoint = groups = outcome.attempted = _without(checkpoint, topics.damaged)
+            for name, error in topics.damaged.items():
+                outcome.damaged[name] = (
+                    f"topic {topics.prefix}{name}: {error}. It is read-only, and has its records up to that file, but "
+                    "no offsets of groups. Delete it before you restore another checkpoint"
+                )
             outcome.problems += await restore_schedules(client, checkpoint, topics.prefix)
         outcome.refused_groups = await state_restore.restore_groups(client, groups)
         if present is not None and present.access is not None and checkpoint.access is not None:

@@ -31,6 +31,8 @@ class RestoreOutcome:
     """A message for each group whose offsets the cluster has refused, by group id."""
     has_only_groups: bool = False
     """Whether an earlier run has restored everything except the groups in `attempted`."""
+    damaged: dict[str, str] = field(default_factory=dict)
+    """A message for each topic that was not restored because a file is missing or damaged, by its original name."""
 
     def restored(self, client: HttpClient) -> Checkpoint:
         """Return `attempted` without the groups, users and ACLs that the cluster has refused."""
@@ -47,10 +49,11 @@ class RestoreOutcome:
         `whole` also has what earlier runs have restored. `can_repeat` says whether the same command sets the offsets of
         the refused groups later. The message fits on a screen, so a long list of commands is written to a file.
         """
-        if not (total := len(self.problems) + len(self.refused_groups)):
+        if not (total := len(self.damaged) + len(self.problems) + len(self.refused_groups)):
             return None
         unfit = {group_id for group_id, message in self.refused_groups.items() if "node.memory.bytes" in message}
-        lines = [*self.problems, *sorted(self.refused_groups[one] for one in self.refused_groups.keys() - unfit)]
+        refused = sorted(self.refused_groups[one] for one in self.refused_groups.keys() - unfit)
+        lines = [*sorted(self.damaged.values()), *self.problems, *refused]
         text = lines_text(f"{count(total, 'item')} {'was' if total == 1 else 'were'} not restored", lines)
         if not self.refused_groups:
             return text

@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from archive.checkpoints import Checkpoint, TopicCopy, is_adoptable
+from archive.checkpoints import Checkpoint, TopicCopy, checkpoint_numbers, is_adoptable
 from archive.partition_files import PartitionFiles
-from archive.store import Store
+from archive.store import DamagedFileError, MissingFileError, Store
 from cli.client.cluster_partitions import list_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.http_client import HttpClient, RequestFailure
@@ -78,6 +78,11 @@ class TopicRestore:
         self._checkpoint = checkpoint
         self._choices = choices
         self.prefix = choices.prefix
+        self.damaged: dict[str, str] = {}
+        """The first error of each topic in whose copy `write_records` has found damage, by its name in the checkpoint.
+
+        Such a topic has its records up to the damage, and stays read-only.
+        """
         self._topics = [
             _Topic(
                 copy=copy,
@@ -219,10 +224,11 @@ class TopicRestore:
         copy, files = topic.partitions[partition], PartitionFiles(self._store, topic.topic_id, partition)
         if copy.manifest is not None:
             pieces = read_pieces(files, await read_manifest_of(files, copy), copy.start_offset, blocks_max=1)
-            async with contextlib.aclosing(pieces):
-                async for piece in pieces:
-                    for batch in committed_batches(piece, copy.start_offset, copy.end_offset):
-                        return batch.max_timestamp
+            with contextlib.suppress(DamagedFileError):  # `write_records` reports it
+                async with contextlib.aclosing(pieces):
+                    async for piece in pieces:
+                        for batch in committed_batches(piece, copy.start_offset, copy.end_offset):
+                            return batch.max_timestamp
         return -1
 
     # ---- changes
@@ -239,11 +245,17 @@ class TopicRestore:
             topic, index = job
             files, name = PartitionFiles(self._store, topic.copy.topic_id, index), f"{topic.name}-{index}"
             routes = PartitionRoutes(client, topic_name=topic.name, topic_id=str(topic.topic_id), partition=index)
-            await current_copies.read(
-                files,
-                topic.copy.partitions[index],
-                lambda copy: PartitionRestore(files, copy, routes, name=name).run(progress),
-            )
+            try:
+                await current_copies.read(
+                    files,
+                    topic.copy.partitions[index],
+                    lambda copy: PartitionRestore(files, copy, routes, name=name).run(progress),
+                )
+            except (DamagedFileError, MissingFileError) as error:
+                # A take-over has left its damaged topics out before. The files of a deleted checkpoint are no damage.
+                if self._mark or self._checkpoint.number not in await checkpoint_numbers(self._store):
+                    raise
+                self.damaged.setdefault(topic.copy.name, str(error))
             progress.add(partitions=1)
 
         with progress.line:
@@ -269,7 +281,7 @@ class TopicRestore:
         there. Each such setting is deleted too if this cluster's brokers have the same value.
         """
         for topic in self._topics:
-            if not topic.is_open:
+            if not topic.is_open and topic.copy.name not in self.damaged:
                 inherited = topic.copy.retention.keys() - topic.copy.configs.keys() - self._choices.configs.keys()
                 needless = [
                     row["name"]
