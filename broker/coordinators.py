@@ -11,6 +11,7 @@ from broker.groups.leaves import Leaves
 from broker.groups.log_loss_watch import LogLossWatch
 from broker.groups.retention_watch import OvertakenGroups, StartAnnouncer
 from broker.node_context import NodeContext
+from broker.record_counts import RecordCounter
 from broker.schedules.host import ScheduleHost
 from broker.schemas.host import RegistryHost
 from broker.shares.service import Shares
@@ -33,6 +34,7 @@ class Coordinators:
         self.groups = GroupHost(node, node.config.groups, has_transactions=lambda: self.transactions.has_topic)
         self.calls = BrokerCalls(node)
         self.calls.incoming.serve(ListAllOffsets, partial(list_coordinated_offsets, self.groups))
+        self.record_counter = RecordCounter(node, self.calls)
         self.leaves = Leaves(node, self.groups, self.calls)
         self.log_loss_watch = LogLossWatch(node, self.groups, self.calls)
         self.start_announcer = StartAnnouncer(node, self.calls)

@@ -7,6 +7,7 @@ import click
 
 from cli.client.cluster_partitions import without_links
 from cli.client.http_client import HttpClient
+from cli.client.setting_losses import confirm_topic_changes
 from cli.terminal.compression_notice import COMPRESSION_NOTICE, sets_codec
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
@@ -41,6 +42,8 @@ def change_or_show(
     ]
     changes += [{"name": key, "operation": "DELETE"} for key in deleted]
     if changes:
+        if kind == "topic":
+            confirm_topic_changes(client, name, changes)
         alter_configs(client, kind, name, changes)
         if not invocation.is_machine_readable:
             click.echo(f"Changed {count(len(changes), 'setting')} of {kind} {printable(name)}.")
@@ -56,6 +59,12 @@ def alter_configs(
     alter(name, {"data": changes})
     if any(sets_codec(change["name"], change.get("value")) for change in changes):
         current().notice(f"{COMPRESSION_NOTICE}.")
+
+
+def opening_changes(*, is_protected: bool) -> list[AlteredConfig]:
+    """Return the changes that make a restored or mirrored topic writable, and give it its original's protection."""
+    protection: list[AlteredConfig] = [{"name": "deletion.protection", "value": "true"}] if is_protected else []
+    return [{"name": "mirror.source", "operation": "DELETE"}, *protection]
 
 
 def list_configs(

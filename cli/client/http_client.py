@@ -227,22 +227,24 @@ class HttpClient:
         """Whether bulk writes must keep their usual size even if the cluster is far."""
         return self._requester.needs_small_writes
 
+    @property
+    def limited_user(self) -> str | None:
+        """The user who is logged in, unless that is the administrator. ACLs may hide things from such a user."""
+        login = self.server.access.login
+        return None if login is None or login.user == ADMIN else login.user
+
     def empty_text(self, things: str, advice: str = "") -> str:
         """Return the message for an empty list of `things`, such as "topics".
 
         For a user other than the administrator, the message does not claim that none exist, because ACLs may hide them.
         """
-        login = self.server.access.login
-        if login is None or login.user == ADMIN:
-            return f"No {things} yet{advice}"
-        return f"There are no {things} that {login.user} may see."
+        user = self.limited_user
+        return f"No {things} yet{advice}" if user is None else f"There are no {things} that {user} may see."
 
     def among_visible(self, sentence: str) -> str:
         """Return a sentence that says that a search has found nothing, limited to what the user may see."""
-        login = self.server.access.login
-        if login is None or login.user == ADMIN:
-            return sentence
-        return f"{sentence.removesuffix('.')}, as far as {login.user} may see."
+        user = self.limited_user
+        return sentence if user is None else f"{sentence.removesuffix('.')}, as far as {user} may see."
 
     def ask(self, call: Call[T], **options: Unpack[Options]) -> T:
         """Send a `Call` that the caller has built or changed, and return its parsed answer as `api` would."""

@@ -19,17 +19,18 @@ It runs in another thread, so it must not print or use `current()`.
 """
 
 
-def ask_or_warn(client: HttpClient, action: str, find_losses: FindLosses) -> None:
+def ask_or_warn(client: HttpClient | str, action: str, find_losses: FindLosses) -> None:
     """Tell the operator what `action`, such as "Delete queue mails", would destroy. Raise Failure if they decline.
 
     This is for commands that scripts run without -y. So it asks only if stdin, stdout and stderr are all terminals, and
-    otherwise warns on stderr. If nothing is lost, it prints nothing. With -y, it does not call `find_losses`.
+    otherwise warns on stderr. If nothing is lost, it prints nothing. With -y, it does not call `find_losses`. For a
+    cluster that does not run, pass the words that name it in place of `client`.
     """
     invocation = current()
     asks = invocation.may_ask and sys.stdout.isatty()
     if invocation.assume_yes or (invocation.quiet and not asks):
         return
-    cluster = name_cluster(client)
+    cluster = client if isinstance(client, str) else name_cluster(client)
     if not (losses := count_losses(find_losses)):
         return
     if asks:

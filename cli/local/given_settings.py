@@ -20,6 +20,7 @@ from cli.local.data_directory import ADMIN, STORE_FOLDER, LocalNode
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.rendering import nodes_text
 from metadata.access.credentials import Users
+from metadata.retention_changes import changes_text, keeps_less, retention_of
 from runtime.system.processes import process_identity
 
 FIRST_USERS_KEY: Final = "first.users.directory"
@@ -103,6 +104,21 @@ def notices_for_existing_cluster(settings: Sequence[str], nodes: Sequence[LocalN
             if len(running) == len(nodes):
                 raise Failure(text, ExitCode.CONFLICT)
             yield text
+
+
+def retention_losses(settings: Sequence[str], nodes: Sequence[LocalNode], environ: Mapping[str, str]) -> Iterator[str]:
+    """Yield a warning if these settings give a node a default that keeps fewer records than its file does."""
+    for node in nodes:
+        try:
+            old, new = (
+                retention_of({}, load_config(node.config_file, environ, given)[0].topic_defaults)
+                for given in ((), settings)
+            )
+        except ConfigError:
+            continue  # the node's start reports it
+        if keeps_less(old, new):
+            yield f"{changes_text(old, new, None)} That may delete records, which can't be counted before the start."
+            return
 
 
 def _running_settings(node: LocalNode) -> dict[str, str] | None:

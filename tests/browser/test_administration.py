@@ -381,3 +381,33 @@ async def test_one_tries_out_an_operation(tab, cluster):
     bodies = tab.locator("#produceRecord").get_by_role("table")
     await expect(bodies.locator("th")).to_have_text(["body", "writes"])
     await expect(bodies.locator("td code").first).to_have_text("application/json")
+
+
+async def test_dialogs_count_what_a_deletion_or_a_shorter_retention_destroys(tab, cluster):
+    create(cluster, "payouts")
+    write(cluster, "payouts", 25)
+    ask(cluster, "POST", "/topics/payouts/schedules", {"value": None, "delay_s": 3600})
+    offsets = [{"topic_name": "payouts", "partition_id": 0, "offset": 20}]
+    ask(cluster, "POST", "/share-groups/payers/offsets:reset", {"offsets": offsets})
+    dialog = tab.get_by_role("dialog")
+    await tab.goto(address(cluster, "/console/queues?queue=payers"))
+    await tab.get_by_role("link", name="Settings").click()
+    await button(tab, "Delete queue").click()
+    await expect(dialog).to_contain_text("has 5 unfinished jobs, and its topics still hold about 20 finished jobs")
+    await tab.goto(address(cluster, "/console/topics?topic=payouts"))
+    await tab.get_by_role("link", name="Settings").click()
+    await button(tab, "Delete topic").click()
+    lost = "has 25 records. 1 scheduled record will never be delivered. Queue payers will lose 5 unfinished jobs."
+    await expect(dialog).to_contain_text(lost)
+    await button(dialog, "Cancel").click()
+    await button(tab, "Change retention.ms").click()
+    await dialog.get_by_label("Value").fill("30")
+    await button(dialog, "Save").click()
+    await expect(dialog).to_contain_text("from 7 days to 30 ms. Retention will delete about 25 records.")
+    await button(dialog, "Save").click()
+    await expect(dialog).to_contain_text("Nothing is changed until you accept")
+    assert ask(cluster, "GET", "/topics/payouts/configs/retention.ms")["is_default"]
+    await dialog.get_by_label("Accept the loss of records").check()
+    await button(dialog, "Save").click()
+    await expect(dialog).to_have_count(0)
+    assert "30" == ask(cluster, "GET", "/topics/payouts/configs/retention.ms")["value"]

@@ -71,3 +71,12 @@ def test_counting_that_fails_or_hangs_keeps_what_it_has_found_and_says_so(monkey
     said = count_losses(lambda: [str(released.wait(10))])
     released.set()
     assert ["Could not count what would be lost: counting took more than 0.01 s."] == said
+
+
+@pytest.mark.usefixtures("fake_nodes")
+def test_a_start_with_a_shorter_default_retention_warns(kraft):
+    assert 0 == kraft("up", "--any-port", "--set", "log.retention.hours=48").code
+    for setting, warns in (("log.retention.ms=30", True), ("log.retention.ms=3d", False)):
+        kraft("down")
+        ended = kraft("up", "--set", setting)
+        assert (0, warns) == (ended.code, "The default retention.ms changes from 2 days" in ended.err)

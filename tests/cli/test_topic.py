@@ -53,7 +53,7 @@ def test_times_and_sizes_of_settings_may_have_units(kraft, cluster, monkeypatch,
     seen = []
     monkeypatch.setattr(HttpClient, "ask", lambda _, call: seen.append(json.loads(call.body)))
     cluster.add_topic("a", 1)
-    assert 0 == kraft("topic", "config", "a", "-c", typed).code
+    assert 0 == kraft("topic", "config", "a", "-c", typed, "-y").code
     assert [{"name": sent.split("=")[0], "value": sent.split("=")[1], "operation": "SET"}] == seen[0]["data"]
 
 

@@ -1695,6 +1695,33 @@ class Routes:
         )
 
     @route
+    def preview_cluster_retention(
+        self, *, cleanup_policy: str | None = None, retention_ms: str | None = None, retention_bytes: str | None = None
+    ) -> Call[api_types.RetentionPreview]:
+        """Count the records that other retention defaults for all brokers would delete."""
+        return build(
+            "GET /v3/clusters/-/retention-preview",
+            {"cleanup_policy": cleanup_policy, "retention_ms": retention_ms, "retention_bytes": retention_bytes},
+            shapes=("expiring_count compacted_count uncounted_partitions_count",),
+        )
+
+    @route
+    def preview_topic_retention(
+        self,
+        topic: str,
+        *,
+        cleanup_policy: str | None = None,
+        retention_ms: str | None = None,
+        retention_bytes: str | None = None,
+    ) -> Call[api_types.RetentionPreview]:
+        """Count the records that other retention settings of a topic would delete."""
+        return build(
+            f"GET /v3/clusters/-/topics/{segment(topic)}/retention-preview",
+            {"cleanup_policy": cleanup_policy, "retention_ms": retention_ms, "retention_bytes": retention_bytes},
+            shapes=("expiring_count compacted_count uncounted_partitions_count",),
+        )
+
+    @route
     def produce_record(
         self,
         topic: str,

@@ -226,3 +226,12 @@ async def test_a_leader_checks_the_client_of_a_forwarded_read_again(api, node, q
     with pytest.raises(RefusedError) as refused:
         await answer_fetch(context, call)
     assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == refused.value.code
+
+
+@pytest.mark.parametrize("of_topic", [True, False])
+async def test_a_preview_of_retention_counts_no_records_of_a_hidden_topic(api, node, queue, of_topic):
+    path = f"{C}{f'/topics/{queue.name}' * of_topic}/retention-preview?cleanup_policy=compact"
+    assert (await api("GET", path)).body["compacted_count"] > 0
+    await withhold(node, Operation.DESCRIBE, TOPIC, "*")
+    found = (await api("GET", path)).body
+    assert (0, True) == (found["compacted_count"], "you may not describe" in found["warning"])

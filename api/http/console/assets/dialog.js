@@ -48,12 +48,13 @@ export function openForm({ title, fields, action, submit, buttons = [], isDanger
   });
 }
 
-/** Asks before something that cannot be undone; with `nameToType` the user types that name first. */
-export function confirmDeed({ title, text, action, nameToType = null, submit, dismissal }) {
+/** Asks before something that cannot be undone; with `nameToType` the user types that name first. `losses` shows counts. */
+export function confirmDeed({ title, text, losses, action, nameToType = null, submit, dismissal }) {
   const typed = nameToType === null ? null : element("input", { autocomplete: "off", required: true, autofocus: true });
   typed?.addEventListener("input", () => typed.setCustomValidity(visible(typed.value) === visible(nameToType) ? "" : `Type ${visible(nameToType)}`));
   const fields = [
     element("p", {}, text),
+    losses,
     typed && element("label", { class: "field" }, element("span", {}, "Type ", element("code", {}, nameToType), " to confirm"), typed),
   ];
   return openForm({ title, fields, action, submit, dismissal, isDangerous: true });

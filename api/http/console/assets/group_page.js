@@ -27,12 +27,12 @@ export function stateBadge(state) {
   return badge(state.toLowerCase().replaceAll("_", " "), STATES[state] ?? "warning");
 }
 
-/** The buttons that reset a group's offsets and delete it. `topics()` returns the topic of each of its partitions. */
-export function groupActions(group, { topics, noun, text, onReset, onDelete }) {
+/** The buttons that reset a group's offsets and delete it. `topics()` returns the topic of each of its partitions, and `losses()` counts for the deletion. */
+export function groupActions(group, { topics, noun, text, losses, onReset, onDelete }) {
   const reset = async () => (await resetOffsets(group, [...new Set(topics())])) && onReset?.();
   const remove = async () => {
     const submit = () => call("deleteKafkaConsumerGroup", { group });
-    if (!(await confirmDeed({ title: `Delete ${group}`, text, action: `Delete ${noun}`, nameToType: group, submit }))) return;
+    if (!(await confirmDeed({ title: `Delete ${group}`, text, losses: losses?.(), action: `Delete ${noun}`, nameToType: group, submit }))) return;
     announce(`${group} is deleted.`);
     onDelete();
   };

@@ -7,6 +7,7 @@ import { element, pageHead, pane, show, tabs, trail } from "./elements.js";
 import { keepLoaded, keepLoadedIfAllowed, tiles } from "./figures.js";
 import { count, counted, duration, rate } from "./format.js";
 import { groupActions } from "./group_page.js";
+import { lossesPart, queueLosses } from "./losses.js";
 import { announce, notice } from "./notices.js";
 import { createJobs } from "./queue_jobs.js";
 import { perMinute, queueBadge, reasonsToWait } from "./queue_states.js";
@@ -63,8 +64,9 @@ export function openQueue(root, route, group) {
 
 function createSettingsTab(group, route, queue) {
   const topics = () => queue()?.partitions.map((one) => one.topic_name) ?? [];
-  const text = "This deletes the queue's progress, so a new worker may run finished jobs again. Its topics and settings stay. The queue must have no workers.";
-  return createQueueSettings(group, groupActions(group, { topics, noun: "queue", text, onDelete: () => route.go(pageAddress("queues")) }));
+  const text = "This deletes the queue's progress, so its next worker runs the finished jobs again, or skips the unfinished jobs if it starts at the end of a topic. Its topics and settings stay. The queue must have no workers.";
+  const losses = () => lossesPart((read) => queueLosses(read, group));
+  return createQueueSettings(group, groupActions(group, { topics, noun: "queue", text, losses, onDelete: () => route.go(pageAddress("queues")) }));
 }
 
 /** Returns `{root, update(queue, signal), end}`. `onChange` runs after the user has changed a job. */

@@ -3,6 +3,7 @@
 import { openForm } from "./dialog.js";
 import { badge, element, field, searchBox, select, show } from "./elements.js";
 import { bytes, counted, duration } from "./format.js";
+import { settingLosses } from "./losses.js";
 import { announce, attempt } from "./notices.js";
 import { prose } from "./prose.js";
 import { call } from "./request.js";
@@ -18,7 +19,7 @@ const SOURCES = { PRESET_CONFIG: "preset", STATIC_BROKER_CONFIG: "node's file", 
 export function createTopicSettings(topic, actions) {
   return createSettings({
     actions,
-    scopes: [{ source: "DYNAMIC_TOPIC_CONFIG", alter: (body) => call("updateKafkaTopicConfigBatch", { topic }, { body }) }],
+    scopes: [{ source: "DYNAMIC_TOPIC_CONFIG", alter: (body) => call("updateKafkaTopicConfigBatch", { topic }, { body }), preview: (read, query) => read("previewKraftTopicRetention", { topic, ...query }) }],
     common: ["cleanup.policy", "retention.ms", "retention.bytes", "min.insync.replicas", "max.message.bytes", "compression.type"],
     read: async (signal) => (await call("listKafkaTopicConfigs", { topic }, { signal })).data.filter((one) => one.topic_name === topic), // "-" also stands for all topics
   });
@@ -40,7 +41,7 @@ export function createQueueSettings(group, actions) {
 export function createNodeSettings(broker_id) {
   return createSettings({
     scopes: [
-      { text: "All nodes", source: "DYNAMIC_DEFAULT_BROKER_CONFIG", alter: (body) => call("updateKafkaClusterConfigs", {}, { body }) },
+      { text: "All nodes", source: "DYNAMIC_DEFAULT_BROKER_CONFIG", alter: (body) => call("updateKafkaClusterConfigs", {}, { body }), preview: (read, query) => read("previewKraftClusterRetention", query) },
       { text: `Node ${broker_id} only`, source: "DYNAMIC_BROKER_CONFIG", alter: (body) => call("updateKafkaBrokerConfigs", { broker_id }, { body }) },
     ],
     common: ["auto.create.topics.enable", "num.partitions", "default.replication.factor", "min.insync.replicas", "log.retention.ms", "message.max.bytes"],
@@ -126,6 +127,20 @@ async function change(setting, scopes) {
   input.addEventListener("input", read);
   read();
   const useDefault = element("input", { type: "checkbox", onchange: () => (input.disabled = scope.disabled = useDefault.checked) });
+  let warned = null; // the change whose losses the dialog has shown
+  const accept = element("input", { type: "checkbox" });
+  const acceptance = element("div");
+
+  async function submit() {
+    const [chosen, wanted] = useDefault.checked ? [own, { name, operation: "DELETE" }] : [scopes[scope.selectedIndex], { name, value: input.value }];
+    const key = JSON.stringify([chosen.source, wanted]);
+    const losses = key === warned && accept.checked ? "" : await settingLosses(chosen.preview, name, wanted.value ?? "default");
+    if (!losses) return chosen.alter({ data: [wanted] });
+    [warned, accept.checked] = [key, false];
+    show(acceptance, element("label", { class: "check" }, accept, "Accept the loss of records"));
+    throw new Error(`${losses} Nothing is changed until you accept the loss and save again.`);
+  }
+
   const isDone = await openForm({
     title: name,
     action: "Save",
@@ -137,8 +152,9 @@ async function change(setting, scopes) {
       scopes.length > 1 && field("For", scope, "Most settings can only be set for all nodes."),
       element("p", { class: "muted" }, "Default: ", element("code", {}, valueText(name, byDefault) || "none")),
       own && element("label", { class: "check" }, useDefault, "Use the default"),
+      acceptance,
     ],
-    submit: () => (useDefault.checked ? own.alter({ data: [{ name, operation: "DELETE" }] }) : scopes[scope.selectedIndex].alter({ data: [{ name, value: input.value }] })),
+    submit,
   });
   if (isDone) announce(`${name} is changed.`);
   return isDone;

@@ -3,6 +3,7 @@
 import { confirmDeed, openForm } from "./dialog.js";
 import { element, field, select, show } from "./elements.js";
 import { count } from "./format.js";
+import { lossesPart, recordLosses, topicLosses } from "./losses.js";
 import { announce, notice } from "./notices.js";
 import { call, orElse } from "./request.js";
 
@@ -101,6 +102,7 @@ export function emptyTopic(topic) {
   return confirmDeed({
     title: `Delete all records of ${topic}`,
     text: "The topic, its settings and its offsets stay. The records cannot be restored.",
+    losses: lossesPart((read) => recordLosses(read, topic)),
     action: "Delete all records",
     nameToType: topic,
     submit: async () => {
@@ -121,6 +123,7 @@ export function deleteTopic(topic) {
   return confirmDeed({
     title: `Delete ${topic}`,
     text: "The topic and all its records are deleted on every node. They cannot be restored.",
+    losses: lossesPart((read) => topicLosses(read, topic)),
     action: "Delete topic",
     nameToType: topic,
     submit: async () => {

@@ -1,0 +1,117 @@
+"""The routes that say which records another retention or cleanup policy would delete. They change nothing.
+
+The command line and the console show their warning before such a change.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from api.http.access.needs import DESCRIBE_CONFIGS, DESCRIBE_TOPIC_CONFIGS
+from api.http.access.rights import client_rights
+from api.http.protocol.answers import Answer
+from api.http.protocol.query import Query
+from api.http.routing.context import Context
+from api.http.routing.declaration import route
+from api.http.routing.path_templates import CLUSTER, TOPIC
+from broker.node import Node
+from broker.record_counts import CountedLog
+from broker.steps import Pace
+from logstore.log_config import LogConfig
+from metadata.access.acls import Operation, ResourceType
+from metadata.file_defaults import cautious_topic_defaults
+from metadata.image import Topic
+from metadata.retention_changes import (
+    RETENTION_KEYS,
+    Settings,
+    begins_compaction,
+    changes_text,
+    counted,
+    keeps_less,
+    retention_of,
+)
+from metadata.topic_configs import validate
+from metadata.topic_names import is_internal
+
+DEFAULT: Final = "default"
+
+
+class RetentionQuery(Query):
+    cleanup_policy: str | None = None
+    """The new `cleanup.policy`, or `default` to reset it."""
+    retention_ms: str | None = None
+    """The new `retention.ms`, or `default` to reset it."""
+    retention_bytes: str | None = None
+    """The new `retention.bytes`, or `default` to reset it."""
+
+
+class RetentionPreview(Answer):
+    """What a change would delete, besides the records that the present settings delete too."""
+
+    expiring_count: int = 0
+    """About how many records the next retention check would delete."""
+    compacted_count: int = 0
+    """How many other records would become subject to compaction, which keeps only the last record of each key."""
+    uncounted_partitions_count: int = 0
+    """How many partitions may lose records but were not counted, for lack of `DESCRIBE` or a leader's response."""
+    warning: str | None = None
+    """The old and the new values and these counts in words, or null if the change would delete nothing."""
+
+
+@route("GET", TOPIC + "/retention-preview", "previewKraftTopicRetention", needs=DESCRIBE_TOPIC_CONFIGS)
+async def preview_topic(context: Context, topic: Topic, query: RetentionQuery) -> RetentionPreview:
+    """Count the records that other retention settings of a topic would delete."""
+    defaults = context.node.topic_defaults
+    old = retention_of(topic.configs, defaults)
+    new = old | _new_values(query, retention_of({}, defaults))
+    return await _preview(context.node, [(topic, old, new)], changes_text(old, new, topic.name))
+
+
+@route("GET", CLUSTER + "/retention-preview", "previewKraftClusterRetention", needs=DESCRIBE_CONFIGS)
+async def preview_defaults(context: Context, query: RetentionQuery) -> RetentionPreview:
+    """Count the records that other retention defaults for all brokers would delete."""
+    node = context.node
+    old = retention_of({}, node.topic_defaults)
+    new = old | _new_values(query, retention_of({}, cautious_topic_defaults(node.config.topic_defaults, node.image)))
+    changed = (
+        (one, retention_of(one.configs, old), retention_of(one.configs, new)) for one in node.image.topics.values()
+    )
+    return await _preview(node, changed, changes_text(old, new, None))
+
+
+def _new_values(query: RetentionQuery, defaults: Settings) -> dict[str, str]:
+    given = zip(RETENTION_KEYS, (query.cleanup_policy, query.retention_ms, query.retention_bytes), strict=True)
+    return {key: defaults[key] if text == DEFAULT else validate(key, text) for key, text in given if text is not None}
+
+
+async def _preview(node: Node, changed: Iterable[tuple[Topic, Settings, Settings]], text: str) -> RetentionPreview:
+    """Count for these topics, each with its old and new settings. Only a topic that would keep less is counted."""
+    preview, pace, rights = RetentionPreview(), Pace(), client_rights()
+    becomes_compacted: dict[CountedLog, bool] = {}
+    for topic, old, new in changed:
+        if keeps_less(old, new) and not is_internal(topic):
+            preview.uncounted_partitions_count += len(topic.partitions)
+            if rights.may(Operation.DESCRIBE, ResourceType.TOPIC, topic.name):
+                retention = LogConfig.from_topic_configs(new).total_retention
+                logs = (CountedLog(topic.topic_id, index, retention) for index in range(len(topic.partitions)))
+                becomes_compacted.update(dict.fromkeys(logs, begins_compaction(old, new)))
+        await pace.pause_if_due()
+    for log, counts in (await node.coordinators.record_counter.count(becomes_compacted)).items():
+        preview.uncounted_partitions_count -= 1
+        preview.expiring_count += counts.expiring_count
+        if becomes_compacted[log]:
+            preview.compacted_count += max(0, counts.end_offset - counts.start_offset - counts.expiring_count)
+    if losses := list(_losses(preview)):
+        preview.warning = " ".join([text, *losses])
+    return preview
+
+
+def _losses(preview: RetentionPreview) -> Iterator[str]:
+    if preview.expiring_count:
+        yield f"Retention will delete about {counted(preview.expiring_count, 'record')}."
+    if preview.compacted_count:
+        yield f"Of about {counted(preview.compacted_count, 'record')}, compaction will keep only the last of each key."
+    if preview.uncounted_partitions_count:
+        yield (
+            f"Could not count the records of {counted(preview.uncounted_partitions_count, 'partition')}, because you "
+            "may not describe the topic, or the leader does not respond."
+        )

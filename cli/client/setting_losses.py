@@ -1,0 +1,36 @@
+"""Finds out what a change of a topic's settings would delete, for the question before that change."""
+
+from collections.abc import Iterator, Sequence
+from http import HTTPStatus
+from typing import Final
+
+from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.questions import ask_or_warn
+from cli.terminal.failure import Failure
+from kraft_log.api_types import AlteredConfig
+from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
+
+RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
+
+
+def confirm_topic_changes(client: HttpClient, topic: str, changes: Sequence[AlteredConfig]) -> None:
+    """Ask or warn if these changes would delete stored records. Raise Failure if the operator declines."""
+    wanted = {one["name"]: str(one.get("value", "default")) for one in changes if one["name"] in RETENTION_KEYS}
+    if wanted:
+        ask_or_warn(client, f"Change topic {topic}", lambda: _retention_losses(client, topic, wanted))
+
+
+def _retention_losses(client: HttpClient, topic: str, wanted: dict[str, str]) -> Iterator[str]:
+    policy, age_ms, size_bytes = map(wanted.get, RETENTION_KEYS)
+    try:
+        preview = client.api.preview_topic_retention(
+            topic, cleanup_policy=policy, retention_ms=age_ms, retention_bytes=size_bytes
+        )
+    except RequestFailure as failure:
+        if failure.status == HTTPStatus.BAD_REQUEST or failure.error_code == TOPIC_NOT_FOUND:
+            return  # the cluster refuses the change too, and says why
+        if failure.status == HTTPStatus.NOT_FOUND:
+            raise Failure("that needs a node of release 0.11.0 or later") from None
+        raise
+    if preview["warning"]:
+        yield preview["warning"]

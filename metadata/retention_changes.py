@@ -1,0 +1,59 @@
+"""Compares two values of the settings that delete records, and words the change for an operator (pure)."""
+
+import math
+from collections.abc import Mapping
+from typing import Final
+
+from metadata.topic_configs import in_force
+
+RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
+_UNITS: Final = {
+    "retention.ms": ((86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1000, "second"), (1, "ms")),
+    "retention.bytes": ((10**9, "GB"), (10**6, "MB"), (1000, "kB"), (1, "byte")),
+}
+
+Settings = Mapping[str, str]
+
+
+def retention_of(configs: Settings, defaults: Settings) -> dict[str, str]:
+    """Return the values of `RETENTION_KEYS` that are in force for a topic with these settings and defaults."""
+    return {key: in_force(key, configs, defaults) for key in RETENTION_KEYS}
+
+
+def keeps_less(old: Settings, new: Settings) -> bool:
+    """Whether the `new` result of `retention_of` could delete a record that the `old` result keeps."""
+
+    def limit(settings: Settings, key: str) -> float:
+        return int(settings[key]) if "delete" in settings["cleanup.policy"] and int(settings[key]) >= 0 else math.inf
+
+    return begins_compaction(old, new) or any(limit(new, key) < limit(old, key) for key in _UNITS)
+
+
+def begins_compaction(old: Settings, new: Settings) -> bool:
+    return "compact" in new["cleanup.policy"] and "compact" not in old["cleanup.policy"]
+
+
+def changes_text(old: Settings, new: Settings, topic_name: str | None) -> str:
+    """Return a sentence for each changed setting of a topic, or with None for each changed default."""
+    subject = "The default {}" if topic_name is None else f"The {{}} of topic {topic_name}"
+    return " ".join(
+        f"{subject.format(key)} changes from {_in_words(key, old[key])} to {_in_words(key, new[key])}."
+        for key in RETENTION_KEYS
+        if old[key] != new[key]
+    )
+
+
+def _in_words(key: str, value: str) -> str:
+    """Return a setting's value in the largest unit that fits, such as "7 days" or "30 ms"."""
+    if key not in _UNITS:
+        return repr(value)
+    if int(value) < 0:
+        return "no limit"
+    size, unit = next((one for one in _UNITS[key] if one[0] <= int(value)), _UNITS[key][-1])
+    return counted(round(int(value) / size, 1), unit)
+
+
+def counted(number: float, noun: str) -> str:
+    """Return a number with its noun or unit, such as "1 record", "1.5 days" or "30 ms"."""
+    is_symbol = noun == "ms" or not noun.islower()
+    return f"{number:,}".removesuffix(".0") + f" {noun}{'' if number == 1 or is_symbol else 's'}"
