@@ -20,6 +20,7 @@ from archive.checkpoints import Checkpoint, is_adoptable
 from archive.store import Store
 from cli.client.cluster_partitions import list_topics
 from cli.client.concurrent_requests import ask_each
+from cli.client.configs import opening_changes
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying import state_restore
 from cli.copying.checkpoint_texts import NAMED_MAX, lines_text, names_text, note_empty_topics, time_text
@@ -36,11 +37,11 @@ from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
 from cli.terminal.plain_text import printable
 from cli.terminal.rendering import duration
-from kraft_log.api_types import Adoption, AdoptionData, AlteredConfigs, NewestCheckpoint
+from kraft_log.api_types import Adoption, AdoptionData, NewestCheckpoint
 from kraft_log.core.protocol.calls import Call, T
 from kraft_log.core.requests.session import CALLS
 from metadata.remote.topic_rules import DAMAGED_SOURCE, TAKE_OVER_MARK
-from metadata.topic_configs import MIRROR_SOURCE
+from metadata.topic_configs import is_protected
 
 ADOPTION_S = 600.0
 
@@ -99,7 +100,7 @@ async def take_over(
     problems += state_restore.restore_quotas(client, checkpoint.access, present.access)
     _send(client, CALLS.take_over_store(plan))
     topics.open()
-    _finish(client)
+    _finish(client, checkpoint)
     # The leaders of the cluster's own topics may have the records on their disks, and then upload them again.
     lacking = sorted(line for name, lines in lost.items() if name not in own for line in lines)
     advice = "Put it back, or let `kraft status` name the command that discards the records"
@@ -116,7 +117,7 @@ async def _finish_earlier_run(
     damaged = sorted(name for name, source in sources.items() if source == DAMAGED_SOURCE)
     intact = keep_topics(checkpoint, lambda topic: topic.name not in damaged)
     refused_groups = await state_restore.restore_groups(client, _without_present_offsets(intact, present))
-    _finish(client)
+    _finish(client, checkpoint)
     return RestoreOutcome(intact, [f"topic {name}: it is a damaged copy" for name in damaged], refused_groups)
 
 
@@ -137,7 +138,7 @@ def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> list[
             )
         )
         _send(client, CALLS.take_over_store(plan))
-    _finish(client)
+    _finish(client, checkpoint)
     return unreadable
 
 
@@ -192,12 +193,13 @@ def _mirror_sources(client: HttpClient) -> dict[str, str]:
     return {row["topic_name"]: row["mirror_source"] for row in rows if "mirror_source" in row}
 
 
-def _finish(client: HttpClient) -> None:
+def _finish(client: HttpClient, checkpoint: Checkpoint) -> None:
     """Open the topics that an interrupted run has left read-only, and write the cluster's first own checkpoint."""
-    change: AlteredConfigs = {"data": [{"name": MIRROR_SOURCE, "operation": "DELETE"}]}
+    protected = {topic.name for topic in checkpoint.topics if is_protected(topic.configs)}
     for name, source in _mirror_sources(client).items():
         if source.startswith(TAKE_OVER_MARK):
-            client.api.using(patient=True).update_topic_config_batch(name, change)
+            changes = opening_changes(is_protected=name in protected)
+            client.api.using(patient=True).update_topic_config_batch(name, {"data": changes})
     try:
         write_checkpoint(client)
     except Failure as failure:

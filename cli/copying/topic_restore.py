@@ -16,6 +16,7 @@ from archive.partition_files import PartitionFiles
 from archive.store import DamagedFileError, MissingFileError, Store
 from cli.client.cluster_partitions import list_topics
 from cli.client.concurrent_requests import ask_each
+from cli.client.configs import opening_changes
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.copying.archived_records import CurrentCopies, committed_batches, read_manifest_of, read_pieces
 from cli.copying.checkpoint_texts import lines_text, names_text, size_of, time_text
@@ -24,12 +25,16 @@ from cli.copying.partition_routes import PartitionRoutes
 from cli.copying.workers import CopyProgress, in_threads, run_jobs, run_requests
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import current
-from kraft_log.api_types import AlteredConfig, NewTopic
-from metadata.topic_configs import MIRROR_SOURCE
+from kraft_log.api_types import NewTopic
+from metadata.topic_configs import DELETION_PROTECTION, MIRROR_SOURCE, is_protected
 from wire.identifiers import uuid_to_text
 
 STORE_SETTINGS: Final = ("remote.", "local.retention.", "log.remote.", "log.local.retention.")
 """The prefixes of the settings for tiered storage. The cluster that is restored into may have no store."""
+RECREATED_ADVICE: Final = (
+    ". If a deleted topic is back, a running producer has recreated it (auto.create.topics.enable): stop its clients, "
+    "save its new records with `kraft consume`, delete it again, and repeat this command"
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -150,6 +155,8 @@ class TopicRestore:
             advice = "--prefix gives other names, --topics selects topics"
             if self._mark:  # a take-over has neither option
                 advice = f"discard the records here with `kraft topic delete {' '.join(names)}`, and run this again"
+            if any(topic.topic_id != uuid_to_text(topic.copy.topic_id) for topic in others) and not self.prefix:
+                advice += RECREATED_ADVICE
             raise Failure(f"{existing} already, and nothing was changed: {advice}", ExitCode.CONFLICT)
         for topic in others:
             topic.is_open = True
@@ -169,7 +176,7 @@ class TopicRestore:
     def _validate(self, client: HttpClient, topic: _Topic) -> None:
         """Check that the cluster would create the topic. If not, try again without the tiered storage settings."""
         try:
-            client.api.using(repeatable=True).create_topic(self._creation(topic) | {"validate_only": True})
+            client.api.using(repeatable=True).create_topic(self._creation(topic, validate_only=True))
         except RequestFailure as failure:
             tiered = [
                 key for key in topic.configs if key.startswith(STORE_SETTINGS) and key not in self._choices.configs
@@ -184,13 +191,20 @@ class TopicRestore:
                 del topic.configs[key]
             self._validate(client, topic)
 
-    def _creation(self, topic: _Topic) -> NewTopic:
+    def _creation(self, topic: _Topic, *, validate_only: bool = False) -> NewTopic:
+        """Return the request that creates the topic. A protection is only validated, because `open` sets it.
+
+        Until then the operator must be able to delete the topic of a restore that has failed.
+        """
         configs = topic.configs | {MIRROR_SOURCE: topic.source}
+        if not (validate_only and is_protected(configs)):
+            configs.pop(DELETION_PROTECTION, None)
         return {
             "topic_name": topic.name,
             "partitions_count": len(topic.copy.partitions),
             "replication_factor": self._choices.replication_factor or topic.copy.replication_factor,
             "configs": [{"name": name, "value": value} for name, value in configs.items()],
+            "validate_only": validate_only,
         }
 
     async def _check_retention(self, topics: Sequence[_Topic]) -> None:
@@ -288,7 +302,6 @@ class TopicRestore:
                     for row in self._client.api.list_topic_configs(topic.name)["data"]
                     if row["name"] in inherited and [one["value"] for one in row["synonyms"][:2]] == [row["value"]] * 2
                 ]
-                changes: list[AlteredConfig] = [
-                    {"name": name, "operation": "DELETE"} for name in (MIRROR_SOURCE, *needless)
-                ]
+                changes = opening_changes(is_protected=is_protected(topic.configs))
+                changes += [{"name": name, "operation": "DELETE"} for name in needless]
                 self._client.api.using(patient=True).update_topic_config_batch(topic.name, {"data": changes})

@@ -281,10 +281,14 @@ async def _promote(
     """Promote the topics, and return a row of output for each. With --force, `source` is None and nothing is copied."""
     rows = await promotion.find_topics(target, names)
     mirrors = {name: row for name, row in rows.items() if "mirror_source" in row}
+    protected = set[str]()
     if source is not None:
         async with _running(source, target, replace(choices, is_topic_selected=mirrors.__contains__)) as run:
             await run.supervise(promotion.catch_up(run, rows, timeout_s=choices.timeout_s, group_pattern=group_pattern))
-    await asyncio.gather(*(promotion.open_topic(target, row) for row in mirrors.values()))
+            protected = run.topics.protected
+    await asyncio.gather(
+        *(promotion.open_topic(target, mirrors[name], is_protected=name in protected) for name in mirrors)
+    )
     return [{"topic_name": name, "was_mirror": name in mirrors} for name in names]
 
 

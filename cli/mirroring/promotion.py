@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from broker.errors import ExpectedOffsetError
 from cli.client.cluster_partitions import list_partitions
 from cli.client.concurrent_requests import ask_each
+from cli.client.configs import opening_changes
 from cli.client.http_client import HttpClient
 from cli.copying.checkpoint_texts import lines_text, names_text
 from cli.copying.group_requests import group_text
@@ -27,7 +28,6 @@ from cli.mirroring.source import LedPartition, Source
 from cli.mirroring.target import Target, TargetPartition
 from cli.terminal.failure import ExitCode, Failure
 from kraft_log.api_types import AlteredConfigs, TopicData
-from metadata.topic_configs import MIRROR_SOURCE
 from wire.messages.list_offsets import LATEST_TIMESTAMP
 
 QUIET_S: Final = 2.0
@@ -192,13 +192,13 @@ async def _ask_leaders(source: Source, names: Sequence[str]) -> dict[Key, _Ends]
     return dict(sorted(found.items()))
 
 
-async def open_topic(target: Target, row: TopicData) -> None:
+async def open_topic(target: Target, row: TopicData, *, is_protected: bool) -> None:
     """Make a mirror writable by deleting its `mirror.source`, and wait briefly until its leaders know that.
 
     The wait is needed because a leader that does not know yet refuses writes, and producers do not retry that error.
     """
     name = row["topic_name"]
-    change: AlteredConfigs = {"data": [{"name": MIRROR_SOURCE, "operation": "DELETE"}]}
+    change: AlteredConfigs = {"data": opening_changes(is_protected=is_protected)}
     await target.call(lambda client: client.api.using(patient=True).update_topic_config_batch(name, change))
     with contextlib.suppress(Failure, TimeoutError):
         async with asyncio.timeout(OPENING_S):

@@ -68,6 +68,8 @@ class TopicFollower:
     mirrored: dict[str, MirroredTopic] = field(default_factory=dict)
     has_followed: bool = False
     """Whether `follow` has completed at least once."""
+    protected: set[str] = field(default_factory=set)
+    """The topics that have `deletion.protection` at the source."""
     _rounds: "itertools.count[int]" = field(default_factory=lambda: itertools.count(1))
     _troubled: set[str] = field(default_factory=set)
     _named: set[tuple[str, str]] = field(default_factory=set)
@@ -203,6 +205,9 @@ class TopicFollower:
             self._name(f"The setting {key} is not copied", names)
         compressed = [name for name, found in settings.items() if not isinstance(found, Failure) and found.has_codec]
         self._name(COMPRESSION_NOTICE, compressed)
+        protected = [name for name, found in settings.items() if not isinstance(found, Failure) and found.is_protected]
+        self.protected = self.protected.difference(settings).union(protected)
+        self._name("The setting deletion.protection is copied only by `kraft mirror promote --from`", protected)
 
     def _name(self, text: str, names: Sequence[str]) -> None:
         """Print `text` with the names of the topics, leaving out the topics for which it was printed before."""

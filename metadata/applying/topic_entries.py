@@ -31,7 +31,7 @@ from metadata.image import (
     Partition,
     Topic,
 )
-from metadata.topic_configs import MIN_IN_SYNC
+from metadata.topic_configs import DELETION_PROTECTION, MIN_IN_SYNC, is_protected
 from metadata.topic_names import OFFSETS_TOPIC, check_name_is_free
 from wire.errors import ErrorCode, RefusedError
 
@@ -100,6 +100,12 @@ def with_writable_offsets(image: Image) -> Image:
 
 def delete(image: Image, index: int, command: DeleteTopic) -> ApplyResult:
     topic = _topic(image, command.topic_id)
+    if is_protected(topic.configs):  # checked here, so that a protection that is committed first always holds
+        raise RefusedError(
+            ErrorCode.TOPIC_DELETION_DISABLED,
+            f"topic {topic.name} is protected from deletion: to lift the protection, run "
+            f"`kraft topic config -d {DELETION_PROTECTION} {'-- ' * topic.name.startswith('-')}{topic.name}`",
+        )
     dotted = topic.name.replace(".", "_")
     after = structs.replace(
         image,

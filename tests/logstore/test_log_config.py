@@ -15,6 +15,7 @@ READ_ELSEWHERE = {
     "compression.zstd.level",
     "confluent.key.schema.validation",
     "confluent.value.schema.validation",
+    "deletion.protection",
     "errors.deadletterqueue.group.enable",
     "min.insync.replicas",
     "remote.log.delete.on.disable",

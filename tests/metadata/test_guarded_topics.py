@@ -1,10 +1,16 @@
-"""No request gives an internal topic a policy that deletes the cluster's state."""
+"""No request gives an internal topic a policy that deletes the cluster's state (S33), or deletes a protected topic."""
 
 import pytest
 
-from metadata.commands import AlterTopicConfigs
-from metadata.requests import AlterConfigsRequest, ConfigChange, CreateTopicRequest
-from tests.metadata.world import World
+from metadata.commands import AlterTopicConfigs, DeleteTopic
+from metadata.requests import (
+    AlterConfigsRequest,
+    ConfigChange,
+    CreateTopicRequest,
+    DeleteTopicRequest,
+    SetMetadataVersionRequest,
+)
+from tests.metadata.world import World, outcome
 from wire.errors import ErrorCode, RefusedError
 
 INTERNAL = ("__consumer_offsets", "__transaction_state", "__schemas", "__schedules")
@@ -60,3 +66,25 @@ def test_a_wrong_policy_from_an_earlier_release_can_be_corrected_and_blocks_no_o
     )
     assert "2" == alter(world, name, "min.insync.replicas", "2")["min.insync.replicas"]
     assert "compact" == alter(world, name, "cleanup.policy", "compact")["cleanup.policy"]
+
+
+def test_a_protected_topic_is_deleted_only_after_a_request_has_named_the_protection():
+    world, key = world_with("t", internal=False), "deletion.protection"
+    decided_earlier = DeleteTopic(topic_id=world.image.topic("t").topic_id)
+    alter(world, "t", key, "TRUE")
+    assert {key: "true", "retention.ms": "1"} == alter(world, "t", "retention.ms", "1", replaces=True)
+    assert ErrorCode.TOPIC_DELETION_DISABLED == outcome(world.propose(decided_earlier))
+    assert ErrorCode.TOPIC_DELETION_DISABLED == outcome(world.ask(DeleteTopicRequest(name="t")))
+    alter(world, "t", key, "false", replaces=True)
+    assert ErrorCode.NONE == outcome(world.ask(DeleteTopicRequest(name="t")))
+
+
+def test_the_protection_waits_for_metadata_version_13_but_a_tool_may_copy_its_default():
+    world = World(brokers=1)
+    world.ask(SetMetadataVersionRequest(version=12))
+    world.create("t", (1,), deletion_protection="false")
+    assert {} == alter(world, "t", "deletion.protection", "false")
+    with pytest.raises(RefusedError, match="needs metadata version 13"):
+        alter(world, "t", "deletion.protection", "true")
+    with pytest.raises(RefusedError, match="needs metadata version 13"):
+        world.create("u", (1,), deletion_protection="true")

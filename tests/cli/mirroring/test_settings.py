@@ -149,3 +149,12 @@ def test_the_way_back_sends_kafka_no_setting_that_it_refuses_and_all_that_decide
     assert {"message.timestamp.type", BEFORE} == {
         key for key, rule in TOPIC_RULES.items() if rule is Rule.IN_FORCE and key not in sent
     }
+
+
+async def test_a_mirror_gets_the_protection_of_its_source_only_when_it_is_promoted(source, target, mirror, promote):
+    await source.create("t", **{"deletion.protection": "true"})
+    await source.create("plain")
+    assert "deletion.protection is copied only by `kraft mirror promote --from`: t." in (await mirror()).err
+    assert "deletion.protection" not in target.node.image.topic("t").configs
+    await promote("t", "plain")
+    assert ["true", None] == [target.node.image.topic(one).configs.get("deletion.protection") for one in ("t", "plain")]
