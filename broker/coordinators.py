@@ -6,6 +6,7 @@ from broker.access.authorizer import Authorizer
 from broker.calls.broker_calls import BrokerCalls
 from broker.controller.producer_ids import ProducerIds
 from broker.groups.all_offsets import ListAllOffsets, list_coordinated_offsets
+from broker.groups.expiry_watch import ExpiryWatch
 from broker.groups.host import GroupHost
 from broker.groups.leaves import Leaves
 from broker.groups.log_loss_watch import LogLossWatch
@@ -35,6 +36,8 @@ class Coordinators:
         self.calls = BrokerCalls(node)
         self.calls.incoming.serve(ListAllOffsets, partial(list_coordinated_offsets, self.groups))
         self.record_counter = RecordCounter(node, self.calls)
+        self.expiry_watch = ExpiryWatch(node, self.record_counter)
+        self.groups.on_expired = self.expiry_watch.on_expired
         self.leaves = Leaves(node, self.groups, self.calls)
         self.log_loss_watch = LogLossWatch(node, self.groups, self.calls)
         self.start_announcer = StartAnnouncer(node, self.calls)

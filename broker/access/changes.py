@@ -1,4 +1,8 @@
-"""Logs the changes that clients make to the cluster. Values of settings and credentials are left out."""
+"""Logs the changes that clients make to the cluster.
+
+An event has the old values of changed settings, so that a change can be undone. It never has a value from the request,
+where a password may stand in the wrong field, nor credentials.
+"""
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -12,6 +16,9 @@ from broker.access.identity import Identity
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from metadata.access.acls import ANY_NAME, Acl, PatternType
+from metadata.broker_settings import DYNAMIC_SETTINGS
+from metadata.group_configs import GROUP_CONFIGS
+from metadata.image import Image
 from metadata.requests import (
     BARRIER,
     AdminRequest,
@@ -36,12 +43,16 @@ from metadata.requests import (
     SetTransactionVersionRequest,
     UnregisterBrokerRequest,
 )
+from metadata.topic_configs import TOPIC_CONFIGS, ConfigType, TopicConfig
 from wire.errors import RefusedError
 
 _log: Final = logger(log="audit")
 Fields = dict[str, object]
 LISTED_MAX: Final = 20
 """The most partitions, ACLs or quotas of one request that are logged. The field `count` has their full number."""
+OLD_CHARACTERS_MAX: Final = 16_000
+"""About how much of an event its old settings or offsets may take. The field `old_count` has their full number."""
+VALUE_CHARACTERS_MAX: Final = 1000
 
 
 @contextmanager
@@ -73,15 +84,59 @@ def log_change(change: Fields, outcome: str, requester: Identity | None = None) 
         _log.info("administrative change", **origin, **change, outcome=outcome)
 
 
-def change_of(request: AdminRequest) -> Fields | None:
-    """Return the fields that describe a request in the audit log.
+def change_of(request: AdminRequest, image: Image) -> Fields | None:
+    """Return the fields that describe a request in the audit log. `image` is the metadata before the change.
 
     Returns None for a request that is not logged, because it changes nothing or only brokers send it.
     """
     describe = None if request == BARRIER else _CHANGES.get(type(request))
     if describe is None or getattr(request, "validate_only", False) or getattr(request, "internal", False):
         return None
-    return describe(request)
+    return describe(request) | _old_settings(request, image)
+
+
+def old_fields(entries: Iterable[tuple[str, object]], count: int) -> Fields:
+    """Return the fields `old` and `old_count` for `count` old values. `old` has as many `entries` as fit."""
+    old, length = dict[str, object](), 0
+    for name, value in entries:
+        if (length := length + len(name) + len(str(value)) + len('"": , ')) > OLD_CHARACTERS_MAX:
+            break
+        old[name] = value
+    return {"old": old, "old_count": count}
+
+
+def _old_settings(request: AdminRequest, image: Image) -> Fields:
+    """Return the old values of the settings that the request changes or deletes. None stands for the default."""
+    declared: Mapping[str, TopicConfig] = TOPIC_CONFIGS
+    match request:
+        case DeleteTopicRequest():
+            topic = image.topics.get(request.topic_id) if request.topic_id else image.topic(request.name or "")
+            own = {} if topic is None else topic.configs
+        case AlterConfigsRequest():
+            own = {} if (topic := image.topic(request.name)) is None else topic.configs
+        case AlterGroupConfigsRequest():
+            own, declared = image.group_configs.get(request.group_id, {}), GROUP_CONFIGS
+        case AlterBrokerConfigsRequest():
+            own = image.broker_configs.get(request.broker_id, {})
+            declared = {name: setting.config for name, setting in DYNAMIC_SETTINGS.items()}
+        case _:
+            return {}
+    named = (
+        [*own] if isinstance(request, DeleteTopicRequest) else [*_configs(request), *(own if request.replaces else ())]
+    )
+    old = {name: _shown(declared[name], own.get(name)) for name in named if name in declared}
+    return old_fields(old.items(), len(old))
+
+
+def _shown(config: TopicConfig, value: str | None) -> str | None:
+    """Hide a secret, and free text without effect, such as a command for Kerberos, which may have one."""
+    if value is None:
+        return None
+    if config.type is ConfigType.PASSWORD or (
+        config.type in (ConfigType.STRING, ConfigType.LIST) and not config.has_effect
+    ):
+        return "[hidden]"
+    return value[:VALUE_CHARACTERS_MAX] + "..." * (len(value) > VALUE_CHARACTERS_MAX)
 
 
 def acl_text(acl: Acl) -> str:

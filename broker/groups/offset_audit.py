@@ -7,12 +7,12 @@ offset back. When the period ends, one more line shows the last commit that was 
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Hashable
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final, NamedTuple
 
-from broker.access.changes import LISTED_MAX, Fields, log_change
+from broker.access.changes import LISTED_MAX, Fields, log_change, old_fields
 from broker.access.identity import Identity
 from broker.groups.offsets import ChangeResult, GroupOffsets, OffsetsToCommit, TopicPartition
 from broker.now_or_later import NowOrLater
@@ -24,10 +24,13 @@ SERIES_MAX: Final = 10_000
 """The most series that the audit tracks in one period. Commits that would begin a further series are all logged."""
 
 Answer = NowOrLater[ChangeResult] | NowOrLater[ErrorCode]
+OldOffsets = Mapping[TopicPartition, int]
+"""The offsets that a change replaces or deletes. Those of a queue are its first unfinished jobs."""
 
 
 class _Commit(NamedTuple):
     commit: OffsetsToCommit
+    old: OldOffsets
     requester: Identity | None
     outcome: str
 
@@ -51,7 +54,13 @@ class OffsetAudit:
         self._series: dict[Hashable, _Series] = {}
 
     def commit(
-        self, answer: Answer, commit: OffsetsToCommit, requester: Identity | None, *, series: Hashable | None
+        self,
+        answer: Answer,
+        commit: OffsetsToCommit,
+        old: OldOffsets,
+        requester: Identity | None,
+        *,
+        series: Hashable | None,
     ) -> None:
         """Log a commit. Commits with the same `series` share a limit of lines. With None there is no limit."""
 
@@ -59,29 +68,34 @@ class OffsetAudit:
             found = None if series is None else self._series_of((series, commit.group_id, requester, outcome))
             if found is not None:
                 found.count += 1
-                found.last = _Commit(commit, requester, outcome)
+                found.last = _Commit(commit, old, requester, outcome)
             if found is None or found.count <= LINES_MAX:
-                log_change(_set_offsets(commit), outcome, requester)
+                log_change(_set_offsets(commit, old), outcome, requester)
 
         _when_answered(answer, ended)
 
     def delete_offsets(
-        self, answer: Answer, group_id: str, partitions: Collection[TopicPartition], requester: Identity | None
+        self,
+        answer: Answer,
+        group_id: str,
+        partitions: Collection[TopicPartition],
+        old: OldOffsets,
+        requester: Identity | None,
     ) -> None:
         names = [_name(one) for one in islice(partitions, LISTED_MAX)]
         change: Fields = {"change": "delete offsets", "name": group_id, "count": len(partitions), "partitions": names}
-        _when_answered(answer, lambda outcome: log_change(change, outcome, requester))
+        _when_answered(answer, lambda outcome: log_change(change | _old(old), outcome, requester))
 
-    def delete_group(self, answer: Answer, group_id: str, requester: Identity | None) -> None:
-        change: Fields = {"change": "delete group", "name": group_id}
+    def delete_group(self, answer: Answer, group_id: str, old: OldOffsets, requester: Identity | None) -> None:
+        change: Fields = {"change": "delete group", "name": group_id} | _old(old)
         _when_answered(answer, lambda outcome: log_change(change, outcome, requester))
 
     def end_period(self) -> None:
         """Log the last commit of each series that went over its limit of lines, and reset all limits."""
         for series in self._series.values():
             if series.last is not None and series.count > LINES_MAX:
-                commit, requester, outcome = series.last
-                log_change(_set_offsets(commit) | {"repeated": series.count - LINES_MAX}, outcome, requester)
+                commit, old, requester, outcome = series.last
+                log_change(_set_offsets(commit, old) | {"repeated": series.count - LINES_MAX}, outcome, requester)
         self._series.clear()
 
     def _series_of(self, key: Hashable) -> _Series | None:
@@ -92,16 +106,20 @@ class OffsetAudit:
         return self._series.get(key)
 
 
-def moves_back(commit: OffsetsToCommit, committed: GroupOffsets) -> bool:
-    """Whether the commit sets any partition to an offset below its committed offset."""
-    return any(
-        (old := committed.get(one)) is not None and new.offset < old.offset for one, new in commit.offsets.items()
-    )
+def old_offsets(committed: GroupOffsets, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    """Return the committed offset of each of these partitions that has one."""
+    return {one: old.offset for one in partitions if (old := committed.get(one)) is not None}
 
 
-def _set_offsets(commit: OffsetsToCommit) -> Fields:
+def _old(old: OldOffsets) -> Fields:
+    return old_fields(((_name(one), offset) for one, offset in old.items()), len(old))
+
+
+def _set_offsets(commit: OffsetsToCommit, old: OldOffsets) -> Fields:
     offsets = {_name(one): new.offset for one, new in islice(commit.offsets.items(), LISTED_MAX)}
-    return {"change": "set offsets", "name": commit.group_id, "count": len(commit.offsets), "offsets": offsets}
+    return {"change": "set offsets", "name": commit.group_id, "count": len(commit.offsets), "offsets": offsets} | _old(
+        old
+    )
 
 
 def _name(partition: TopicPartition) -> str:

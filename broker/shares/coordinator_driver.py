@@ -7,7 +7,7 @@ raise RefusedError or OutcomeUnknownError.
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 from uuid import UUID
@@ -270,6 +270,8 @@ class ShareCoordinatorDriver:
             await pace.collect((one[0], shares.plan_reset(group_id, *one, position)) for one in states.items())
         )
 
+        old = dict(await pace.collect(_start_offsets(shares.groups.get(group_id), states)))
+
         def reset(core: ShareCoordinator, now: Now) -> None:
             group = core.groups.get(group_id) if only_forward else None
             starts = {} if group is None else {one: state.start_offset for one, state in group.partitions()}
@@ -287,7 +289,7 @@ class ShareCoordinatorDriver:
 
         series = "only forward" if only_forward else None  # a mirror sends one every second
         await self._change(
-            group_id, reset, lambda code: self._groups.audit.commit(code, commit, requester, series=series)
+            group_id, reset, lambda code: self._groups.audit.commit(code, commit, old, requester, series=series)
         )
         # Have the leaders open the new states. If this broker has stopped coordinating, its successor does that.
         with suppress(RefusedError):
@@ -296,20 +298,21 @@ class ShareCoordinatorDriver:
     async def delete_topics(self, group_id: str, topic_ids: Collection[UUID], requester: Identity | None) -> None:
         """Delete the group's states in these topics, and have the leaders close those queues."""
         views = [one for one in self.group(group_id).partitions() if one[0].topic_id in topic_ids]
-        named = [TopicPartition(state.topic_name, partition.partition) for partition, state in views]
+        old = dict(_start_offsets(self.group(group_id), (partition for partition, _ in views)))
         await self._change(
             group_id,
             lambda core, now: core.delete_topics(group_id, topic_ids, now),
-            lambda code: self._groups.audit.delete_offsets(code, group_id, named, requester),
+            lambda code: self._groups.audit.delete_offsets(code, group_id, old.keys(), old, requester),
         )
         await self._drop(group_id, [partition for partition, _ in views])
 
     async def delete(self, group_id: str, requester: Identity | None) -> None:
         partitions = [partition for partition, _ in self.group(group_id).partitions()]
+        old = dict(_start_offsets(self.group(group_id), partitions))
         await self._change(
             group_id,
             lambda core, now: core.delete(group_id, now),
-            lambda code: self._groups.audit.delete_group(code, group_id, requester),
+            lambda code: self._groups.audit.delete_group(code, group_id, old, requester),
         )
         await self._drop(group_id, partitions)
 
@@ -493,3 +496,12 @@ def _heartbeat_response(answer: ShareAnswer[ShareGroupHeartbeatResponse]) -> Sha
     if isinstance(answer, RefusedError):
         return ShareGroupHeartbeatResponse(error_code=answer.code, error_message=answer.message)
     return answer
+
+
+def _start_offsets(
+    group: ShareGroup | None, partitions: Iterable[SharedPartition]
+) -> Iterator[tuple[TopicPartition, int]]:
+    """Yield the group's first unfinished offset in each of these partitions that it has begun, for the audit log."""
+    for partition in partitions:
+        if group is not None and (state := group.state_of(partition)) is not None:
+            yield TopicPartition(state.topic_name, partition.partition), state.start_offset

@@ -1,5 +1,6 @@
 """What the log says of refusals and of administrative changes."""
 
+import json
 from contextlib import suppress
 from typing import get_args
 
@@ -7,7 +8,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from broker.access.audit import LINES_A_CLIENT, LINES_A_MINUTE, REQUESTER, Audit, FailedLogin
-from broker.access.changes import _CHANGES, audited, change_of
+from broker.access.changes import _CHANGES, audited, change_of, old_fields
 from broker.access.identity import Identity
 from metadata import requests
 from metadata.access.access_state import AccessControl
@@ -22,6 +23,7 @@ from metadata.requests import (
     PartitionName,
     SetAccessControlRequest,
 )
+from tests.metadata.world import World
 from wire.errors import ErrorCode, RefusedError
 
 ALICE, BOB = Identity("User:alice", "10.0.0.1"), Identity("User:bob", "10.0.0.2")
@@ -117,9 +119,12 @@ def _by_alice():
     REQUESTER.reset(token)
 
 
-def change(request, error=None):
+EMPTY = World().image
+
+
+def change(request, error=None, image=EMPTY):
     """The events of an administrative request."""
-    with capture_logs() as events, suppress(RefusedError, KeyboardInterrupt), audited(change_of(request)):
+    with capture_logs() as events, suppress(RefusedError, KeyboardInterrupt), audited(change_of(request, image)):
         if error is not None:
             raise error
     return [{key: value for key, value in one.items() if key not in {"log", "log_level"}} for one in events]
@@ -152,6 +157,30 @@ def test_values_of_settings_stay_out_of_the_log():
     (event,) = change(secret)
     assert ["a.password"] == event["configs"]
     assert "hunter2" not in str(event)
+
+
+@pytest.mark.usefixtures("_by_alice")
+def test_the_log_has_old_values_within_a_bound_and_without_secrets():
+    world = World(brokers=1)
+    world.upgrade()
+    world.create("t", (1,), retention_ms="5", segment_ms="6")
+    command = (ConfigChange(name="sasl.kerberos.kinit.cmd", value="echo hunter2 | kinit"),)
+    world.ask(requests.AlterBrokerConfigsRequest(broker_id=1, changes=command))
+    delays = (ConfigChange(name="share.retry.delays.ms", value="7"),)
+    world.ask(requests.AlterGroupConfigsRequest(group_id="g", changes=delays))
+
+    def old(request):
+        return change(request, image=world.image)[0]["old"]
+
+    changes = tuple(ConfigChange(name=name, value="9") for name in ("retention.ms", "retention.bytes"))
+    named = {"retention.ms": "5", "retention.bytes": None}
+    assert named == old(AlterConfigsRequest(name="t", changes=changes))
+    assert named | {"segment.ms": "6"} == old(AlterConfigsRequest(name="t", changes=changes, replaces=True))
+    assert {"retention.ms": "5", "segment.ms": "6"} == old(requests.DeleteTopicRequest(name="t"))
+    assert {"share.retry.delays.ms": "7"} == old(requests.AlterGroupConfigsRequest(group_id="g", changes=delays))
+    assert "hunter2" not in str(old(requests.AlterBrokerConfigsRequest(broker_id=1, changes=command)))
+    many = old_fields(((f"{'t' * 249}-{number}", 2**62) for number in range(10_000)), 10_000)
+    assert (10_000, True) == (many["old_count"], 15_000 < len(json.dumps(many)) < 16_100)
 
 
 @pytest.mark.usefixtures("_by_alice")

@@ -14,6 +14,7 @@ from metadata.broker_reports import (
     UnreachedPort,
     troubles_of,
 )
+from metadata.image import Endpoint
 from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.metadata.world import SESSION_MS, World
 
@@ -265,3 +266,25 @@ def test_a_fenced_node_that_loses_large_packets_is_not_said_to_hang_or_to_be_dow
     troubles = troubles_of(reports, controller_id=1, silent=[3], without_disk=[])
     conditions = {finding.condition for finding in health(world, view=view(troubles=troubles)).findings}
     assert {Condition.LARGE_PACKETS_LOST, Condition.UNDER_REPLICATED} == conditions - {Condition.LINK_CUT}
+
+
+@pytest.mark.parametrize(
+    ("hosts", "peers", "is_reported"),
+    [
+        (("kafka-1", "Kafka-1."), ("10.0.0.1", "10.0.0.2"), True),
+        (("127.0.0.1", "localhost"), ("127.0.0.1", "127.0.0.1"), True),
+        (("kafka-1", "kafka-2"), ("10.0.0.1", "10.0.0.2"), False),
+        (("localhost", "localhost"), ("10.0.0.1", "10.0.0.2"), False),
+    ],
+)
+def test_running_nodes_that_advertise_one_address_are_reported(hosts, peers, is_reported):
+    world = World()
+    for broker_id, host, peer in zip((1, 2), hosts, peers, strict=True):
+        world.start(broker_id, host=peer, listeners={"PLAINTEXT": Endpoint(host, 9092)})
+
+    def reasons():
+        return [one.text for one in health(world).findings if one.condition is Condition.ADDRESS_SHARED]
+
+    assert [True] * is_reported == [text.startswith("nodes 1 and 2 advertise") for text in reasons()]
+    world.die(2)
+    assert [] == reasons()

@@ -1,0 +1,171 @@
+"""An operator's slip is refused, counted before it happens, or can be looked up afterwards."""
+
+import uuid
+from unittest.mock import Mock
+
+import pytest
+from structlog.testing import capture_logs
+
+from broker.groups import expiry_watch
+from broker.health.conditions import Condition
+from cli.copying.topic_restore import TopicRestore
+from cli.terminal.failure import Failure
+from cli.terminal.invocation import Invocation
+from tests.cli.copying.sites import records, running_site
+from tests.waiting import until
+
+DAY_MS = 86_400_000
+PROTECTED = {"deletion.protection": "true"}
+
+
+async def aged_topic(site, name="t", **configs):
+    """Write one segment for each batch: 5 records that are 3 days old, 3 of yesterday, and 2 new ones."""
+    await site.create(name, **{"segment.bytes": "100"} | configs)
+    for count, days in ((5, 3), (3, 1.5), (2, 0)):
+        await site.write(records(*[b"x" * 50] * count, key=b"k", age_ms=int(days * DAY_MS)), name)
+
+
+async def preview(site, path="/topics/t", **query):
+    found = await site.http("GET", f"{path}/retention-preview", params=query)
+    return found["expiring_count"], found["compacted_count"], found["warning"]
+
+
+async def test_a_preview_counts_what_the_next_check_deletes_and_nothing_else(source):
+    await aged_topic(source)
+    for query in (
+        {"retention_ms": 4 * DAY_MS},
+        {"retention_ms": -1},
+        {"retention_bytes": 10**6},
+        {"cleanup_policy": ""},
+    ):
+        assert (0, 0, None) == await preview(source, **query)
+    words = "The retention.ms of topic t changes from 7 days to 30 ms. Retention will delete about 10 records."
+    assert (10, 0, words) == await preview(source, retention_ms=30)
+    assert 5 == (await preview(source, retention_ms=2 * DAY_MS))[0]
+    assert 8 == (await preview(source, retention_ms=DAY_MS))[0]
+    assert 8 == (await preview(source, retention_bytes=1))[0], "retention leaves at least the limit"
+    assert (0, 10) == (await preview(source, cleanup_policy="compact", retention_ms=30))[:2]
+    assert (5, 5) == (await preview(source, cleanup_policy="compact,delete", retention_ms=2 * DAY_MS))[:2]
+    await source.http("GET", "/topics/t/retention-preview?retention_ms=soon", status=400)
+    assert 10 == len((await source.read())[2])
+
+
+async def test_a_preview_counts_resets_and_the_topics_that_follow_a_default(tmp_path):
+    async with running_site(tmp_path / "site", settings=["log.retention.hours=48"]) as site:
+        await site.http("PUT", "/broker-configs/log.retention.ms", json={"value": str(4 * DAY_MS)})
+        await aged_topic(site, "follows")
+        await aged_topic(site, "own", **{"retention.ms": "-1"})
+        await aged_topic(site, "table", **{"cleanup.policy": "compact", "retention.ms": str(DAY_MS)})
+        await site.commit("g", 1, "own")
+        assert 10 == (await preview(site, "", retention_ms=30))[0]
+        words = "The default retention.ms changes from 4 days to 2 days. Retention will delete about 5 records."
+        assert (5, 0, words) == await preview(site, "", retention_ms="default")
+        assert (0, 0, None) == await preview(site, "/topics/own", retention_ms="default")
+        assert 8 == (await preview(site, "/topics/table", cleanup_policy="default"))[0]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_a_preview_asks_all_leaders_and_says_which_it_could_not_ask(tmp_path):
+    async with running_site(tmp_path / "site", size=3) as site:
+        topic = await site.create("t", 3)
+        for partition in range(3):
+            await site.write(records(b"a", b"b"), partition=partition)
+        assert 6 == (await preview(site, retention_ms=30))[0]
+        other = next(one for one in range(3) if site.cluster.leader(topic, one).node is not site.node)
+        await site.cluster.leader(topic, other).stop()
+        count, _, warning = await preview(site, retention_ms=30)
+        assert (4, True) == (count, "Could not count the records of 1 partition" in warning)
+
+
+async def test_a_script_is_warned_of_a_loss_and_continues(source, kraft):
+    await aged_topic(source)
+    assert "" == (await kraft(source, "topic", "config", "t", "-c", "retention.ms=5d")).err
+    assert "" == (await kraft(source, "topic", "config", "t", "-c", "retention.bytes=1", "-y")).err
+    await kraft(source, "topic", "config", "t", "-d", "retention.bytes")
+    warning = (await kraft(source, "topic", "config", "t", "-c", "retention.ms=30")).err
+    assert warning.startswith(f"Warning for cluster {source.cluster.cluster_id} at ")
+    assert "from 5 days to 30 ms. Retention will delete about 10 records." in warning
+    assert "30" == source.node.image.topic("t").configs["retention.ms"]
+    assert "Warning" not in (await kraft(source, "topic", "config", "nothing", "-c", "retention.ms=30", code=3)).err
+
+
+async def test_a_deletion_counts_schedules_and_jobs_and_the_log_has_the_queues_place(source, kraft, monkeypatch):
+    await aged_topic(source)
+    await source.http("POST", "/topics/t/schedules", json={"value": None, "delay_s": 3600})
+    await kraft(source, "group", "seek", "payers", "--queue", "--to", 6, "-t", "t")
+    await source.commit("readers", 1)
+    asked = []
+    monkeypatch.setattr(Invocation, "may_prompt", True)
+    monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
+    await kraft(source, "topic", "delete", "t", code=1)
+    assert [
+        "Topic t has 10 records.",
+        "1 scheduled record will never be delivered.",
+        "Queue payers will lose 4 unfinished jobs.",
+        f"Delete topic t on cluster {source.cluster.cluster_id} at {source.servers}?",
+    ] == asked[0].splitlines()
+    with capture_logs() as events:
+        await kraft(source, "group", "seek", "payers", "--to", 7)
+        warning = (await kraft(source, "group", "delete", "payers", "readers")).err
+    assert "Queue payers has 3 unfinished jobs, and its topics still hold about 7 finished jobs." in warning
+    assert "readers" not in warning
+    old = [(one["change"], one["old"]) for one in events if "old" in one]
+    assert [("set offsets", {"t-0": 6}), ("delete group", {"t-0": 7}), ("delete group", {"t-0": 1})] == old
+
+
+async def test_a_restore_protects_a_topic_only_when_it_opens_it(source, target, kraft, folder, monkeypatch):
+    await aged_topic(source, **PROTECTED)
+    assert "`kraft topic config -d deletion.protection t`" in (await kraft(source, "topic", "delete", "t", code=1)).err
+    await kraft(source, "backup", folder)
+    with monkeypatch.context() as interrupted:
+        interrupted.setattr(TopicRestore, "open", Mock(side_effect=Failure("interrupted")))
+        await kraft(target, "restore", folder, code=1)
+    await kraft(target, "topic", "delete", "t")
+    await kraft(target, "restore", folder)
+    await kraft(target, "topic", "delete", "t", code=1)
+    assert "recreated" not in (await kraft(source, "restore", folder, "--topics", "t", code=4)).err
+    await kraft(source, "topic", "config", "-d", "deletion.protection", "t")
+    await kraft(source, "topic", "delete", "t")
+    await source.create("t")
+    assert (
+        "a running producer has recreated it" in (await kraft(source, "restore", folder, "--topics", "t", code=4)).err
+    )
+
+
+async def test_offsets_that_expire_before_unread_records_are_reported_among_throwaway_groups(source, monkeypatch):
+    monkeypatch.setattr(expiry_watch, "GATHERING_S", 0)
+    await aged_topic(source)
+    throwaway = [f"test-{uuid.UUID(int=number * 7**44 % 2**128)}" for number in range(1, 13)]
+    for group, offset in (("monthly-report", 4), ("caught-up", 10), *((name, 0) for name in throwaway)):
+        await source.commit(group, offset)
+    monkeypatch.setattr(source.node.clock_check, "deletion_ms", lambda: source.node.clock.wall_ms() + 8 * DAY_MS)
+
+    def notices():
+        return [one.text for one in source.node.health().findings if one.condition is Condition.OFFSETS_EXPIRED]
+
+    with capture_logs() as events:
+        await source.node.groups.expire_offsets()
+        await until(lambda: len(notices()) == 2 and "11 more with a similar name" in notices()[1])
+    assert "'monthly-report' expired while it had about 6 unread records of topic t" in notices()[0]
+    assert "offsets.retention.minutes" in notices()[0]
+    named = {one["group"]: one["old"] for one in events if "unread" in one}
+    assert ({"t-0": 4}, 4) == (named["monthly-report"], len(named))
+    assert 9 == sum(one["count"] for one in events if "more groups" in one["event"])
+    monkeypatch.setattr(expiry_watch, "NOTICE_MS", 0)
+    assert [] == notices()
+
+
+async def test_s33_a_policy_that_an_earlier_release_has_accepted_deletes_no_offsets(source, kraft, monkeypatch):
+    await source.create("t")
+    await source.commit("g", 0)
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("metadata.deciding.config_changes._check_internal", lambda *_: None)
+        await kraft(
+            source, "topic", "config", "__consumer_offsets", "-c", "cleanup.policy=delete", "-c", "retention.ms=1"
+        )
+    logs = [one.log for one in source.node.replicas() if one.log.topic_name == "__consumer_offsets"]
+    assert {(1, "compact")} == {(log.config.retention_ms, log.config.cleanup_policy) for log in logs}
+    (notice,) = source.node.health().notices
+    await kraft(source, *notice.split("`")[1].split()[1:])
+    assert [] == source.node.health().notices
