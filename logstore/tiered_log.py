@@ -45,8 +45,12 @@ def retained_offset(log: PartitionLog, retention: Retention, now_ms: int, *, upp
 
 
 def newest_ms_below(log: PartitionLog, offset: int) -> int:
-    """Return the greatest timestamp of the segments that begin below `offset`, or -1 if there is none."""
-    return max((one.max_timestamp_ms for one in log.segments if one.base_offset < offset), default=-1)
+    """Return the greatest timestamp of the segments that begin below `offset`, or -1 if there is none.
+
+    A gap may hide a segment's greatest timestamp, so the time of its last write counts too (S18).
+    """
+    segments = (one for one in log.segments if one.base_offset < offset)
+    return max((max(one.max_timestamp_ms, one.modified_ms if one.gaps else -1) for one in segments), default=-1)
 
 
 def position_of(log: PartitionLog, offset: int) -> int:

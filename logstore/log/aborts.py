@@ -33,8 +33,17 @@ def find_aborts(log: LogState, offset: int, end_offset: int) -> list[Abort]:
     """
     transactions = known_transactions(log)
     found: list[Abort] = []
-    if transactions is None or transactions.last_abort_offset < offset:
+    if transactions is not None and transactions.last_abort_offset >= offset:
+        found = _find_indexed(log, transactions, offset, end_offset)
+    if not log.producers.guesses:
         return found
+    indexed = {(abort.producer_id, abort.first_offset) for abort in found}
+    guesses = (one for one in log.producers.guesses if (one.producer_id, one.first_offset) not in indexed)
+    return sorted([*found, *(one for one in guesses if one.first_offset < end_offset and offset <= one.marker_offset)])
+
+
+def _find_indexed(log: LogState, transactions: Transactions, offset: int, end_offset: int) -> list[Abort]:
+    found: list[Abort] = []
     for segment in log.segments.from_offset(max(offset, transactions.first_abort_offset)):
         try:
             aborts, is_last = _search_or_repair(log, segment, transactions, offset, end_offset)

@@ -85,6 +85,6 @@ def move_segments(log: LogState, segments: Iterable[Segment], folder: str) -> No
     """Move the log files of these segments into `folder`, durably and in the given order. Their indexes stay behind."""
     storage = log.disk.storage
     for segment in segments:
-        if segment.size_bytes:
+        if segment.size_bytes and storage.status(segment.file.path) is not None:
             storage.rename(segment.file.path, f"{folder}/{segment.file.path.rpartition('/')[2]}")
     storage.fsync_directory(folder)

@@ -12,8 +12,6 @@ from bisect import bisect_right
 from typing import TYPE_CHECKING, NamedTuple
 
 from logstore.files.checkpoints import CheckpointError, parse_checkpoint, render_checkpoint
-from logstore.segments.batch_walk import BrokenBatchError, check_hole, intact_batch_at
-from logstore.segments.gaps import next_intact
 from logstore.storage import Storage, read_whole_file
 from wire.identifiers import NO_EPOCH, NO_OFFSET
 
@@ -219,30 +217,15 @@ def _epochs_from_headers(segments: Sequence[Segment] | Segments, end_offset: int
     scan = EpochScan(epochs)
     due_offset = -1
     for segment in segments:
-        start: tuple[int, int] | None = (0, segment.base_offset)
-        while start is not None:
-            position, first_offset = start
-            offset = first_offset
-            try:
-                for head in segment.heads(position, offset):
-                    if head.base_offset > offset:
-                        check_hole(segment.read_at, head.position, segment.size_bytes, head, offset)
-                    if head.base_offset >= end_offset:
-                        scan.end()
-                        return epochs
-                    # After a hole, a new epoch starts at the beginning of the hole, as it does in a follower.
-                    # Compaction may have removed its first records, and too late a start could hide a divergence (S5).
-                    is_after_hole = segment.may_have_holes and 0 <= due_offset < head.base_offset
-                    scan.add(head.leader_epoch, due_offset if is_after_hole else head.base_offset)
-                    due_offset = offset = head.next_offset
-                    position = head.position
-                start = None
-            except BrokenBatchError as broken:
-                due_offset = -1
-                if intact_batch_at(segment.read_at, position, segment.size_bytes, first_offset) is not None:
-                    # The last batch that was read is intact, so the damage begins after it. Otherwise that batch had a
-                    # wrong length or last offset, and the search must begin at its position.
-                    position = broken.position
-                start = next_intact(segment.read_at, position, segment.size_bytes, first_offset)
+        for head in segment.intact_heads(0, segment.base_offset):
+            if head.base_offset >= end_offset:
+                scan.end()
+                return epochs
+            # After a hole, a new epoch starts at the beginning of the hole, as it does in a follower.
+            # Compaction may have removed its first records, and too late a start could hide a divergence (S5).
+            is_after_hole = segment.may_have_holes and 0 <= due_offset < head.base_offset
+            is_after_gap = any(gap.end_position == head.position for gap in segment.gaps)
+            scan.add(head.leader_epoch, due_offset if is_after_hole and not is_after_gap else head.base_offset)
+            due_offset = head.next_offset
     scan.end()
     return epochs

@@ -93,6 +93,6 @@ def _seal_aborts(log: LogState, old: Segment) -> None:
     """
     transactions = log.producers.transactions
     if transactions is not None and transactions.first_abort_offset >= 0:
-        stable_offset = transactions.first_open_offset(old.next_offset)
+        stable_offset = log.producers.stable_offset_at(old.next_offset)
         log.disk.attempt(partial(old.aborts.flush, old.next_offset, stable_offset=stable_offset))
         log.sync_later(paths=[old.aborts.path], directories=[])

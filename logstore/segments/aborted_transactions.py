@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
+from itertools import takewhile
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from crc32c import crc32c
@@ -69,9 +70,9 @@ class AbortIndex:
         self.end_offset = base_offset
         """The offset up to which the file is complete: it has the entries of all abort markers below this offset."""
         self.stable_offset = 0
-        """An offset below which all transactions have ended within this segment or before it.
+        """The start of the oldest transaction that was open at `end_offset`, or that offset if none was. 0 if unknown.
 
-        A search for the aborts of lower offsets therefore needs no later segment.
+        A search for the aborts of lower offsets needs no later segment.
         """
         self.is_complete = False
         """Whether the file and the memory together have all entries of the segment."""
@@ -102,6 +103,19 @@ class AbortIndex:
             yield from map(Abort._make, self._rows(first + 1, min(PAGE_ENTRIES, self._flushed - first)))
         for index in range(bisect_left(self._tail, (offset,)), len(self._tail)):
             yield self._tail[index]
+
+    def known_between(self, offset: int, end_offset: int) -> tuple[list[Abort], int]:
+        """Return the entries whose marker is in [offset, end_offset), and the offset up to which these are all.
+
+        This reads nothing from the log, so it tells what was known before the log was damaged there.
+        """
+        try:
+            if not self.is_complete:
+                self.load()
+            entries = list(takewhile(lambda abort: abort.marker_offset < end_offset, self.from_offset(offset)))
+        except BrokenIndexError:
+            return [], offset
+        return entries, end_offset if self.is_complete else max(offset, self.end_offset)
 
     def _flushed_below(self, offset: int) -> int:
         """Return the number of entries in the file whose marker is below `offset`."""
@@ -146,15 +160,14 @@ class AbortIndex:
     def flush(self, synced_end_offset: int, *, stable_offset: int = 0) -> None:
         """Write the entries below `synced_end_offset` to the file, without a sync.
 
-        If space or descriptors are lacking, the entries stay in memory. The caller passes `stable_offset` only for a
-        segment that is not the active segment.
+        If space or descriptors are lacking, the entries stay in memory. The caller passes `stable_offset` only if it
+        knows the value for exactly that end.
         """
         if not self.is_complete or (synced_end_offset <= self.end_offset and stable_offset <= self.stable_offset):
             return
-        self.stable_offset = max(self.stable_offset, stable_offset)
         count, first = bisect_left(self._tail, (synced_end_offset,)), self._flushed + 1
         rows = b"".join(self._row(row, abort) for row, abort in enumerate(self._tail[:count], first))
-        header = self._row(0, (VERSION, self._flushed + count, synced_end_offset, self.stable_offset))
+        header = self._row(0, (VERSION, self._flushed + count, synced_end_offset, stable_offset))
         try:
             handle = self._storage.open(self.path, create=True)
             try:
@@ -168,7 +181,7 @@ class AbortIndex:
             return
         del self._tail[:count]
         self._flushed += count
-        self.end_offset = synced_end_offset
+        self.end_offset, self.stable_offset = synced_end_offset, stable_offset
 
     def truncate_to(self, offset: int) -> None:
         """Remove the entries of the markers from `offset` on, durably."""
@@ -180,8 +193,11 @@ class AbortIndex:
             self.clear()
             return
         del self._tail[bisect_left(self._tail, (offset,)) :]
-        self._flushed, self.end_offset, self.stable_offset = count, min(self.end_offset, offset), 0
-        self._truncate_file(self._row(0, (VERSION, count, self.end_offset, 0)), (count + 1) * ROW_BYTES)
+        self._flushed = count
+        if offset < self.end_offset:
+            self.end_offset, self.stable_offset = offset, 0
+        header = self._row(0, (VERSION, count, self.end_offset, self.stable_offset))
+        self._truncate_file(header, (count + 1) * ROW_BYTES)
 
     def clear(self) -> None:
         """Empty a broken index durably, so that the next lookup rebuilds it from the log."""

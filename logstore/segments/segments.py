@@ -97,6 +97,7 @@ def close_segments(segments: Iterable[Segment]) -> list[str]:
     paths: list[str] = []
     for segment in segments:
         segment.close()
-        # The index of aborts goes first. If a crash left it behind, a later segment of this name would use it.
-        paths += (segment.aborts.path, segment.file.path, segment.offset_index.path, segment.time_index.path)
+        # Two indexes go first. If a crash left them behind, a later segment of this name would use the index of
+        # aborts, and the time index would show a lost segment (`log/lost_files.py`).
+        paths += (segment.aborts.path, segment.time_index.path, segment.file.path, segment.offset_index.path)
     return paths

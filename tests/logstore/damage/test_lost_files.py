@@ -1,0 +1,244 @@
+"""A segment file that is missing, emptied or shortened is damage, and moves no log's start (S18, S21, S28)."""
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from logstore.log_answers import AwaitedRepairError, DamagedRangeError
+from logstore.log_config import LogConfig
+from tests.logstore.cleaning_harness import append_keyed, clean, commit, read_keyed
+from tests.logstore.damage.repairs import give_up, scrub_log
+from tests.logstore.damaged_logs import flip, records_around_damage, reopen, truncate_file
+from tests.logstore.owner import Owner
+from tests.logstore.simulated_storage import SimulatedStorage
+from wire.errors import RefusedError
+
+RETENTION_MS = 100_000
+PLAIN = LogConfig(index_interval_bytes=100, retention_ms=RETENTION_MS)
+CONFIGS = {"plain": PLAIN, "compacted": replace(PLAIN, cleanup_policy="compact,delete")}
+each_config = pytest.mark.parametrize("config", CONFIGS.values(), ids=CONFIGS)
+each_stop = pytest.mark.parametrize("stop", ["clean stop", "crash"])
+
+
+class Four:
+    """A log with four segments of five batches. The record at offset N was written at N seconds."""
+
+    def __init__(self, config: LogConfig = PLAIN) -> None:
+        self.storage, self.config = SimulatedStorage(), config
+        self.owner = Owner(self.storage).open(config)
+        self.log = self.owner.log(config=config)
+        for offset in range(20):
+            if offset % 5 == 0:
+                self.log.roll()
+            self.storage.now_ms = 1000 * offset
+            self.append(offset)
+        commit(self.owner, self.log)
+        self.paths = [segment.file.path for segment in self.log.segments]
+        self.batch_bytes = self.log.segments[0].size_bytes // 5
+        self.storage.now_ms = 90_000
+
+    def append(self, number: int) -> None:
+        append_keyed(self.log, [(b"key-%02d" % number, b"value")], timestamp_ms=1000 * number)
+
+    def stop(self, how: str) -> None:
+        self.owner.close() if how == "clean stop" else self.owner.settle()
+        self.storage.kill()
+
+    def start(self) -> None:
+        self.owner, self.log = reopen(self.storage, self.config)
+
+    def damage(self, how: str, index: int) -> range:
+        """Damage a closed segment, and return the offsets that are gone."""
+        path = self.paths[index]
+        if how.startswith("removed"):
+            stem = path.removesuffix(".log") if how == "removed with its indexes" else path
+            for one in filter(lambda one: one.startswith(stem), self.storage.paths("")):
+                self.storage.unlink(one)
+            return range(5 * index, 5 * index + 5)
+        size_bytes = {"emptied": 0, "shortened": 3 * self.batch_bytes, "torn": 3 * self.batch_bytes + 9}[how]
+        truncate_file(self.storage, path, size_bytes)
+        return range(5 * index + size_bytes // self.batch_bytes, 5 * index + 5)
+
+    def lost_offsets(self) -> list[int]:
+        return [offset for gap in self.log.retained_gaps for offset in range(gap.offset, gap.next_offset)]
+
+
+DAMAGE = ["removed", "removed with its indexes", "emptied", "shortened", "torn"]
+
+
+def each_noticed_damage(test):
+    """All files of a segment that vanish around a crash leave no trace, except in the middle of a log without holes."""
+    cases = [
+        pytest.param(config, stop, how, index, id=f"{kind}-{stop}-{how}-{index}")
+        for kind, config in CONFIGS.items()
+        for stop in ("clean stop", "crash")
+        for how in DAMAGE
+        for index in (0, 1)
+        if (stop, how) != ("crash", "removed with its indexes") or (kind, index) == ("plain", 1)
+    ]
+    return pytest.mark.parametrize(("config", "stop", "how", "index"), cases)(test)
+
+
+@each_noticed_damage
+def test_s18_lost_offsets_are_a_gap_for_every_later_start(config, stop, how, index):
+    four = Four(config)
+    four.stop(stop)
+    lost = four.damage(how, index)
+    for next_stop in ("crash", "clean stop", "crash"):
+        four.start()
+        assert (0, None) == (four.log.log_start_offset, four.log.stopped_from)
+        assert [offset for offset in range(20) if offset not in lost] == records_around_damage(four.log)
+        assert [*lost] == four.lost_offsets()
+        four.stop(next_stop)
+
+
+@each_noticed_damage
+def test_s21_retention_deletes_no_young_record_beside_lost_offsets_and_passes_them_later(config, stop, how, index):
+    four = Four(config)
+    four.stop(stop)
+    lost = four.damage(how, index)
+    four.start()
+    four.owner.expire(1000 * lost[-1] + RETENTION_MS)
+    assert four.log.log_start_offset <= 5 * index
+    four.owner.expire(14_001 + RETENTION_MS if how.startswith(("removed", "emptied")) else 90_001 + RETENTION_MS)
+    assert four.log.log_start_offset >= 15
+    assert four.log.damaged_from is None
+
+
+@each_config
+@pytest.mark.parametrize("how", DAMAGE[:3])
+def test_a_full_disk_neither_stops_the_start_nor_loses_the_evidence(config, how):
+    four = Four(config)
+    four.stop("clean stop")
+    lost = four.damage(how, 0)
+    four.storage.free = 0
+    for _ in range(2):
+        four.start()
+        assert [*lost] == four.lost_offsets()
+        four.stop("crash")
+
+
+def test_a_sole_replica_takes_writes_without_its_oldest_files_and_can_accept_the_loss():
+    four = Four()
+    four.stop("clean stop")
+    for index in (0, 1):
+        four.damage("removed with its indexes", index)
+    four.start()
+    four.append(20)
+    while four.log.gaps:
+        give_up(four.owner, four.log)
+    assert [*range(10, 21)] == [offset for offset, _, _ in read_keyed(four.log)]
+    four.owner.expire(14_001 + RETENTION_MS)
+    assert 15 == four.log.log_start_offset
+
+
+@each_stop
+def test_a_removed_first_segment_is_missed_only_from_the_logs_start_on(stop):
+    four = Four()
+    four.log.delete_records_before(7)
+    four.stop(stop)
+    four.damage("removed", 1)
+    four.start()
+    assert (7, [*range(10, 20)]) == (four.log.log_start_offset, records_around_damage(four.log))
+    assert four.log.damaged_from is not None
+
+
+@each_config
+@each_stop
+@pytest.mark.parametrize("base_offset", [7, 17, 25])
+def test_an_index_that_an_earlier_release_has_left_behind_is_no_evidence(config, stop, base_offset):
+    four = Four(config)
+    four.stop(stop)
+    four.storage.close(four.storage.open(f"{four.log.folder}/{base_offset:020d}.timeindex", create=True))
+    four.start()
+    assert ([*range(20)], ()) == (records_around_damage(four.log), four.log.gaps)
+
+
+@each_stop
+def test_segments_that_compaction_has_emptied_or_shortened_are_no_damage(stop):
+    four = Four(replace(CONFIGS["compacted"], segment_bytes=100, retention_ms=-1))
+    for number in (0, 1, 2, 3, 4, 8, 9, 30, 31):
+        four.append(number)
+    commit(four.owner, four.log)
+    assert clean(four.log)
+    kept = read_keyed(four.log)
+    four.stop(stop)
+    four.start()
+    scrub_log(four.log)
+    assert (kept, ()) == (read_keyed(four.log), four.log.gaps)
+
+
+def test_a_list_from_before_a_crash_is_no_evidence():
+    """Retention on a full disk stores neither the new start nor a new list."""
+    four = Four()
+    four.stop("clean stop")
+    four.start()
+    four.storage.free = 0
+    four.owner.expire(9_001 + RETENTION_MS)
+    four.stop("crash")
+    four.start()
+    assert (10, ()) == (four.log.log_start_offset, four.log.gaps)
+
+
+@each_config
+def test_s18_a_running_log_stops_within_a_second_of_a_write_into_a_removed_file(config):
+    four = Four(config)
+    four.storage.unlink(four.paths[3])
+    four.append(20)
+    four.owner.directory.tick(1000)
+    four.owner.settle()
+    assert (15, 20) == (four.log.stopped_from, four.log.durable_end_offset)
+    with pytest.raises(RefusedError, match="damaged from offset 15"):
+        four.append(21)
+    four.log.truncate_fully_and_start_at(0, destination="cut-tails/copy")  # as before a whole copy
+    assert (None, []) == (four.log.stopped_from, four.owner.failures)
+
+
+@each_config
+@pytest.mark.parametrize("noticed_by", ["retention", "a reader"])
+def test_s18_a_closed_segment_that_is_removed_from_a_running_log_becomes_a_gap(config, noticed_by):
+    four = Four(config)
+    lost = four.damage("removed with its indexes", 0)
+    if noticed_by == "retention":
+        list(four.owner.directory.prepare_retention(0))
+    else:
+        four.log.segments[0].close()
+        with pytest.raises(AwaitedRepairError):
+            records_around_damage(four.log)
+    with pytest.raises(DamagedRangeError):
+        four.log.read(0, max_bytes=1, upper_offset=20)
+    four.append(20)
+    four.stop("crash")
+    four.start()
+    assert (0, [*lost]) == (four.log.log_start_offset, four.lost_offsets())
+
+
+@each_stop
+@pytest.mark.parametrize("how", ["flipped", "removed", "emptied"])
+def test_s28_trimmed_records_stay_deleted_without_the_file_of_starts(stop, how):
+    four = Four()
+    four.log.delete_records_before(7)
+    four.stop(stop)
+    (path,) = four.storage.paths("log-start-offset-checkpoint")
+    if how == "flipped":
+        flip(four.storage, path, Random(stop).randrange(len(four.storage.file(path).live)))
+    else:
+        four.storage.unlink(path) if how == "removed" else truncate_file(four.storage, path, 0)
+    four.start()
+    assert 7 == four.log.log_start_offset
+
+
+def test_a_search_by_time_waits_for_a_gap_and_points_at_a_lost_one():
+    four = Four()
+    four.stop("clean stop")
+    four.damage("removed", 1)
+    four.start()
+
+    def search(time_ms: int, **options) -> int:
+        return four.log.offset_for_timestamp(time_ms, upper_offset=20, **options).offset
+
+    assert 4 == search(3_500)
+    with pytest.raises(AwaitedRepairError):
+        search(12_000)
+    assert [5, 10, 12] == [search(time_ms, awaits_repair=False) for time_ms in (7_000, 10_000, 11_500)]
