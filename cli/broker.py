@@ -19,13 +19,14 @@ from cli.client.cluster_partitions import (
 )
 from cli.client.hidden_replicas import count_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.questions import ask_or_warn
 from cli.client.voters import can_change_voters, mark_drained, release_votes, voter_ids
 from cli.partitions.partition_move import parse_throttle, plan, run_moves
 from cli.partitions.reassignment_watch import MoveRow
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
-from cli.terminal.rendering import Column, Columns, count, print_document, print_rows
+from cli.terminal.rendering import Column, Columns, count, nodes_text, print_document, print_rows
 from kraft_log.api_types import BrokerData
 from metadata.reassignment_plan import Move
 
@@ -182,13 +183,22 @@ def remove(broker_id: int) -> None:
     """Unregister a broker that has no replicas and is stopped. If the broker is a voter, it loses its vote too.
 
     You can reuse its id. If you start the old node again, it joins as a new broker and sets its old partitions aside.
+    If its file has the most cautious value of a default, such as the longest retention, the command asks at a terminal,
+    and otherwise warns.
     """
     invocation = current()
-    unregister(HttpClient.of(invocation), broker_id, timeout_s=invocation.timeout_s or 0.0)
+    unregister(HttpClient.of(invocation), broker_id, timeout_s=invocation.timeout_s or 0.0, asks=True)
     print_document(invocation, {"broker_id": broker_id, "state": "removed"}, [f"Removed broker {broker_id}."])
 
 
-def unregister(client: HttpClient, broker_id: int, *, timeout_s: float) -> None:
+def ask_before_removal(client: HttpClient, broker_ids: Sequence[int]) -> None:
+    """Ask or warn if a less cautious default would be in force without these brokers (S32)."""
+    from cli.client.file_defaults import removal_changes  # noqa: PLC0415 - slow to import
+
+    ask_or_warn(client, f"Remove {nodes_text(broker_ids, verb=False)}", lambda: removal_changes(client, broker_ids))
+
+
+def unregister(client: HttpClient, broker_id: int, *, timeout_s: float, asks: bool = False) -> None:
     """Remove a broker that has no replicas from the cluster, and take its vote away.
 
     A broker that was just stopped may not be fenced yet, so wait up to `timeout_s` for that.
@@ -207,6 +217,8 @@ def unregister(client: HttpClient, broker_id: int, *, timeout_s: float) -> None:
         if time.monotonic() > deadline:
             raise Failure(f"broker {broker_id} is online: stop its node first", ExitCode.CONFLICT)
         time.sleep(POLL_S)
+    if asks:
+        ask_before_removal(client, [broker_id])
     if can_change_voters(client):
         release_votes(client, [broker_id])
     try:

@@ -43,7 +43,7 @@ def upgrade() -> None:
 
     Do this when all nodes run the new release and it works for you. You can't roll back afterwards, because the
     previous release can't read the new metadata. Clients notice nothing, unless this command warns that nodes will
-    refuse their tokens, or new groups, transactional ids or schedules.
+    refuse their tokens, or new groups, transactional ids or schedules, or that their files have different defaults.
     """
     invocation = current()
     client = HttpClient.of(invocation)
@@ -53,10 +53,14 @@ def upgrade() -> None:
     if found["version"] < found["latest_version"]:
         _warn_of_tokens(client, found["version"])
         _warn_of_stored_state(client)
-        invocation.confirm(
+        changes = _changed_defaults(client, found)
+        for change in changes if invocation.assume_yes else ():
+            click.echo(f"kraft: warning: {change}", err=True)
+        question = (
             f"Raise the metadata version from {found['version']} to {found['latest_version']}? "
             "You can't roll back to the previous release afterwards."
         )
+        invocation.confirm("\n".join([*changes, question]))
         client.api.update_metadata_version({"version": found["latest_version"]})
         found = _read(client)
         for advice in _keeping_advice(client):
@@ -93,6 +97,17 @@ def _keeping_advice(client: HttpClient) -> list[str]:
         return []  # the upgrade has succeeded, and must not look as if it had failed
     is_off = {VOTERS_ADVICE: not keeping["wanted_voters"], REPLICAS_ADVICE: keeping["replica_moves"] == "off"}
     return [advice for advice in is_off if is_off[advice]]
+
+
+def _changed_defaults(client: HttpClient, found: "Versions") -> list[str]:
+    """Return a sentence for each default that changes on some node when the most cautious file begins to win."""
+    from cli.client.file_defaults import upgrade_changes  # noqa: PLC0415 - slow to import
+    from metadata.image import METADATA_V13  # noqa: PLC0415 - as above
+
+    try:
+        return list(upgrade_changes(client)) if found["version"] < METADATA_V13 <= found["latest_version"] else []
+    except Failure as failure:
+        return [f"The defaults in the nodes' files could not be compared: {failure.problem}."]
 
 
 def _warn_of_stored_state(client: HttpClient) -> None:

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from broker.configuration.config_values import is_loopback
 from broker.configuration.descriptors import OTHERS
+from broker.health.conditions import Condition
 from cli.access.acl_words import UNMATCHED_ADVICE, unmatched_problem
 from cli.client.bootstrap import Server
 from cli.client.cluster_partitions import list_brokers
@@ -24,6 +25,7 @@ NODE_ANSWER_S: Final = 5.0
 RESERVED_BYTES: Final = 64 * 2**20
 LIMITS: Final = ("max.connections", "log.max.open.files")
 NOT_ENFORCED: Final = "see `setting not enforced` in the node's log"
+OF_SETTINGS: Final = (Condition.SETTINGS_DIFFER.label, Condition.LOG_NOT_COMPACTED.label)
 _SAMPLE: Final = re.compile(
     r'^(?P<name>\w+)(?:\{(?:path|setting)="(?P<path>(?:[^"\\]|\\.)*)"\})? (?P<value>\S+)$', re.MULTILINE
 )
@@ -34,6 +36,8 @@ class ClusterReport(NamedTuple):
 
     findings: list[Finding]
     addresses: list[Address]
+    notices: list[str]
+    """The notices of health that are about the nodes' settings."""
 
 
 def read_cluster_report(client: HttpClient) -> ClusterReport:
@@ -63,7 +67,8 @@ def read_cluster_report(client: HttpClient) -> ClusterReport:
     }
     for node_id, server in learn(client, brokers, advertised).items():
         findings += _node_findings(node_id, server)
-    return ClusterReport(findings, addresses)
+    notices = [one["message"] for one in health.get("conditions", ()) if one["name"] in OF_SETTINGS]
+    return ClusterReport(findings, addresses, notices)
 
 
 def _acl_findings(client: HttpClient) -> Iterator[Finding]:

@@ -56,8 +56,8 @@ def doctor(*, config_files: tuple[str, ...], data_directory: str) -> None:
     """
     invocation = current()
     files = _files(invocation, config_files, Path(data_directory))
-    findings, unchecked = _examine(invocation, files)
-    notices = _notices()
+    findings, unchecked, notices = _examine(invocation, files)
+    notices += _notices()
     document: dict[str, Any] = {
         "healthy": not findings,
         "findings": [finding.document() for finding in findings],
@@ -89,14 +89,15 @@ def _files(invocation: Invocation, given: Sequence[str], directory: Path) -> lis
     return [INSTALLED, *found] if os.access(INSTALLED, os.R_OK) else found
 
 
-def _examine(invocation: Invocation, files: Sequence[Path]) -> tuple[list["Finding"], list[str]]:
-    """Run all checks. Return the findings in the order of `CHECKS`, and a note for each thing left unchecked."""
+def _examine(invocation: Invocation, files: Sequence[Path]) -> tuple[list["Finding"], list[str], list[str]]:
+    """Run all checks. Return the findings in the order of `CHECKS`, what was left unchecked, and notices."""
     from cli.diagnosis.cluster_report import read_cluster_report  # noqa: PLC0415 - slow to import
     from cli.diagnosis.finding import CHECKS, Finding  # noqa: PLC0415 - as above
     from cli.diagnosis.network import network_findings, visit_all  # noqa: PLC0415 - as above
     from cli.diagnosis.node_file import file_findings, read_node_file  # noqa: PLC0415 - as above
 
     findings: list[Finding] = []
+    notices: list[str] = []
     configs: list[NodeConfig] = []
     for file in files:
         config, refusals = read_node_file(file)
@@ -110,7 +111,7 @@ def _examine(invocation: Invocation, files: Sequence[Path]) -> tuple[list["Findi
         report = read_cluster_report(client)
         in_files = {one.subject for one in findings if one.check == "settings"}
         findings += [one for one in report.findings if one.check != "settings" or one.subject not in in_files]
-        addresses = report.addresses
+        addresses, notices = report.addresses, report.notices
     except Failure as failure:
         if failure.exit_code is ExitCode.DENIED:
             unchecked.append(NO_LOGIN)
@@ -120,7 +121,7 @@ def _examine(invocation: Invocation, files: Sequence[Path]) -> tuple[list["Findi
     finally:
         client.close()
     findings += network_findings(visit_all(list(dict.fromkeys(addresses))))
-    return sorted(dict.fromkeys(findings), key=lambda finding: CHECKS.index(finding.check)), unchecked
+    return sorted(dict.fromkeys(findings), key=lambda finding: CHECKS.index(finding.check)), unchecked, notices
 
 
 def _servers(invocation: Invocation, configs: Sequence["NodeConfig"]) -> list[Server]:

@@ -26,6 +26,7 @@ from broker.configuration.meta_properties import (
 )
 from cli.client.bootstrap import Server
 from cli.client.client_properties import read_client_properties
+from cli.client.file_defaults import with_defaults_in_force
 from cli.client.http_client import HttpClient
 from cli.client.login import ServerAccess, chosen_access
 from cli.client.voters import can_change_voters, keep_voters, voter_ids
@@ -116,15 +117,23 @@ def create(
     return _reread(directory)
 
 
-def add(cluster: LocalCluster, hosts: Sequence[Host]) -> LocalCluster:
-    """Write folders for further hosts, whose nodes join the running cluster."""
+def add(cluster: LocalCluster, hosts: Sequence[Host], *, timeout_s: float | None) -> LocalCluster:
+    """Write folders for further hosts, whose nodes join the running cluster.
+
+    The hosts' files may have been edited since this folder was written. So the new nodes get the defaults that are in
+    force, unless `timeout_s` is None because the cluster does not respond.
+    """
+    common = common_settings(cluster)
+    if timeout_s is not None:
+        with closing(_client_of(cluster, timeout_s)) as client:
+            common = with_defaults_in_force(client, common)
     authority = read_authority(cluster)
     first_id = 1 + max(node.node_id for node in cluster.nodes)
     paths = [f"{key}={escaped(value)}" for key, value in _settings(cluster.nodes[0]).items() if key in NODE_DIRS]
     for node_id, host in enumerate(hosts, start=first_id):
         with _appearing(cluster.directory / host.folder) as building:
             node = replace(_node(node_id, host, building.parent, voters_count=0), directory=building)
-            _write_node(cluster, node, [*common_settings(cluster), *paths])
+            _write_node(cluster, node, [*common, *paths])
             certify_node(node, authority, _certified(host))
     grown = _reread(cluster.directory)
     _write_client_settings(grown, read_client_properties(client_settings_file(cluster)).password or "")
@@ -137,11 +146,9 @@ def ask_voters(cluster: LocalCluster, wanted: int | None, *, timeout_s: float) -
     Return None if the cluster's metadata version does not let the voters change. If a request fails, raise Failure when
     `wanted` is given, and otherwise return None.
     """
-    invocation = replace(current(), command_config=str(client_settings_file(cluster)))
-    access = chosen_access(invocation)
-    found = [Server("https", node.host, node.http_port, access) for node in cluster.nodes]
+    client = _client_of(cluster, timeout_s)
     try:
-        with closing(HttpClient(found, timeout_s=timeout_s)) as client:
+        with closing(client):
             if wanted is not None:
                 keep_voters(client, wanted)
             return voter_ids(client.api.get_quorum()) if can_change_voters(client) else None
@@ -151,6 +158,13 @@ def ask_voters(cluster: LocalCluster, wanted: int | None, *, timeout_s: float) -
         raise Failure(
             f"--voters needs the running cluster; nothing was written: {failure.message}", failure.exit_code
         ) from None
+
+
+def _client_of(cluster: LocalCluster, timeout_s: float) -> HttpClient:
+    access = chosen_access(replace(current(), command_config=str(client_settings_file(cluster))))
+    return HttpClient(
+        [Server("https", node.host, node.http_port, access) for node in cluster.nodes], timeout_s=timeout_s
+    )
 
 
 def with_all_contacts(cluster: LocalCluster, voters_now: Sequence[int]) -> LocalCluster:

@@ -90,7 +90,7 @@ def init(*, hosts: str | None, output: str, voters: str | None, settings: tuple[
     host_folders.update_service_files(cluster)
     renewed = host_folders.renew(cluster, chosen)
     if new:
-        cluster = host_folders.add(cluster, new)
+        cluster = host_folders.add(cluster, new, timeout_s=None if voters_now is None else timeout_s)
     if voters_now is not None:
         cluster = host_folders.with_all_contacts(cluster, voters_now)
     _report(invocation, cluster, added=[node for node in cluster.nodes if node.host not in known], renewed=renewed)

@@ -6,7 +6,7 @@ removal can be repeated.
 
 from collections.abc import Sequence
 
-from cli.broker import drain_brokers, unregister
+from cli.broker import ask_before_removal, drain_brokers, unregister
 from cli.client.bootstrap import local_servers
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import DEFAULT_TIMEOUT_S, HttpClient
@@ -48,6 +48,7 @@ def remove_nodes(
             raise Failure(reason, ExitCode.CONFLICT)
         registered = {broker["broker_id"] for broker in list_brokers(client)} & {*ids}
         if registered:
+            ask_before_removal(client, sorted(registered))
             drain_brokers(invocation, client, sorted(registered), throttle=throttle)
         voters = release_votes(client, ids)
         with exclusive(cluster.directory):

@@ -47,6 +47,7 @@ SHORT_ANSWERS = """
     /topics/{topic}/configs /topics/{topic}/configs/{config} /topics/{topic}/partitions/{partition}
     /topics/{topic}/partitions/{partition}/replicas /topics/{topic}/partitions/{partition}/reassignment
     /brokers /brokers/{broker_id} /brokers/-/configs /brokers/{broker_id}/configs /brokers/{broker_id}/configs/{config}
+    /file-defaults
     /broker-configs /broker-configs/{config} /brokers/-/rates /brokers/{broker_id}/rates /brokers/-/log-directories
     /brokers/-/versions /brokers/{broker_id}/log-directories /groups/{group}/configs /groups/{group}/configs/{config}
     /schemas/types /contexts /associations/resources/{namespace}/{resource}

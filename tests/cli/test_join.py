@@ -35,7 +35,6 @@ def test_a_new_file_has_all_settings_that_the_node_needs(kraft, cluster, replica
     assert ("127.0.0.1", 9133) == config.peer_listener
     assert not config.is_voter
     assert (away / "n5" / "data",) == config.log_directories
-    assert "no topic yet that shows min.insync.replicas" in ended.err
 
 
 def test_given_settings_are_written_to_the_new_file(kraft, cluster, executed, away):
@@ -64,6 +63,23 @@ def test_a_new_node_gets_the_settings_of_a_controller_and_the_store(kraft, clust
     assert 0 == kraft("node", "-c", "node.properties", "--join", cluster.address).code
     written = lines(away / "node.properties")
     assert [True, is_taken, False] == [f"{key}={value}" in written for key, value in stated.items()]
+
+
+@pytest.mark.parametrize(("given", "retention_ms"), [((), "-1"), (("--set", "log.retention.hours=2"), "7200000")])
+def test_a_new_node_gets_the_defaults_in_force_unless_the_operator_chooses(
+    kraft, cluster, executed, away, given, retention_ms
+):
+    """The node that responds keeps records for 5 ms by its own file, and another node's file overrules that."""
+    stated = {"log.retention.ms": ("-1", "5"), "log.cleanup.policy": ("compact",), "offsets.retention.minutes": ("9",)}
+    configs = [
+        {"name": key, "synonyms": [{"value": value, "source": "STATIC_BROKER_CONFIG"} for value in values]}
+        for key, values in stated.items()
+    ]
+    cluster.rules.append(lambda _, target: (200, {"data": configs}) if target.endswith("/1/configs") else None)
+    assert 0 == kraft("node", "-c", "node.properties", "--join", cluster.address, *given).code
+    config, _ = load_config(away / "node.properties", {}, [])
+    assert {"retention.ms": retention_ms, "cleanup.policy": "compact"} == config.topic_defaults
+    assert 9 * 60_000 == config.groups.offsets_retention_ms
 
 
 @pytest.mark.sampled(2)

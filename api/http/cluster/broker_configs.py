@@ -16,7 +16,7 @@ from api.http.access.needs import ALTER_CONFIGS, DESCRIBE_CONFIGS
 from api.http.forwarding.forwarder import RelayedRequest, forwarder_of
 from api.http.forwarding.leading import check_within_reach
 from api.http.forwarding.other_brokers import check_receiver
-from api.http.protocol.answers import Listing
+from api.http.protocol.answers import Answer, Listing, Resource
 from api.http.protocol.config_changes import (
     Alteration,
     AlteredConfigs,
@@ -36,6 +36,7 @@ from broker.configuration.restart_settings import without_settled
 from broker.configuration.stated_defaults import overruled_defaults
 from broker.node import Node
 from metadata.broker_settings import CLUSTER_WIDE, DYNAMIC_SETTINGS
+from metadata.file_defaults import FILE_DEFAULTS, value_in
 from metadata.image import Broker
 from metadata.requests import AlterBrokerConfigsRequest
 from metadata.topic_configs import ConfigSource, ConfigType
@@ -64,6 +65,17 @@ class ClusterConfigData(ConfigData, tag="KafkaClusterConfig"):
 
 class ClusterConfigDataList(Listing, tag="KafkaClusterConfigList"):
     data: list[ClusterConfigData]
+
+
+class NodeDefaultsData(Answer):
+    broker_id: int
+    values: dict[str, str]
+    """By the key in a node's file. A key that the file lacks has its built-in default."""
+
+
+class FileDefaultsData(Resource, tag="KraftFileDefaults"):
+    nodes: list[NodeDefaultsData]
+    """The nodes that have stated their defaults, including those that are down."""
 
 
 class _OtherBroker(Struct):
@@ -174,6 +186,20 @@ def _fields(links: Links, path: str, entry: BrokerConfigEntry) -> dict[str, Any]
         "documentation": entry.documentation,
         "synonyms": synonyms_of(entry.synonyms),
     }
+
+
+@route("GET", CLUSTER + "/file-defaults", "getKraftFileDefaults", needs=DESCRIBE_CONFIGS)
+async def get_file_defaults(request: web.Request, context: Context) -> FileDefaultsData:
+    """Show the defaults in each node's file that can cost records.
+
+    Where the files differ, the most cautious value is in force on all nodes.
+    """
+    links = Links(request)
+    nodes = [
+        NodeDefaultsData(broker_id=node_id, values={one.key: value_in(file, n) for n, one in FILE_DEFAULTS.items()})
+        for node_id, file in sorted(context.node.image.file_defaults.items())
+    ]
+    return FileDefaultsData(metadata=links.metadata("/file-defaults"), cluster_id=links.cluster_id, nodes=nodes)
 
 
 @route("GET", BROKER + "/configs", "listKafkaBrokerConfigs", needs=DESCRIBE_CONFIGS)

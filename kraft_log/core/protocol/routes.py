@@ -825,6 +825,14 @@ class Routes:
         )
 
     @route
+    def get_file_defaults(self) -> Call[api_types.FileDefaultsData]:
+        """Show the defaults in each node's file that can cost records.
+
+        Where the files differ, the most cautious value is in force on all nodes.
+        """
+        return build("GET /v3/clusters/-/file-defaults", shapes=("kind metadata cluster_id",))
+
+    @route
     def get_global_config(self) -> Call[api_types.CurrentLevel]:
         """Show the default compatibility level."""
         return build("GET /config", shapes=("", "compatibilityLevel", "normalize"))

@@ -4,9 +4,11 @@ import time
 from uuid import UUID
 
 import pytest
+from msgspec import structs
 
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.records import OffsetRecord
+from metadata.image import METADATA_V13
 from tests.broker.groups.conversation import SUBSCRIBED_TO_T, Conversation
 from wire.errors import ErrorCode
 
@@ -89,6 +91,23 @@ def test_the_retention_of_offsets_starts_when_the_last_member_leaves():
     group.now_ms += 1
     expire_offsets(group)
     assert ({}, {}) == (group.core.groups, group.successor().core.groups)
+
+
+def test_offsets_expire_by_the_longest_retention_of_all_files_once_those_are_known():
+    group = Conversation(offsets_retention_ms=DAY_MS)
+    a = group.stable("a")["a"]
+    group.commit(3, a.member_id, 1)
+    group.leave(a.member_id)
+    group.image = structs.replace(group.image, cluster_metadata_version=METADATA_V13)
+    group.now_ms += 2 * DAY_MS
+    for files, expected in (
+        ({}, 1),
+        ({2: {"offsets.retention.minutes": "2881"}}, 1),
+        ({2: {"offsets.retention.minutes": "2880"}}, 0),
+    ):
+        group.image = structs.replace(group.image, file_defaults=files)
+        expire_offsets(group)
+        assert expected == len(group.core.groups)
 
 
 def test_without_members_the_retention_of_each_offset_starts_at_its_commit():
