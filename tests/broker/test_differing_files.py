@@ -1,0 +1,178 @@
+"""Real nodes whose files differ: what they delete, and what the commands say about it (S32)."""
+
+import asyncio
+import errno
+import time
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+from msgspec import structs
+
+from api.http.settings import HttpSettings
+from broker.health import uncompacted_logs
+from broker.replication.replica import ACKS_ALL
+from cli.client.bootstrap import Server
+from cli.client.file_defaults import with_defaults_in_force
+from cli.client.http_client import HttpClient
+from metadata.applying import apply, broker_entries
+from metadata.commands import StoreFileDefaults
+from metadata.deciding import controller
+from metadata.image import METADATA_V12, METADATA_V13
+from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
+from tests.api.http.queues import run_command
+from tests.broker.nodes import leader_on, ready
+from tests.clusters import RealCluster, create
+from tests.waiting import until
+from wire.record_batch import build_batch
+
+TABLE = {"segment_bytes": "1000", "retention_bytes": "3000", "min_cleanable_dirty_ratio": "0.01"}
+NO_CLEANER = "log.cleaner.enable=false"
+FOREVER = "log.retention.hours=-1"
+
+
+@asynccontextmanager
+async def nodes_with(folder: Path, *files: tuple[str, ...]):
+    cluster = RealCluster(folder, len(files), http=HttpSettings())
+    try:
+        for node_id, file in enumerate(files, start=1):
+            await cluster.start_node(node_id, *file)
+        await until(lambda: all(one.is_ready and len(one.node.image.brokers) == len(files) for one in cluster.nodes))
+        yield cluster
+    finally:
+        await cluster.__aexit__()
+
+
+async def written(node, name: str, *, time_ms: int | None = None, **configs: str):
+    """Return the log of a new topic that has a key at its start, and then one other key a hundred times."""
+    replica = await leader_on(node, await create(node, name, **configs))
+    for key in (b"first", *[b"hot"] * 100):
+        batch = build_batch([(key, b"v", (), time_ms or time.time_ns() // 1_000_000)])
+        await replica.append(batch, acks=ACKS_ALL, timeout_ms=30_000)
+    return replica.log
+
+
+def state_also(monkeypatch, **file: str) -> None:
+    """Let the images have the statement of a node 9 that is down, which is cheaper than to run it."""
+
+    def store(image, index, command):
+        files = {9: {name.replace("_", "."): value for name, value in file.items()}, **image.file_defaults}
+        return broker_entries.store_file_defaults(structs.replace(image, file_defaults=files), index, command)
+
+    monkeypatch.setitem(apply._HANDLERS, StoreFileDefaults, store)
+
+
+async def test_only_deletions_by_a_files_default_wait_for_the_statements(tmp_path, monkeypatch):
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V12)
+    async with RealCluster(tmp_path).running() as node:
+        await ready(node)
+        logs = [await written(node, "plain", time_ms=1), await written(node, "own", time_ms=1, retention_ms="5")]
+        with monkeypatch.context() as unheard:
+            unheard.setattr(controller.Controller, "_unstored_defaults", lambda *_: {})
+            await node.admin(SetMetadataVersionRequest(version=METADATA_V13), timeout_s=10)
+            node.apply_retention()
+            assert [0, 101] == [log.log_start_offset for log in logs]
+            for value, retention_ms in (("7", 7), (None, -1)):
+                change = ConfigChange(name="log.retention.ms", value=value)
+                await node.admin(AlterBrokerConfigsRequest(broker_id=-1, changes=(change,)), timeout_s=10)
+                assert retention_ms == logs[0].config.retention_ms
+        await until(lambda: node.image.file_defaults)
+        node.apply_retention()
+        assert 101 == logs[0].log_start_offset
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize(
+    ("own", "other", "policy", "cause"),
+    [
+        (NO_CLEANER, {}, "compact,delete", "log.cleaner.enable=false"),
+        ("log.cleanup.policy=delete", {"cleanup_policy": "compact,delete"}, None, "only some nodes' files"),
+        ("log.cleaner.backoff.ms=20", {}, "compact,delete", "an error has stopped"),
+    ],
+)
+async def test_a_log_that_lacks_compaction_has_a_size_limit_only_on_a_full_disk(
+    tmp_path, monkeypatch, own, other, policy, cause
+):
+    state_also(monkeypatch, **other)
+    monkeypatch.setattr(uncompacted_logs, "SEARCH_INTERVAL_MS", 0)
+    if "error" in cause:
+        monkeypatch.setattr("broker.disks.log_cleaning.plan_cleaning", Mock(side_effect=OSError(errno.EBADMSG, "bad")))
+    async with RealCluster(tmp_path).running(1, own) as node:
+        await ready(node)
+        await until(lambda: node.image.file_defaults)
+        log = await written(node, "table", **TABLE, **({"cleanup_policy": policy} if policy else {}))
+        if "error" in cause:
+            await until(lambda: log.compaction.stopped_by and not log.compaction.is_awaited)
+        node.apply_retention()
+        assert 0 == log.log_start_offset
+        (notice,) = (text for text in node.health().notices if "beyond retention.bytes" in text)
+        assert ("table-0" in notice, cause in notice, True) == (True, True, node.health().healthy)
+        log.disk.reserved_bytes = 2**62
+        await until(lambda: log.log_start_offset)
+
+
+async def test_the_size_limit_applies_if_all_nodes_have_the_cleaner_off(tmp_path):
+    async with RealCluster(tmp_path).running(1, NO_CLEANER) as node:
+        log = await written(await ready(node), "table", cleanup_policy="compact,delete", **TABLE)
+        node.apply_retention()
+        assert log.log_start_offset
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_a_cleaner_that_is_turned_on_compacts_before_the_size_limit_applies(tmp_path):
+    cluster = RealCluster(tmp_path)
+    async with cluster.running(1, NO_CLEANER) as node:
+        topic_id = (await written(await ready(node), "table", cleanup_policy="compact,delete", **TABLE)).topic_id
+    async with cluster.running(1, "log.cleaner.backoff.ms=86400000") as node:
+        replica = await leader_on(await ready(node), topic_id)
+        node.apply_retention()
+        assert 0 == replica.log.log_start_offset
+        change = ConfigChange(name="log.cleaner.backoff.ms", value="20")
+        await node.admin(AlterBrokerConfigsRequest(broker_id=-1, changes=(change,)), timeout_s=10)
+        await until(lambda: replica.log.retention_in_force.size_bytes == 3000)
+        node.apply_retention()
+        assert (0, True) == (replica.log.log_start_offset, replica.log.size_bytes < 3000)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_the_commands_name_a_difference_and_each_change_of_the_value_in_force(tmp_path, monkeypatch, capfd):
+    async def kraft(*arguments):
+        return await run_command(SimpleNamespace(cluster=cluster), capfd, *arguments)
+
+    monkeypatch.setattr(controller, "LATEST_METADATA_VERSION", METADATA_V12)
+    monkeypatch.chdir(tmp_path)
+    async with nodes_with(tmp_path, ("log.retention.hours=1",), ("log.retention.ms=3600000",), (FOREVER,)) as cluster:
+        await cluster.create("t")
+        assert "3600000" in (await kraft("topic", "config", "t"))[1]
+        code, output = await kraft("cluster", "upgrade")
+        change = "log.retention.ms=-1 (no limit) will be in force on all nodes, also on nodes 1 and 2."
+        assert (True, True) == (code != 0, f"{change} Raise the metadata version" in output), output
+        assert change in (await kraft("cluster", "upgrade", "-y"))[1]
+
+        await until(lambda: all(len(node.image.file_defaults) == 3 for node in cluster.running_nodes))
+        assert "retention.ms -1" in (await kraft("topic", "config", "t"))[1]
+        difference = "log.retention.ms (3600000 on nodes 1 and 2; -1 on node 3), and log.retention.ms=-1"
+        assert difference in (await kraft("doctor"))[1]
+        assert any(difference in notice for notice in cluster.running_nodes[1].health().notices)
+
+        def new_files():
+            with closing(HttpClient([Server("http", "127.0.0.1", cluster.nodes[0].http.port)], timeout_s=10)) as client:
+                copied = ["log.retention.hours=1", "num.partitions=3"]
+                givens = (), ("log.retention.minutes=5",)
+                return [with_defaults_in_force(client, copied, given) for given in givens]
+
+        expected = [["num.partitions=3", line] for line in ("log.retention.ms=-1", "log.retention.minutes=5")]
+        assert expected == await asyncio.to_thread(new_files)
+
+        await kraft("topic", "delete", "t", "-y")
+        assert 0 == (await kraft("broker", "drain", 3))[0]
+        await cluster.members[3].leave()
+        await cluster.members.pop(3).stop()
+        code, output = await kraft("broker", "remove", 3, "--timeout", 20)
+        warning = "Without the file of node 3, log.retention.ms=3600000 replaces log.retention.ms=-1 (no limit) at once"
+        assert (0, True) == (code, warning in output), output
+        assert "3600000" == cluster.running_nodes[0].topic_defaults["retention.ms"]
