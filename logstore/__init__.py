@@ -4,8 +4,9 @@ The logs have no locks, because only one thread uses them. The docstrings call t
 recovery thread takes its place while a directory is opened. "Durably" means that a change survives a power failure as
 soon as the call returns. To "go offline" means that the log directory refuses all writes until a restart (S19).
 
-Other packages use only the files at the top, such as `partition_log.py` and `log_directory.py`, and the folders
-`compaction/` and `repair/`. Only `storage.py` accesses the disk.
+Other packages use only the files at the top, such as `partition_log.py` and `log_directory.py`.
+`log_compaction.py` and `damage_repair.py` name what they use of `compaction/` and `repair/`. Only `storage.py` accesses
+the disk.
 
 - `log/` has the state of one log, and the operations on it.
 - `segments/` has the files of record batches, and their indexes.

@@ -127,7 +127,7 @@ def _skip_gap(
     replica: Replica, offset: int, end_offset: int
 ) -> tuple[list[Buffer], dict[tuple[int, int], int], int] | None:
     """Return what `_read` would if the loss of the gap at `offset` were accepted, or None if no stable gap is there."""
-    from logstore.repair.loss import placeholders, plan_loss  # noqa: PLC0415 - as in `_ends_with`
+    from logstore.damage_repair import placeholders, plan_loss  # noqa: PLC0415 - as in `_ends_with`
 
     log = replica.log
     if (gap := next((one for one in log.gaps if one.offset <= offset < one.next_offset <= end_offset), None)) is None:

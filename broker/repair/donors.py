@@ -21,10 +21,9 @@ from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
 from broker.repair.log_writes import LogWrites
+from logstore.damage_repair import Gap, intact_batches, kept_files, own_batches
 from logstore.log_answers import DamagedRangeError
 from logstore.partition_log import PartitionLog
-from logstore.repair.kept_batches import intact_batches, kept_files
-from logstore.repair.patch import Gap, own_batches
 from logstore.set_aside import SegmentFile
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import RecordBatch

@@ -8,8 +8,8 @@ from broker.disks.disk_space import reported_path
 from broker.health.conditions import Condition, Finding
 from broker.node_context import NodeContext
 from broker.repair.donors import Responses
+from logstore.damage_repair import Gap
 from logstore.partition_log import PartitionLog
-from logstore.repair.patch import Gap
 
 REMEMBERED_MS: Final = 24 * 3_600_000
 FAILING_REPAIRS: Final = 3

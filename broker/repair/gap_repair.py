@@ -6,9 +6,8 @@ from broker.event_log import logger
 from broker.repair.donors import RUN_BYTES_MAX, Donors, Responses
 from broker.repair.findings import DiskHistory
 from broker.repair.log_writes import LogWrites
+from logstore.damage_repair import Gap, fit, loss_of, own_batches, read_cached, segment_of
 from logstore.partition_log import PartitionLog
-from logstore.repair.loss import loss_of
-from logstore.repair.patch import Gap, fit, own_batches, read_cached, segment_of
 from wire.placeholders import is_placeholder
 
 

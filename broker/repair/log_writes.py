@@ -7,11 +7,9 @@ from typing import Final, TypeVar
 from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
 from broker.node_context import NodeContext
+from logstore.damage_repair import Loss, Patch, Rewrite, find_lost_part
 from logstore.log_answers import DamagedRangeError, OffsetOutOfRangeError
 from logstore.partition_log import PartitionLog
-from logstore.repair.loss import Loss
-from logstore.repair.patch import Patch
-from logstore.repair.rewrite import Rewrite, find_lost_part
 from logstore.storage import TRANSIENT_ERRORS
 from wire.placeholders import is_placeholder
 from wire.record_batch import iterate_batches

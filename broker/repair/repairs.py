@@ -1,13 +1,7 @@
-"""Follows each damaged replica of this broker until it is whole again (S18).
-
-A replica with inner gaps keeps its role, and repairs them in place. If that fails, a leader hands over to a replica
-without gaps, and a follower copies its leader. A replica that damage has stopped is reported as lost, and copied too.
-Before metadata version 12 that is done for any damage, unless no other replica could take over.
-"""
+"""Follows each damaged replica of this broker until it is whole again (S18). It is the driver of `core.py`."""
 
 import asyncio
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from broker.calls.broker_calls import BrokerCalls
@@ -19,6 +13,8 @@ from broker.handovers.unfit_handover import UnfitHandover
 from broker.health.conditions import Condition, Finding
 from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
+from broker.repair.core import Facts, Step, following, next_step, verify
+from broker.repair.damaged_replica import DamagedReplica
 from broker.repair.donors import Donors, Responses
 from broker.repair.findings import DiskHistory, damage_text, gap_finding
 from broker.repair.gap_repair import GapRepair
@@ -27,8 +23,8 @@ from broker.repair.scrubber import Scrubber
 from broker.repair.whole_copies import WholeCopies
 from broker.replication.replica import Replica
 from broker.replication.replica_context import LeadingReplica
+from logstore.damage_repair import Gap
 from logstore.partition_log import PartitionLog
-from logstore.repair.patch import Gap
 from metadata.broker_reports import NAMED_MAX, DamageReport
 from metadata.delta import Delta
 from metadata.image import METADATA_V12, Image
@@ -40,17 +36,6 @@ LONGEST_PAUSE_S: Final = 10.0
 GAPS_NAMED_MAX: Final = 3
 REPAIRS_MAX: Final = 2
 """How many gaps are repaired at a time, which limits the memory for their batches."""
-
-
-@dataclass
-class DamagedReplica:
-    replica: Replica
-    responses: dict[Gap, Responses] = field(default_factory=dict)
-    """Why each gap is still there after the last attempt."""
-    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held by whatever writes into the log's gaps."""
-    is_due: asyncio.Event = field(default_factory=asyncio.Event)
-    copying: asyncio.Task[None] | None = None
 
 
 class Repairs:
@@ -97,78 +82,103 @@ class Repairs:
             logger().error("damage found", log=found.name, offset=found.log.damaged_from, path=found.log.disk.path)
             self.damaged[found.log] = damaged = DamagedReplica(found)
             self._node.tasks.start(self._run(damaged), "repair")
-        self.damaged[found.log].is_due.set()
-        self._wake_readers(found)
-        self.next_step(found)
+        damaged = self.damaged[found.log]
+        damaged.is_due.set()
+        self._wake_readers(damaged)
+        if self.step_of(damaged) is Step.REPORT:
+            self._reports.report(found)
 
-    def next_step(self, replica: Replica) -> Literal["follow", "wait", "copy"]:
-        """Return what a damaged follower must do now. Report the replica as lost if it can't be repaired in place."""
-        if self._can_repair(replica.log):
-            return self._copies.steps.get(replica, "follow")
-        state = self._node.image.partition(*replica.key)
-        is_last = state is not None and {*state.in_sync_replicas, *state.eligible_leader_replicas} == {
-            self._node.broker_id
-        }
-        if (is_last and replica.log.stopped_from is None) or not self._reports.report(replica):
-            return "wait"
-        # A log that is empty, or is set aside for good, takes nothing with it.
-        if self._is_upgraded and replica.log.size_bytes and not replica.must_be_copied:
-            return self._copies.steps.get(replica, "wait")
-        return "copy"
+    def following(self, replica: Replica) -> Literal["follow", "wait", "copy"]:
+        """Return what a damaged replica must do about its leader now."""
+        damaged = self.damaged.get(replica.log)
+        return "wait" if damaged is None else following(self._facts(damaged))
+
+    def step_of(self, damaged: DamagedReplica) -> Step:
+        """Return the step that follows the patches of the last attempt."""
+        return next_step(self._facts(damaged))
+
+    def _facts(self, damaged: DamagedReplica, *, has_untried_gap: bool = False) -> Facts:
+        replica, log, own_id = damaged.replica, damaged.replica.log, self._node.broker_id
+        if (state := self._node.image.partition(*log.key)) is None:
+            return Facts(role="unassigned")
+        responses, is_sole = damaged.open_responses().values(), len(state.replicas) == 1
+        return Facts(
+            role="leader" if replica.is_leader else "leaderless" if state.leader in (-1, own_id) else "follower",
+            phase=damaged.phase,
+            is_upgraded=self._is_upgraded,
+            is_sole=is_sole,
+            is_last={*state.in_sync_replicas, *state.eligible_leader_replicas} == {own_id},
+            is_stopped=log.stopped_from is not None,
+            is_reported=not is_sole and self._reports.is_processed(replica),
+            is_worthless=not log.size_bytes or replica.must_be_copied,
+            has_untried_gap=has_untried_gap,
+            has_successor=not is_sole and bool(self._intact_followers(damaged)),
+            has_holder=any(one.holder_ids for one in responses),
+            has_silent_replica=any(one.awaited_ids for one in responses),
+        )
+
+    def verify(self) -> None:
+        """Assert that the state of each damaged replica is consistent. The simulator calls this between events."""
+        for damaged in self.damaged.values():
+            if damaged.is_damaged:
+                damaged.verify()
+                verify(self._facts(damaged))
 
     @property
     def _is_upgraded(self) -> bool:
         return self._node.image.cluster_metadata_version >= METADATA_V12
 
-    def _can_repair(self, log: PartitionLog) -> bool:
-        state = self._node.image.partition(*log.key)
-        return log.stopped_from is None and state is not None and (self._is_upgraded or len(state.replicas) == 1)
-
-    def _wake_readers(self, replica: Replica) -> None:
+    def _wake_readers(self, damaged: DamagedReplica) -> None:
+        replica = damaged.replica
         if replica.repair is not None and not replica.repair.done():
             replica.repair.set_result(None)
-        is_repairing = replica.log in self.damaged and self._can_repair(replica.log)
+        is_repairing = replica.log in self.damaged and self._facts(damaged).keeps_role
         replica.repair = self._node.loop.create_future() if is_repairing else None
 
     async def _run(self, damaged: DamagedReplica) -> None:
         replica, log = damaged.replica, damaged.replica.log
         backoff, was_upgraded = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S), self._is_upgraded
-        while _is_damaged(log):
+        while damaged.is_damaged:
             damaged.is_due.clear()
             await self.attempt(damaged)
-            if _is_damaged(log):
+            if damaged.is_damaged:
                 await wait_for_event(damaged.is_due, backoff.take_s())
             if was_upgraded != self._is_upgraded:
                 was_upgraded = True
                 self._reconciler.reconcile_soon([replica.key])  # it may follow again
         del self.damaged[log]
         self._reports.forget(replica.key)
-        self._wake_readers(replica)
+        self._wake_readers(damaged)
         self._reconciler.reconcile_soon([replica.key])
 
     async def attempt(self, damaged: DamagedReplica) -> None:
-        """Try to repair all gaps in place. If some stay, hand the leadership over or begin a whole copy."""
-        replica, log = damaged.replica, damaged.replica.log
+        """Try to repair each gap once, and then take the step for the damage that stays."""
         async with damaged.lock:
-            responses: dict[Gap, Responses] = {}
-            while gap := next((gap for gap in log.retained_gaps if gap not in responses), None):
-                if not (_is_damaged(log) and self._can_repair(log)) or self._reconciler.is_doubted(log.key):
-                    break
-                responses[gap] = await self._repair(log, gap)
-                self._wake_readers(replica)
-            damaged.responses = {gap: found for gap, found in responses.items() if gap in log.retained_gaps}
-            if not _is_damaged(log):
+            await self._try_gaps(damaged)
+            if not damaged.is_damaged:
                 return
-            self._keep_inner(log)
-            self.next_step(replica)  # a follower may have joined since, so that this replica can be reported
-            # A stopped log that leads after its report has won an unclean election.
-            is_elected = log.stopped_from is not None and self._reports.report(replica)
-            if replica.is_leader and (damaged.responses or is_elected):
-                await self._unfit.leave_gap(replica, self._intact_followers(damaged))
-            self._wake_readers(replica)
-        needs_copy = log.stopped_from is not None or any(one.holder_ids for one in damaged.responses.values())
-        if needs_copy and self._is_upgraded and (damaged.copying is None or damaged.copying.done()):
-            damaged.copying = self._node.tasks.start(self._copy(damaged), "whole copy")
+            self._keep_inner(damaged.replica.log)
+            match self.step_of(damaged):
+                case Step.REPORT:
+                    self._reports.report(damaged.replica)
+                case Step.HAND_OVER:
+                    await self._unfit.leave_gap(damaged.replica, self._intact_followers(damaged))
+                case Step.CHECK_LEADER if damaged.copying is None or damaged.copying.done():
+                    damaged.copying = self._node.tasks.start(self._copy(damaged), "whole copy")
+                case _:
+                    pass  # the reconciler takes the step COPY, and the others only wait
+            self._wake_readers(damaged)
+
+    async def _try_gaps(self, damaged: DamagedReplica) -> None:
+        log, tried = damaged.replica.log, set[Gap]()
+        while damaged.is_damaged and not self._reconciler.is_doubted(log.key):
+            gap = next((gap for gap in log.retained_gaps if gap not in tried and log.stopped_from is None), None)
+            if gap is None or next_step(self._facts(damaged, has_untried_gap=True)) is not Step.PATCH:
+                break
+            tried.add(gap)
+            damaged.responses[gap] = await self._repair(log, gap)
+            self._wake_readers(damaged)
+        damaged.responses = {gap: found for gap, found in damaged.open_responses().items() if gap in tried}
 
     async def _repair(self, log: PartitionLog, gap: Gap) -> Responses:
         repair, donor_ids = GapRepair(log, gap, self._donors, self.writes, self.history), self._other_ids(log)
@@ -184,8 +194,7 @@ class Repairs:
         responses.is_uploaded = log.config.is_tiered and gap.next_offset <= uploaded.next_offset
         # A replica that has lacked the batches and is down now has not got them since.
         if repair.is_open and (responses.is_lost or responses.holder_ids):
-            others = tuple(one for one in log.lost_gaps if one != gap)
-            log.lost_gaps = (*others, gap) if responses.is_lost else others
+            log.note_lost(gap, is_lost=responses.is_lost)
         return responses
 
     def _keep_inner(self, log: PartitionLog) -> None:
@@ -196,7 +205,7 @@ class Repairs:
 
     async def _copy(self, damaged: DamagedReplica) -> None:
         had_inner_gaps = damaged.replica.log.stopped_from is None
-        if await self._copies.begin(damaged.replica) and had_inner_gaps:
+        if await self._copies.begin(damaged) and had_inner_gaps:
             self.history.note_repair(damaged.replica.log)
 
     def _other_ids(self, log: PartitionLog) -> list[int]:
@@ -252,7 +261,3 @@ class Repairs:
                 )
                 yield from filter(None, found)
         yield from self.history.findings()
-
-
-def _is_damaged(log: PartitionLog) -> bool:
-    return log.damaged_from is not None and not log.is_closed and log.disk.failure is None

@@ -19,9 +19,9 @@ from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
 from broker.node_context import NodeContext
 from broker.repair.findings import DiskHistory
+from logstore.damage_repair import plan_scan
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
-from logstore.repair.scrub import plan_scan
 from logstore.storage import TRANSIENT_ERRORS, read_whole_file, replace_file
 from metadata.image import METADATA_V12
 

@@ -15,6 +15,8 @@ from broker.calls.polled_work import PolledWork
 from broker.errors import OutcomeUnknownError
 from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
+from broker.repair.core import Phase
+from broker.repair.damaged_replica import DamagedReplica
 from broker.repair.scrubber import Scrubber
 from broker.replication.replica import Replica
 from metadata.answers import PartitionsChanged
@@ -49,8 +51,6 @@ class WholeCopies:
     """Both sides of `CheckLog`, and the steps of a follower up to its empty log."""
 
     def __init__(self, node: NodeContext, calls: BrokerCalls, reconciler: Reconciler, scrubber: Scrubber) -> None:
-        self.steps: dict[Replica, Literal["wait", "copy"]] = {}
-        """What the reconciler must do with each replica that is about to be emptied."""
         self._node = node
         self._calls = calls
         self._reconciler = reconciler
@@ -59,9 +59,9 @@ class WholeCopies:
         self._checks = PolledWork[bool](node.tasks, "check of a log")
         calls.incoming.serve(CheckLog, self._check_log)
 
-    async def begin(self, replica: Replica) -> bool:
+    async def begin(self, damaged: DamagedReplica) -> bool:
         """Empty a follower's log if that is safe now, and return whether it was emptied."""
-        log, generation = replica.log, replica.log.generation
+        replica, log, generation = damaged.replica, damaged.replica.log, damaged.replica.log.generation
         try:
             async with self._asking:
                 leader = self._source_of(replica)
@@ -69,22 +69,24 @@ class WholeCopies:
                 while is_intact is None and leader is not None and leader == self._source_of(replica):
                     is_intact = await self._calls.call(leader[0], call)
             if is_intact and log.stopped_from is None:
-                self._reconcile(replica, "wait")  # no later fetch may count for this log
+                self._enter(damaged, Phase.LEAVING)  # no later fetch may count for this log
                 await report_loss(self._node, replica, "GAP")
             if not is_intact or leader != self._source_of(replica):
                 return False
-            self._reconcile(replica, "copy")
+            self._enter(damaged, Phase.CLEARED)
         except (RefusedError, OutcomeUnknownError):
             return False
         finally:
-            if self.steps.pop(replica, None):
+            if damaged.phase in {Phase.LEAVING, Phase.CLEARED}:
+                damaged.phase = Phase.NONE
                 self._reconciler.reconcile_soon([replica.key])
         return log.generation != generation and log.damaged_from is None
 
-    def _reconcile(self, replica: Replica, step: Literal["wait", "copy"]) -> None:
-        self.steps[replica] = step
-        self._reconciler.reconcile_soon([replica.key])
-        self._node.replica(*replica.key)  # reconciles it at once
+    def _enter(self, damaged: DamagedReplica, phase: Phase) -> None:
+        """Begin a phase, and have the reconciler act on it before this call returns."""
+        damaged.phase = phase
+        self._reconciler.reconcile_soon([damaged.replica.key])
+        self._reconciler.replica(*damaged.replica.key)
 
     def _source_of(self, replica: Replica) -> tuple[int, int] | None:
         """Return the id and the broker epoch of the leader, or None if the replica need not or must not copy it now."""

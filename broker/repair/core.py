@@ -1,0 +1,125 @@
+"""Decides the next step of a damaged replica (pure, S18). `repairs.py` collects the facts, and takes the step.
+
+A log has *inner gaps* if it knows exactly which offsets it lacks. Any other damage has *stopped* it
+(`logstore/log/damage.py`). Invariants:
+
+- S3: a replica is emptied only after the controller has stopped counting on it.
+- S18: a replica with records is emptied only after its leader has read its own log and found no gap. No step gives a
+  record up, because only an operator may do that (`accepted_losses.py`).
+"""
+
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Literal
+
+
+class Step(Enum):
+    """What a damaged replica does next."""
+
+    REPORT = auto()
+    """Stop fetching, and have the controller take the replica out of the in-sync and eligible replicas."""
+    COPY = auto()
+    """Empty the log, and copy the leader's."""
+    PAUSE = auto()
+    """Do nothing, until a request to the controller or a change of the metadata has ended this state."""
+    PATCH = auto()
+    """Ask the other replicas for the batches of a gap, and write them in place."""
+    HAND_OVER = auto()
+    """Let an intact in-sync follower lead."""
+    CHECK_LEADER = auto()
+    """Ask the leader whether its whole log is intact, which allows a copy."""
+    WAIT_FOR_NODE = auto()
+    """Retry later, because a replica that has not responded may have the only intact batches."""
+    LOST = auto()
+    """Retry later, but expect that only an operator ends the damage."""
+
+
+class Phase(Enum):
+    """How far a change has come that takes the replica out of its role."""
+
+    NONE = auto()
+    LEAVING = auto()
+    """The leader is intact, and the controller is being asked to do without this follower."""
+    CLEARED = auto()
+    """The leader is intact, and the controller does without this follower."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Facts:
+    """All that the next step depends on. The defaults describe a follower whose gap no replica can repair."""
+
+    role: Literal["leader", "follower", "leaderless", "unassigned"] = "follower"
+    phase: Phase = Phase.NONE
+    is_upgraded: bool = True
+    """Whether the cluster has metadata version 12, before which replicas can't ask each other for batches."""
+    is_sole: bool = False
+    """Whether the partition has no other replica."""
+    is_last: bool = False
+    """Whether no other replica is in sync or eligible."""
+    is_stopped: bool = False
+    is_reported: bool = False
+    """Whether the controller has processed the step `REPORT`."""
+    is_worthless: bool = False
+    """Whether the log can't help any other replica, because it is empty or must be set aside as a whole (S25)."""
+    has_untried_gap: bool = False
+    has_successor: bool = False
+    """Whether another in-sync replica is intact, as far as the last attempt has shown."""
+    has_holder: bool = False
+    """Whether another replica has any version of a gap's offsets."""
+    has_silent_replica: bool = False
+
+    @property
+    def can_patch(self) -> bool:
+        return self.role != "unassigned" and (self.is_upgraded or self.is_sole)
+
+    @property
+    def keeps_role(self) -> bool:
+        """Whether the replica leads or follows in spite of its damage, while its readers wait at the gaps."""
+        return self.can_patch and not self.is_stopped
+
+
+def next_step(facts: Facts) -> Step:
+    """Return the step of the first row that applies.
+
+    | row | the replica                                                                        | step          |
+    |-----|------------------------------------------------------------------------------------|---------------|
+    | 1   | is no longer assigned to this broker                                               | PAUSE         |
+    | 2   | has only gaps, can't patch them before the upgrade, and is the last complete one   | PAUSE         |
+    | 3   | can't keep its role, has other replicas, and is not reported yet                   | REPORT        |
+    | 4   | is cleared for a copy                                                              | COPY          |
+    | 5   | is in any other phase                                                              | PAUSE         |
+    | 6   | is reported and does not lead, and its log is worthless or the upgrade is not done | COPY          |
+    | 7   | has a gap that this attempt has not tried, and can patch                           | PATCH         |
+    | 8   | leads, and has an intact in-sync follower                                          | HAND_OVER     |
+    | 9   | follows, and is stopped or has a gap of which another replica has a version        | CHECK_LEADER  |
+    | 10  | has a gap about which another replica has not responded                            | WAIT_FOR_NODE |
+    | 11  | any other                                                                          | LOST          |
+    """
+    must_leave = not (facts.keeps_role or facts.is_sole)
+    rows = (
+        (facts.role == "unassigned", Step.PAUSE),
+        (must_leave and facts.is_last and not facts.is_stopped, Step.PAUSE),
+        (must_leave and not facts.is_reported, Step.REPORT),
+        (facts.phase is Phase.CLEARED, Step.COPY),
+        (facts.phase is not Phase.NONE, Step.PAUSE),
+        (must_leave and facts.role != "leader" and (facts.is_worthless or not facts.is_upgraded), Step.COPY),
+        (facts.has_untried_gap and facts.can_patch, Step.PATCH),
+        (facts.role == "leader" and facts.has_successor, Step.HAND_OVER),
+        (facts.role == "follower" and (facts.is_stopped or facts.has_holder), Step.CHECK_LEADER),
+        (facts.has_silent_replica, Step.WAIT_FOR_NODE),
+    )
+    return next((step for applies, step in rows if applies), Step.LOST)
+
+
+def following(facts: Facts) -> Literal["follow", "wait", "copy"]:
+    """Return what the reconciler does with a damaged replica whose partition has another leader."""
+    if next_step(facts) is Step.COPY:
+        return "copy"
+    return "follow" if facts.keeps_role and facts.phase is Phase.NONE else "wait"
+
+
+def verify(facts: Facts) -> None:
+    """Assert that the facts do not contradict each other."""
+    assert not (facts.is_sole and (facts.is_reported or facts.has_successor)), facts
+    assert not (facts.is_last and facts.has_successor), facts
+    assert facts.is_upgraded or facts.phase is Phase.NONE, facts

@@ -1,0 +1,18 @@
+"""What other packages use of `compaction/`, which keeps only the last record of each key."""
+
+from logstore.compaction.cleaned_file import CleanedSegment
+from logstore.compaction.cleaner import (
+    CleanableLog,
+    complete,
+    find_cleanable,
+    is_current,
+    note_damage_found,
+    plan_cleaning,
+    replace_segments,
+)
+from logstore.compaction.cleaning import Cleaning, DamagedSegmentError, StepProgress
+
+__all__ = [
+    "CleanableLog", "CleanedSegment", "Cleaning", "DamagedSegmentError", "StepProgress", "complete", "find_cleanable",
+    "is_current", "note_damage_found", "plan_cleaning", "replace_segments",
+]  # fmt: skip
