@@ -242,7 +242,7 @@ def describe(*, names: tuple[str, ...], members: bool, state: bool, watch_s: flo
     For a share group (a queue), the table counts jobs. LAG counts the unfinished jobs, and OLDEST is the age of the
     first of them. LONGEST-RUN is how long the oldest running job has run, which reveals a stuck job. DEAD counts the
     dead letters that wait for kraft group retry. DROPPED counts the jobs that the group abandoned without a dead
-    letter. EXPIRED counts the jobs that retention, a trim or compaction removed before they were finished.
+    letter. EXPIRED counts the jobs that retention, a trim, compaction or damage removed before they were finished.
     """
     if members and state:
         raise click.UsageError("--members and --state can't be combined.")

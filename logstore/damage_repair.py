@@ -1,13 +1,16 @@
 """What other packages use of `repair/`, which finds damaged batches, repairs them, or gives them up (S18)."""
 
+from logstore.log.truncation import truncate_damaged_end
 from logstore.repair.kept_batches import intact_batches, kept_files
 from logstore.repair.loss import Loss, loss_of, placeholders, plan_loss
 from logstore.repair.patch import Patch, fit, own_batches, read_cached, segment_of
-from logstore.repair.rewrite import Rewrite, find_lost_part
+from logstore.repair.refill import Refill, VersionCheck
+from logstore.repair.rewrite import Rewrite, SegmentRewrite, find_lost_part
 from logstore.repair.scrub import plan_scan
 from logstore.segments.gaps import Gap
 
 __all__ = [
-    "Gap", "Loss", "Patch", "Rewrite", "find_lost_part", "fit", "intact_batches", "kept_files", "loss_of",
-    "own_batches", "placeholders", "plan_loss", "plan_scan", "read_cached", "segment_of",
+    "Gap", "Loss", "Patch", "Refill", "Rewrite", "SegmentRewrite", "VersionCheck", "find_lost_part", "fit",
+    "intact_batches", "kept_files", "loss_of", "own_batches", "placeholders", "plan_loss", "plan_scan", "read_cached",
+    "segment_of", "truncate_damaged_end",
 ]  # fmt: skip

@@ -63,10 +63,11 @@ def switch(name: str, meaning: str, *, default: bool) -> Any:
     return setting(name, boolean, default, meaning)
 
 
-def dynamic_setting(name: str) -> Any:
+def dynamic_setting(name: str, *, default_text: str = "") -> Any:
     """Return a dataclass field for a number that can change at run time, as `metadata.broker_settings` declares it."""
     config = DYNAMIC_SETTINGS[name].config
-    return setting(name, Integer(config.minimum, config.maximum), int(config.default), config.documentation)
+    parse, default = Integer(config.minimum, config.maximum), int(config.default) if config.default else None
+    return setting(name, parse, default, config.documentation, default_text=default_text)
 
 
 def declared_keys(settings: type, part: str = "") -> Iterator[Key]:

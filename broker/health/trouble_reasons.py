@@ -26,7 +26,7 @@ from metadata.broker_reports import (
     WrongClock,
     full_disks_of,
 )
-from metadata.image import Loss, LossCause
+from metadata.image import Image, Loss, LossCause
 
 RECOVERY_ADVICE: Final = "`kraft quorum recover --dry-run` shows what can be saved"
 _LOSS_TEXTS: Final[dict[LossCause, str]] = {
@@ -185,18 +185,30 @@ def name_nodes(node_ids: Sequence[int]) -> str:
     return f"nodes {', '.join(most)} and {last}" if most else f"node {last}"
 
 
-def expiry_notices(troubles: ClusterTroubles) -> list[Finding]:
+def expiry_notices(troubles: ClusterTroubles, image: Image) -> list[Finding]:
     """Return a notice for each share group whose unfinished jobs were removed from the log in the last hour (Q2)."""
     return [
         Finding(
             Condition.JOBS_EXPIRED,
             f"share group {one.group_id!r} has lost {'' if one.expired_count_min == one.expired_count else 'up to '}"
-            f"{one.expired_count} {'job' if one.expired_count == 1 else 'jobs'} of {one.partition}: retention, a trim "
-            "or compaction has removed them unfinished; add workers, or keep records longer",
+            f"{one.expired_count} {'job' if one.expired_count == 1 else 'jobs'} of {one.partition}: "
+            f"{_expiry_cause(one.partition, troubles, image)}",
         )
         for one in troubles.queues or ()
         if one.expired_count
     ]
+
+
+def _expiry_cause(name: str, troubles: ClusterTroubles, image: Image) -> str:
+    """Say why a queue has lost jobs. It is damage if the leader has a gap, or if one was given up within a day."""
+    topic_name, _, number = name.rpartition("-")
+    if (topic_id := image.topic_ids.get(topic_name)) is not None and number.isdecimal():
+        key, state = (topic_id, int(number)), image.partition(topic_id, int(number))
+        reports = (one for one in troubles.damage or () if state is not None and one.broker_id == state.leader)
+        given_up = ((one.partitions or {}).get(topic_id, ()) for one in image.losses if one.cause == "damage")
+        if any(key in one.partitions for one in reports) or any(key[1] in indexes for indexes in given_up):
+            return "the queue skips records that are damaged on disk; check the disks, and send those jobs again"
+    return "retention, a trim or compaction has removed them unfinished; add workers, or keep records longer"
 
 
 def dropped_job_notices(troubles: ClusterTroubles) -> list[Finding]:

@@ -1,10 +1,11 @@
 """Damage costs nothing while any replica has the same batch, and otherwise only that batch (S18).
 
-A reader, the cleaner or `scrubber.py` finds a gap. `repairs.py` then tries these steps, in this order:
+A reader, the cleaner or `scrubber.py` finds a gap. The table in `core.py` names the replica's next step, and
+`repairs.py` takes it:
 
-1. `donors.py` gets the gap's batches from other replicas, and `log_writes.py` writes them in place.
-2. `whole_copies.py` has the replica copy its leader's whole log.
-3. `accepted_losses.py` gives the batches up, if an operator says so.
+- `gap_repair.py` gets the gap's batches through `donors.py`, and `log_writes.py` writes them.
+- `whole_copies.py` has the replica copy its leader's whole log.
 
-`findings.py` words all this for health.
+`kraft partition repair` lets an operator accept a loss: `accepted_losses.py` gives up a gap, and `lost_ends.py` the end
+of a log. `findings.py` has the texts with which health reports damage.
 """

@@ -26,6 +26,8 @@ class Step(Enum):
     """Ask the other replicas for the batches of a gap, and write them in place."""
     HAND_OVER = auto()
     """Let an intact in-sync follower lead."""
+    REFILL = auto()
+    """Write a gap's segment again, with batches of other replicas that do not fit in place."""
     CHECK_LEADER = auto()
     """Ask the leader whether its whole log is intact, which allows a copy."""
     WAIT_FOR_NODE = auto()
@@ -42,6 +44,8 @@ class Phase(Enum):
     """The leader is intact, and the controller is being asked to do without this follower."""
     CLEARED = auto()
     """The leader is intact, and the controller does without this follower."""
+    TRUNCATING = auto()
+    """An operator gives up the end of this leader's log, and the controller is being asked to note that loss (G4)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +70,8 @@ class Facts:
     """Whether another in-sync replica is intact, as far as the last attempt has shown."""
     has_holder: bool = False
     """Whether another replica has any version of a gap's offsets."""
+    has_exact_donor: bool = False
+    """Whether another replica has some of a gap's very batches. In a compacted log it may have another version."""
     has_silent_replica: bool = False
 
     @property
@@ -91,9 +97,10 @@ def next_step(facts: Facts) -> Step:
     | 6   | is reported and does not lead, and its log is worthless or the upgrade is not done | COPY          |
     | 7   | has a gap that this attempt has not tried, and can patch                           | PATCH         |
     | 8   | leads, and has an intact in-sync follower                                          | HAND_OVER     |
-    | 9   | follows, and is stopped or has a gap of which another replica has a version        | CHECK_LEADER  |
-    | 10  | has a gap about which another replica has not responded                            | WAIT_FOR_NODE |
-    | 11  | any other                                                                          | LOST          |
+    | 9   | leads, is not stopped, and has a gap of which another replica has the very batches | REFILL        |
+    | 10  | follows, and is stopped or has a gap of which another replica has a version        | CHECK_LEADER  |
+    | 11  | has a gap about which another replica has not responded                            | WAIT_FOR_NODE |
+    | 12  | any other                                                                          | LOST          |
     """
     must_leave = not (facts.keeps_role or facts.is_sole)
     rows = (
@@ -105,6 +112,7 @@ def next_step(facts: Facts) -> Step:
         (must_leave and facts.role != "leader" and (facts.is_worthless or not facts.is_upgraded), Step.COPY),
         (facts.has_untried_gap and facts.can_patch, Step.PATCH),
         (facts.role == "leader" and facts.has_successor, Step.HAND_OVER),
+        (facts.role == "leader" and facts.keeps_role and facts.has_exact_donor, Step.REFILL),
         (facts.role == "follower" and (facts.is_stopped or facts.has_holder), Step.CHECK_LEADER),
         (facts.has_silent_replica, Step.WAIT_FOR_NODE),
     )
@@ -122,4 +130,5 @@ def verify(facts: Facts) -> None:
     """Assert that the facts do not contradict each other."""
     assert not (facts.is_sole and (facts.is_reported or facts.has_successor)), facts
     assert not (facts.is_last and facts.has_successor), facts
+    assert facts.has_holder or not facts.has_exact_donor, facts
     assert facts.is_upgraded or facts.phase is Phase.NONE, facts

@@ -1,9 +1,12 @@
 """What a broker remembers about one damaged replica until it is whole again (S18). The log itself has the gaps."""
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from broker.reconciler import Reconciler
 from broker.repair.core import Phase
 from broker.repair.donors import Responses
 from broker.replication.replica import Replica
@@ -26,6 +29,18 @@ class DamagedReplica:
         """Whether the repair still has work: the log is damaged, open, and on a disk that is online."""
         log = self.replica.log
         return log.damaged_from is not None and not log.is_closed and log.disk.failure is None
+
+    @contextmanager
+    def in_phase(self, phase: Phase, reconciler: Reconciler) -> Iterator[None]:
+        """Keep the replica out of its role during the block. The reconciler has acted on that when the block begins."""
+        key, self.phase = self.replica.key, phase
+        try:
+            reconciler.reconcile_soon([key])
+            reconciler.replica(*key)  # reconciles it at once
+            yield
+        finally:
+            self.phase = Phase.NONE
+            reconciler.reconcile_soon([key])
 
     def open_responses(self) -> dict[Gap, Responses]:
         """Return the responses about the gaps that the log still has, in the order of the gaps."""

@@ -64,13 +64,21 @@ class Responses:
     awaited_ids: set[int] = field(default_factory=set)
     holder_ids: set[int] = field(default_factory=set)
     """The replicas that have some of the batches, or another version of them."""
+    donor_ids: set[int] = field(default_factory=set)
+    """The holders whose version is of this log's history (S4), although it may not fit in place."""
     damaged_ids: set[int] = field(default_factory=set)
+    failure: str = ""
+    """Why this node could not write the repair, if that was so."""
     is_uploaded: bool = False
     """Whether remote storage has the gap's records. It is no donor, but they are not lost."""
 
     @property
+    def can_refill(self) -> bool:
+        return bool(self.donor_ids) and not self.failure
+
+    @property
     def is_lost(self) -> bool:
-        return not (self.awaited_ids or self.holder_ids or self.is_uploaded)
+        return not (self.awaited_ids or self.holder_ids or self.is_uploaded or self.failure)
 
 
 class Donors:
@@ -95,25 +103,40 @@ class Donors:
         """
         run = bytearray()
         while offset < gap.next_offset and len(run) < RUN_BYTES_MAX:
-            lacked_until = gap.next_offset
-            for donor_id in donor_ids:
-                if (donation := await self._ask(donor_id, log, gap, offset, responses)) is None:
-                    continue
-                if donation.data and own_batches(log, donation.data):
-                    run += donation.data
-                    offset = donation.next_offset
-                    break
-                lacked_until = min(lacked_until, donation.next_offset)
-            else:
-                return bytes(run), lacked_until
+            batches, offset = await self.next_batches(log, gap, offset, donor_ids, responses)
+            if not batches:
+                break
+            for batch in batches:
+                run += batch.buffer
         return bytes(run), offset
+
+    async def next_batches(
+        self, log: PartitionLog, gap: Gap, offset: int, donor_ids: list[int], responses: Responses
+    ) -> tuple[list[RecordBatch] | None, int]:
+        """Return some of the gap's batches from `offset` on, and the offset at which to continue.
+
+        The list is empty if compaction has removed the records up to there, and None if no donor has them.
+        """
+        lacked_until, hole = gap.next_offset, None
+        for donor_id in donor_ids:
+            if (donation := await self._ask(donor_id, log, gap, offset, responses)) is None:
+                continue
+            if (batches := own_batches(log, donation.data or b"")) and batches[0].base_offset >= gap.offset:
+                responses.donor_ids.add(donor_id)
+                return batches, donation.next_offset
+            if donation.data == b"" and log.may_have_holes:
+                responses.donor_ids.add(donor_id)
+                hole = list[RecordBatch]()
+            lacked_until = min(lacked_until, donation.next_offset)
+        return hole, lacked_until
 
     async def _ask(
         self, donor_id: int, log: PartitionLog, gap: Gap, offset: int, responses: Responses
     ) -> Donation | None:
         broker = self._node.image.brokers.get(donor_id)
         if broker is not None and not broker.fenced and donor_id not in responses.awaited_ids:
-            timeout_s = TIMEOUT_S + min(gap.size_bytes, log.config.max_message_bytes) / SLOW_BYTES_PER_S
+            size_bytes = min(gap.size_bytes or RUN_BYTES_MAX, log.config.max_message_bytes)  # a lost file has no size
+            timeout_s = TIMEOUT_S + size_bytes / SLOW_BYTES_PER_S
             with suppress(RefusedError, OutcomeUnknownError):
                 call = ReadBatches(*log.key, offset, gap.next_offset, log.leader_epochs.epoch_for(offset))
                 while (donation := await self._calls.call(donor_id, call, timeout_s=timeout_s)) is None:

@@ -10,6 +10,7 @@ from broker.node_context import NodeContext
 from broker.repair.donors import Responses
 from logstore.damage_repair import Gap
 from logstore.partition_log import PartitionLog
+from metadata.image import METADATA_V13, Image
 
 REMEMBERED_MS: Final = 24 * 3_600_000
 FAILING_REPAIRS: Final = 3
@@ -68,9 +69,13 @@ def gap_finding(log: PartitionLog, gap: Gap, responses: Responses, *, node_id: i
     `is_stuck` says that the replica leads, and that all other in-sync replicas are damaged too.
     """
     subject = f"offsets {gap.offset} to {gap.next_offset - 1} of {log.name}"
-    advice = f"`kraft partition repair {log.name} --accept-loss` gives them up"
+    command = f"kraft partition repair {log.name}"
     if gap in log.lost_gaps:
-        return Finding(Condition.BATCH_LOST, f"{subject} are damaged, and no replica has them: {advice}")
+        text = f"{subject} are damaged, and no replica has them: `{command} --accept-loss` gives them up"
+        return Finding(Condition.BATCH_LOST, text)
+    if responses.failure:
+        text = f"node {node_id} can't write the repair of {subject}: {responses.failure}"
+        return Finding(Condition.REPAIR_WAITS, text)
     if responses.awaited_ids:
         return Finding(
             Condition.REPAIR_WAITS,
@@ -79,8 +84,9 @@ def gap_finding(log: PartitionLog, gap: Gap, responses: Responses, *, node_id: i
         )
     if is_stuck and responses.is_uploaded:
         return Finding(Condition.LOG_DAMAGED, uploaded_advice(subject))
-    if is_stuck and responses.holder_ids:
-        return Finding(Condition.BATCH_LOST, f"{subject} are damaged, and no replica's version of them fits: {advice}")
+    if is_stuck and responses.holder_ids and (log.may_have_holes or not responses.donor_ids):
+        text = f"{subject} are damaged, and no replica's version of them fits: `{command}` shows what can be kept"
+        return Finding(Condition.BATCH_LOST, text)
     return None
 
 
@@ -88,23 +94,33 @@ def uploaded_advice(subject: str) -> str:
     return f"{subject} are damaged, but remote storage has them: lower local.retention.ms until their segment is freed"
 
 
-def damage_text(log: PartitionLog, recovery_points_path: str, *, node_id: int) -> str:
+def unreadable_text(log: PartitionLog, node_id: int) -> str:
+    return (
+        f"the disk of broker {node_id} has failed a read of {log.name} from offset "
+        f"{log.stopped_from} on, so that replica refuses writes: repair the disk, then restart the node"
+    )
+
+
+def damage_text(log: PartitionLog, recovery_points_path: str, *, node_id: int, image: Image) -> str:
     """Return the text of `log_damaged` for a log."""
     if log.stopped_from is not None and log.is_only_unreadable:
-        return (
-            f"the disk of broker {node_id} has failed a read of {log.name} from offset "
-            f"{log.stopped_from} on, so that replica refuses writes: repair the disk, then restart the node"
-        )
+        return unreadable_text(log, node_id)
     reason = f"{log.name} on broker {node_id} is damaged from offset {log.damaged_from} on: what is intact is served"
     if log.stopped_from is None:
         return (
             f"{reason}; check the disk of {reported_path(log.disk.path)}, and see `kraft partition repair {log.name}`"
         )
     reason += ", writes are refused; see `kraft log verify`"
-    if log.stopped_from != log.log_end_offset or any(gap.offset >= log.stopped_from for gap in log.gaps):
-        return reason
-    return (
-        f"{reason}. Only its end is missing, as in a folder that is from a backup or was moved after a crash, or "
-        f"after damage to the redo log. If no other replica takes over, accept the loss: stop this node, delete "
-        f"{recovery_points_path}, and start it"
-    )
+    lacks_only_end = log.stopped_from == log.log_end_offset and all(gap.offset < log.stopped_from for gap in log.gaps)
+    if lacks_only_end:
+        reason += (
+            ". Only its end is missing, as in a folder that is from a backup or was moved after a crash, or after "
+            "damage to the redo log"
+        )
+    if image.cluster_metadata_version >= METADATA_V13:
+        return (
+            f"{reason}. If no other replica takes over, `kraft partition repair {log.name}` shows what is lost, and "
+            "its option --accept-loss gives that up"
+        )
+    advice = f"accept the loss: stop this node, delete {recovery_points_path}, and start it"
+    return f"{reason}. If no other replica takes over, {advice}" if lacks_only_end else reason

@@ -27,8 +27,8 @@ class GapRepair:
     def is_open(self) -> bool:
         """Whether the log still has this very gap, and may be written."""
         log = self._log
-        is_usable = not log.is_closed and log.stopped_from is None and log.disk.failure is None
-        return is_usable and log.generation == self._generation and self._gap in log.retained_gaps
+        is_online = not log.is_closed and log.disk.failure is None
+        return is_online and log.generation == self._generation and self._gap in log.inner_gaps
 
     async def run(self, donor_ids: list[int]) -> None:
         """Fill the gap or a part of it, or else leave the reason in `responses`. Raises RefusedError or OSError."""
@@ -55,7 +55,7 @@ class GapRepair:
         # Another replica's placeholders show that a crash has interrupted `kraft partition repair --accept-loss`.
         batches = own_batches(log, data)
         is_whole = batches and (batches[0].base_offset, batches[-1].next_offset) == (gap.offset, gap.next_offset)
-        if is_whole and all(map(is_placeholder, batches)):
+        if is_whole and log.is_usable and all(map(is_placeholder, batches)):
             await self._writes.give_up(log, loss_of(batches))
             return
         if (patch := fit(log, gap, data, damaged)) is None:

@@ -1,22 +1,33 @@
 """Carries out the changes of `logstore/repair/`, with a thread for the steps that wait for the disk."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
 from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
 from broker.node_context import NodeContext
-from logstore.damage_repair import Loss, Patch, Rewrite, find_lost_part
+from logstore.damage_repair import (
+    Gap,
+    Loss,
+    Patch,
+    Refill,
+    Rewrite,
+    SegmentRewrite,
+    find_lost_part,
+    truncate_damaged_end,
+)
 from logstore.log_answers import DamagedRangeError, OffsetOutOfRangeError
 from logstore.partition_log import PartitionLog
 from logstore.storage import TRANSIENT_ERRORS
+from wire.errors import ErrorCode, RefusedError
 from wire.placeholders import is_placeholder
-from wire.record_batch import iterate_batches
+from wire.record_batch import RecordBatch, iterate_batches
 
 SYNC_POLL_S: Final = 0.05
 
 Result = TypeVar("Result")
+NextBatches = Callable[[int], Awaitable[tuple[list[RecordBatch] | None, int]]]
 
 
 class LogWrites:
@@ -60,9 +71,32 @@ class LogWrites:
                     await self._rewrite(Rewrite(log, loss, part))
                     logger().error("damaged batches given up", log=log.name, offset=part.offset, end_offset=offset)
 
-    async def _rewrite(self, rewrite: Rewrite) -> None:
+    async def refill(self, log: PartitionLog, gap: Gap, next_batches: NextBatches) -> None:
+        """Write the gap's segment again, with the batches that `next_batches(offset)` gets from other replicas."""
+        async with self._rewriting:
+            if not log.is_usable or gap not in log.gaps:
+                raise RefusedError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log.name} has changed before its repair")
+            refill = Refill(log, gap)
+
+            async def supply() -> None:
+                if refill.is_waiting:
+                    refill.supply(*await next_batches(refill.offset))
+
+            await self._rewrite(refill, supply)
+        logger().warning("damaged segment rewritten", log=log.name, offset=gap.offset, end_offset=gap.next_offset)
+
+    def give_up_end(self, log: PartitionLog) -> None:
+        """Truncate a stopped log after its intact part, and set the rest aside (S21)."""
+        end_offset = log.log_end_offset
+        truncate_damaged_end(log, self._directories.set_aside_folder("damaged"))
+        self._directories.on_set_aside()
+        logger().error("damaged end given up", log=log.name, offset=log.log_end_offset, end_offset=end_offset)
+
+    async def _rewrite(self, rewrite: SegmentRewrite, supply: Callable[[], Awaitable[None]] | None = None) -> None:
         try:
             while await self.in_thread(rewrite.copy):
+                if supply is not None:
+                    await supply()
                 rewrite.check_current()
             while not rewrite.is_synced:
                 await asyncio.sleep(SYNC_POLL_S)

@@ -2,7 +2,10 @@
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
 from typing import Final, Literal
+from uuid import UUID
 
 from broker.calls.broker_calls import BrokerCalls
 from broker.configuration.dynamic_config import DynamicConfig
@@ -13,7 +16,7 @@ from broker.handovers.unfit_handover import UnfitHandover
 from broker.health.conditions import Condition, Finding
 from broker.node_context import NodeContext
 from broker.reconciler import Reconciler
-from broker.repair.core import Facts, Step, following, next_step, verify
+from broker.repair.core import Facts, Phase, Step, following, next_step, verify
 from broker.repair.damaged_replica import DamagedReplica
 from broker.repair.donors import Donors, Responses
 from broker.repair.findings import DiskHistory, damage_text, gap_finding
@@ -56,7 +59,7 @@ class Repairs:
         self.history = DiskHistory(node)
         self.scrubber = Scrubber(node, directories, config, self.history)
         self.writes = LogWrites(node, directories)
-        self._donors = Donors(node, calls, reconciler, self.writes)
+        self.donors = Donors(node, calls, reconciler, self.writes)
         self._copies = WholeCopies(node, calls, reconciler, self.scrubber)
         self._node = node
         self._directories = directories
@@ -93,6 +96,10 @@ class Repairs:
         damaged = self.damaged.get(replica.log)
         return "wait" if damaged is None else following(self._facts(damaged))
 
+    def truncating_keys(self) -> list[tuple[UUID, int]]:
+        """Return the partitions that this broker must not lead until an operator's truncation has ended."""
+        return [log.key for log, damaged in self.damaged.items() if damaged.phase is Phase.TRUNCATING]
+
     def step_of(self, damaged: DamagedReplica) -> Step:
         """Return the step that follows the patches of the last attempt."""
         return next_step(self._facts(damaged))
@@ -114,6 +121,7 @@ class Repairs:
             has_untried_gap=has_untried_gap,
             has_successor=not is_sole and bool(self._intact_followers(damaged)),
             has_holder=any(one.holder_ids for one in responses),
+            has_exact_donor=not log.may_have_holes and any(one.can_refill for one in responses),
             has_silent_replica=any(one.awaited_ids for one in responses),
         )
 
@@ -170,25 +178,29 @@ class Repairs:
             self._wake_readers(damaged)
 
     async def _try_gaps(self, damaged: DamagedReplica) -> None:
+        """Take the steps that write into the log, until each inner gap that stays was tried."""
         log, tried = damaged.replica.log, set[Gap]()
         while damaged.is_damaged and not self._reconciler.is_doubted(log.key):
-            gap = next((gap for gap in log.retained_gaps if gap not in tried and log.stopped_from is None), None)
-            if gap is None or next_step(self._facts(damaged, has_untried_gap=True)) is not Step.PATCH:
+            untried = [gap for gap in log.inner_gaps if gap not in tried]
+            step = next_step(self._facts(damaged, has_untried_gap=bool(untried)))
+            if step is Step.PATCH:
+                tried.add(untried[0])
+                damaged.responses[untried[0]] = await self._patch(log, untried[0])
+            elif step is Step.REFILL:
+                gap, responses = next(pair for pair in damaged.open_responses().items() if pair[1].can_refill)
+                with _postponing(log, gap, responses):
+                    await self.refill(log, gap, self._other_ids(log))
+            else:
                 break
-            tried.add(gap)
-            damaged.responses[gap] = await self._repair(log, gap)
             self._wake_readers(damaged)
         damaged.responses = {gap: found for gap, found in damaged.open_responses().items() if gap in tried}
 
-    async def _repair(self, log: PartitionLog, gap: Gap) -> Responses:
-        repair, donor_ids = GapRepair(log, gap, self._donors, self.writes, self.history), self._other_ids(log)
+    async def _patch(self, log: PartitionLog, gap: Gap) -> Responses:
+        repair, donor_ids = GapRepair(log, gap, self.donors, self.writes, self.history), self._other_ids(log)
         responses = repair.responses
-        try:
+        with _postponing(log, gap, responses):
             async with self._repairing:
                 await repair.run(donor_ids)
-        except (RefusedError, OSError) as error:
-            logger().warning("repair postponed", log=log.name, offset=gap.offset, reason=str(error))
-            responses.awaited_ids.add(self._node.broker_id)
         responses.awaited_ids.update({*self._other_ids(log)} - {*donor_ids})
         uploaded = self._node.image.remote.partition(*log.key)
         responses.is_uploaded = log.config.is_tiered and gap.next_offset <= uploaded.next_offset
@@ -196,6 +208,12 @@ class Repairs:
         if repair.is_open and (responses.is_lost or responses.holder_ids):
             log.note_lost(gap, is_lost=responses.is_lost)
         return responses
+
+    async def refill(self, log: PartitionLog, gap: Gap, donor_ids: list[int]) -> None:
+        """Write a gap's segment again with what these replicas have. Raises RefusedError or OSError."""
+        ask = partial(self.donors.next_batches, log, gap, donor_ids=donor_ids, responses=Responses())
+        await self.writes.refill(log, gap, ask)
+        self.history.note_repair(log)
 
     def _keep_inner(self, log: PartitionLog) -> None:
         """Store a recovery point beyond the gaps, or else the start after a crash would stop the log."""
@@ -245,6 +263,7 @@ class Repairs:
         return DamageReport(broker_id=self._node.broker_id, partitions=keys[:NAMED_MAX], failing_paths=paths)
 
     def findings(self) -> Iterator[Finding]:
+        yield from self.scrubber.findings()
         if not (self.damaged or self._opened_damaged or self.history.has_entries):
             return
         node_id = self._node.broker_id
@@ -252,7 +271,7 @@ class Repairs:
             if self._directories.existing_log(log.key) is not log:
                 continue
             path = self._directories.recovery_points_path(log.key)
-            yield Finding(Condition.LOG_DAMAGED, damage_text(log, path, node_id=node_id))
+            yield Finding(Condition.LOG_DAMAGED, damage_text(log, path, node_id=node_id, image=self._node.image))
             if (damaged := self.damaged.get(log)) is not None:
                 is_stuck = damaged.replica.is_leader and not self._intact_followers(damaged)
                 gaps = [gap for gap in log.retained_gaps if gap in damaged.responses][:GAPS_NAMED_MAX]
@@ -261,3 +280,13 @@ class Repairs:
                 )
                 yield from filter(None, found)
         yield from self.history.findings()
+
+
+@contextmanager
+def _postponing(log: PartitionLog, gap: Gap, responses: Responses) -> Iterator[None]:
+    """Note why the block could not write a repair, which the next attempt retries."""
+    try:
+        yield
+    except (RefusedError, OSError) as error:
+        logger().warning("repair postponed", log=log.name, offset=gap.offset, reason=str(error))
+        responses.failure = error.message if isinstance(error, RefusedError) else str(error)

@@ -1,12 +1,13 @@
 """The scrub: reads all replicas once a week, so that damage shows while other replicas can still repair it (S18).
 
-Each log directory has its own pass and rate, and stores its position, so that a restart continues the pass. The scrub
+Each log directory has its own pass and rate, and stores its position, so that a restart continues the pass. Each node
+begins its pass at another place, so that replicas seldom meet damage in the same batch at the same time. The scrub
 waits for metadata version 12, because until then a replica that finds damage leaves its partition.
 """
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -15,8 +16,10 @@ from uuid import UUID
 import msgspec
 
 from broker.configuration.dynamic_config import DynamicConfig
+from broker.disks.disk_space import reported_path
 from broker.disks.log_directories import LogDirectories
 from broker.event_log import logger
+from broker.health.conditions import Condition, Finding
 from broker.node_context import NodeContext
 from broker.repair.findings import DiskHistory
 from logstore.damage_repair import plan_scan
@@ -27,6 +30,13 @@ from metadata.image import METADATA_V12
 
 FILE_NAME: Final = "scrub-position"
 PASS_INTERVAL_MS: Final = 7 * 24 * 3_600_000
+PASS_S: Final = 6 * 24 * 3_600
+"""How long a pass takes if the rate is not set and within `RATES`. That leaves a day for pauses."""
+RATES: Final = (1 << 20, 8 << 20)
+"""The lowest and the highest number of bytes per second that the scrub chooses by itself."""
+OVERDUE_S: Final = 30 * 24 * 3_600
+GOLDEN_RATIO: Final = 0.618_034
+"""The multiples of this number, modulo 1, lie far apart for any few consecutive node ids."""
 START_DELAY_S: Final = 60.0
 """How long the scrub leaves the disk to a node that has just started, and has to catch up."""
 POLL_INTERVAL_S: Final = 60.0
@@ -36,8 +46,16 @@ READ_BYTES_MIN: Final = 64 << 10
 REST_S: Final = 0.0002
 
 
+Location = tuple[tuple[UUID, int], int]
+"""The key of a log, and an offset in it."""
+FIRST_LOCATION: Final[Location] = (UUID(int=0), 0), 0
+
+
 class Position(msgspec.Struct):
-    """The progress of a directory's scrub. Logs are read in the order of their keys, and times are the wall clock's."""
+    """The progress of a directory's scrub. Times are the wall clock's.
+
+    A pass reads the logs in the order of their keys: from its origin to the last log, and then up to its origin.
+    """
 
     began_ms: int = 0
     finished_ms: int = 0
@@ -45,6 +63,24 @@ class Position(msgspec.Struct):
     key: tuple[UUID, int] | None = None
     """The log that is being read, or None between passes."""
     offset: int = 0
+    origin: Location = FIRST_LOCATION
+    has_wrapped: bool = False
+
+
+def choose_rate(size_bytes: int) -> int:
+    """Return the bytes per second for a directory with so many bytes of records."""
+    return min(max(size_bytes // PASS_S, RATES[0]), RATES[1])
+
+
+def choose_origin(logs: list[PartitionLog], node_id: int) -> Location:
+    """Return where a node begins a pass: after a share of the logs' bytes that depends on the node's id."""
+    left_bytes = node_id * GOLDEN_RATIO % 1 * sum(log.size_bytes for log in logs)
+    for log in sorted(logs, key=lambda log: log.key):
+        if left_bytes < (size_bytes := log.size_bytes):
+            offsets_count = log.log_end_offset - log.log_start_offset
+            return log.key, log.log_start_offset + int(offsets_count * left_bytes / size_bytes)
+        left_bytes -= size_bytes
+    return FIRST_LOCATION
 
 
 class Scrubber:
@@ -59,12 +95,26 @@ class Scrubber:
         self._history = history
         self._executor = node.machine.threads(1, "log-scrub")
         self._positions: dict[str, Position] = {}
+        self._own_rates: dict[str, tuple[float, int]] = {}
+        """For each directory, when the scrub has chosen its rate on the loop's clock, and that rate."""
         self._unreadable_offsets: dict[tuple[UUID, int], int] = {}
 
     def age_s(self, path: str) -> float:
         """Return the time since a directory's last pass has ended, or 0 if none has ever begun."""
         finished_ms = self._positions.get(path, Position()).finished_ms
         return max(0, self._node.clock.wall_ms() - finished_ms) / 1000 if finished_ms else 0
+
+    def findings(self) -> Iterator[Finding]:
+        if self._config.current.log_scrub_max_bytes_per_second == 0:
+            return
+        for directory in self._directories.opened:
+            if (age_s := self.age_s(directory.path)) >= OVERDUE_S and not directory.is_offline:
+                yield Finding(
+                    Condition.SCRUB_OVERDUE,
+                    f"the scrub has not finished a pass over {reported_path(directory.path)} on node "
+                    f"{self._node.broker_id} for {age_s // 86_400:.0f} days, so damage there may stay unnoticed: raise "
+                    "log.scrub.max.bytes.per.second, or check whether the disk is slow",
+                )
 
     async def run(self) -> None:
         """Start the scrub of each directory."""
@@ -89,21 +139,34 @@ class Scrubber:
             now_ms = self._node.clock.wall_ms()
             if position.key is None and abs(now_ms - position.began_ms) >= PASS_INTERVAL_MS:
                 position.began_ms, position.finished_ms = now_ms, position.finished_ms or now_ms
-                position.key, position.offset = (UUID(int=0), 0), 0
+                position.origin = choose_origin([*directory.logs.values()], self._node.broker_id)
+                (position.key, position.offset), position.has_wrapped = position.origin, False
             if position.key is not None:
                 with suppress(OSError):  # descriptors are lacking, so the pass continues later
-                    await self._finish_pass(directory, position, position.key)
+                    await self._finish_pass(directory, position)
             await asyncio.sleep(POLL_INTERVAL_S)
 
-    async def _finish_pass(self, directory: LogDirectory, position: Position, first: tuple[UUID, int]) -> None:
-        loop = self._node.loop
+    async def _finish_pass(self, directory: LogDirectory, position: Position) -> None:
+        if not position.has_wrapped:
+            await self._read_on(directory, position, None)
+            (position.key, position.offset), position.has_wrapped = FIRST_LOCATION, True
+        await self._read_on(directory, position, position.origin)
+        if not directory.is_offline:
+            position.key, position.finished_ms = None, self._node.clock.wall_ms()
+            await self._node.loop.run_in_executor(self._executor, _save, directory, position)
+            logger().info("scrub finished", path=directory.path)
+
+    async def _read_on(self, directory: LogDirectory, position: Position, end: Location | None) -> None:
+        """Read from the position up to `end`, or to the end of the last log."""
+        loop, first = self._node.loop, position.key or FIRST_LOCATION[0]
         saved_s = loop.time()
-        for key in sorted(key for key in directory.logs if key >= first):
+        for key in sorted(key for key in directory.logs if key >= first and (end is None or key <= end[0])):
             await asyncio.sleep(0)
             if (log := directory.logs.get(key)) is None:
                 continue
             position.key, position.offset = key, position.offset if key == first else 0
-            async for offset, read_bytes in self._check(log, position.offset, log.synced_end_offset):
+            end_offset = min(end[1], log.synced_end_offset) if end and key == end[0] else log.synced_end_offset
+            async for offset, read_bytes in self._check(log, position.offset, end_offset):
                 position.offset = offset
                 owed_bytes = 0.0 if read_bytes == 0 else max(read_bytes or 0, READ_BYTES_MIN)
                 while owed_bytes >= 1:  # in parts, because a very low rate may be raised meanwhile
@@ -113,19 +176,23 @@ class Scrubber:
                 if loop.time() - saved_s >= POLL_INTERVAL_S:
                     saved_s = loop.time()
                     await loop.run_in_executor(self._executor, _save, directory, position)
-        if not directory.is_offline:
-            position.key, position.finished_ms = None, self._node.clock.wall_ms()
-            await loop.run_in_executor(self._executor, _save, directory, position)
-            logger().info("scrub finished", path=directory.path)
 
     async def _wait_for_rate(self, directory: LogDirectory) -> int:
         """Wait until the scrub may read the directory, and return its bytes per second."""
         while True:
             rate = self._config.current.log_scrub_max_bytes_per_second
+            rate = self._own_rate(directory) if rate is None else rate
             is_upgraded = self._node.image.cluster_metadata_version >= METADATA_V12
             if rate and is_upgraded and not self._directories.is_slow(directory):
                 return rate
             await asyncio.sleep(POLL_INTERVAL_S)
+
+    def _own_rate(self, directory: LogDirectory) -> int:
+        now_s, known = self._node.loop.time(), self._own_rates.get(directory.path)
+        if known is None or now_s - known[0] >= POLL_INTERVAL_S:  # the sum visits every segment
+            size_bytes = sum(log.size_bytes for log in directory.logs.values())
+            known = self._own_rates[directory.path] = now_s, choose_rate(size_bytes)
+        return known[1]
 
     async def is_intact(self, log: PartitionLog) -> bool:
         """Read a whole log at full speed, and return whether another replica could copy it."""
@@ -145,7 +212,7 @@ class Scrubber:
 
         Raise OSError if descriptors are lacking.
         """
-        while not log.is_closed and log.stopped_from is None and log.disk.failure is None:
+        while log.is_usable:
             if (scan := plan_scan(log, offset, end_offset, partial(time.sleep, REST_S))) is None:
                 return
             has_more = True
@@ -163,6 +230,7 @@ class Scrubber:
                 if scan.is_current:
                     offset = max(offset, scan.offset)
                     scan.record_gap()
+                    scan.repair_epochs()
                 yield offset, scan.read_bytes - before
 
     def _on_read_error(self, log: PartitionLog, offset: int, error: OSError) -> None:

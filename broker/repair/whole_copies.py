@@ -38,7 +38,7 @@ class CheckLog(BrokerCall[bool | None], frozen=True):
     follower_id: int
 
 
-async def report_loss(node: NodeContext, replica: Replica, loss: Literal["GAP", "ACCEPTED"]) -> None:
+async def report_loss(node: NodeContext, replica: Replica, loss: Literal["DAMAGED", "GAP", "ACCEPTED"]) -> None:
     """Have the controller act on a loss, and wait until this node has applied that. Raises as `Node.admin` does."""
     epoch = node.broker_epoch or 0
     request = LostReplicasRequest(broker_id=node.broker_id, broker_epoch=epoch, loss=loss, replicas=(replica.key,))
@@ -69,24 +69,14 @@ class WholeCopies:
                 while is_intact is None and leader is not None and leader == self._source_of(replica):
                     is_intact = await self._calls.call(leader[0], call)
             if is_intact and log.stopped_from is None:
-                self._enter(damaged, Phase.LEAVING)  # no later fetch may count for this log
-                await report_loss(self._node, replica, "GAP")
+                with damaged.in_phase(Phase.LEAVING, self._reconciler):  # no later fetch may count for this log
+                    await report_loss(self._node, replica, "GAP")
             if not is_intact or leader != self._source_of(replica):
                 return False
-            self._enter(damaged, Phase.CLEARED)
+            with damaged.in_phase(Phase.CLEARED, self._reconciler):
+                return log.generation != generation and log.damaged_from is None
         except (RefusedError, OutcomeUnknownError):
             return False
-        finally:
-            if damaged.phase in {Phase.LEAVING, Phase.CLEARED}:
-                damaged.phase = Phase.NONE
-                self._reconciler.reconcile_soon([replica.key])
-        return log.generation != generation and log.damaged_from is None
-
-    def _enter(self, damaged: DamagedReplica, phase: Phase) -> None:
-        """Begin a phase, and have the reconciler act on it before this call returns."""
-        damaged.phase = phase
-        self._reconciler.reconcile_soon([damaged.replica.key])
-        self._reconciler.replica(*damaged.replica.key)
 
     def _source_of(self, replica: Replica) -> tuple[int, int] | None:
         """Return the id and the broker epoch of the leader, or None if the replica need not or must not copy it now."""

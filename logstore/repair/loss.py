@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from logstore.partition_log import PartitionLog
+    from logstore.producers.producer_state import ProducerState
     from logstore.segments.gaps import Gap
     from wire.record_batch import RecordBatch
 
@@ -45,16 +46,21 @@ class Loss(NamedTuple):
     guesses: tuple[Guess, ...] = ()
 
 
+def state_before(log: PartitionLog, gap: Gap) -> ProducerState:
+    """Return the producer state at the start of a gap. Raises KAFKA_STORAGE_ERROR or OSError."""
+    try:
+        return log.producers.state_at(log.segments, gap.offset)
+    except BrokenHeadersError as found:
+        note_damage(log, found.segment, found.broken)
+        raise
+
+
 def plan_loss(log: PartitionLog, gap: Gap) -> Loss:
     """Return the loss of an inner gap. Raises KAFKA_STORAGE_ERROR or OSError."""
     damaged = segment_of(log, gap).read_at(min(gap.size_bytes, SCAN_BYTES), gap.position)
     if not log.producers.has_transactions or not (markers_max := gap.markers_max(damaged)):
         return Loss(gap.offset, gap.next_offset)
-    try:
-        state = log.producers.state_at(log.segments, gap.offset)
-    except BrokenHeadersError as found:
-        note_damage(log, found.segment, found.broken)
-        raise
+    state = state_before(log, gap)
     starts = {} if state.transactions is None else {one: at.offset for one, at in state.transactions.open.items()}
     aborts = {one.producer_id: one.marker_offset for one in reversed(find_aborts(log, gap.offset, gap.offset + 1))}
     continued = {one.producer_id for one in log.open_transactions() if one.first_offset < gap.offset}

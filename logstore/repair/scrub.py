@@ -5,23 +5,31 @@ The reads bypass the page cache, which would hide a bad sector and lose the page
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from logstore.log.damage import note_gap
+from logstore.log.epoch_repair import repair_epochs
 from logstore.segments.batch_walk import BrokenBatchError, scan_batches
 from logstore.segments.gaps import Gap, Stretch, gap_at
+from wire.errors import RefusedError
+from wire.record_batch import HEADER_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from logstore.log.leader_epochs import EpochStart
     from logstore.partition_log import PartitionLog
     from logstore.segments.segment import Segment
+    from wire.record_batch import RecordBatch
 
 BLOCK_BYTES: Final = 256 << 10
 WINDOW_BYTES: Final = 32 << 10
 BATCHES_BETWEEN_RESTS: Final = 32
+EPOCH_REPAIRS_MAX: Final = 8
+"""How many epochs one step corrects. If more differ, the history is wrong rather than a bit."""
 
 
 def plan_scan(log: PartitionLog, offset: int, end_offset: int, rest: Callable[[], object]) -> Scan | None:
@@ -50,7 +58,11 @@ def plan_scan(log: PartitionLog, offset: int, end_offset: int, rest: Callable[[]
 
 
 class Scan:
-    """Checks a stretch of a segment. Call `step` in any thread while it returns True, and then `record_gap`."""
+    """Checks a stretch of a segment.
+
+    Call `step` in any thread while it returns True. After each step, call `record_gap` and `repair_epochs` on the
+    node's loop, if the scan is current.
+    """
 
     def __init__(
         self, log: PartitionLog, segment: Segment, stretch: Stretch, end_offset: int, rest: Callable[[], object]
@@ -67,6 +79,12 @@ class Scan:
         self._stretch = stretch
         self.end_offset = end_offset
         self._rest = rest
+        self._epochs: list[EpochStart] = []
+        with suppress(RefusedError):  # the CRCs are checked even if the history can't be read
+            self._epochs = log.leader_epochs.starts()
+        self._epoch_offsets = [one.start_offset for one in self._epochs]
+        self._odd_epochs: list[tuple[int, int, bytes]] = []
+        """The position, size and header of each batch of the last step whose epoch differs from the history."""
 
     @property
     def is_current(self) -> bool:
@@ -85,6 +103,7 @@ class Scan:
         try:
             for count, (at, batch) in enumerate(batches, 1):
                 position, self.offset = at + batch.size_bytes, batch.next_offset
+                self._check_epoch(at, batch)
                 if self.offset >= self.end_offset or self.read_bytes > read_bytes:
                     self._stretch = left._replace(position=position)
                     return self.offset < self.end_offset
@@ -104,6 +123,18 @@ class Scan:
         """Record the gap that the last step has found, if any. The scan must be current."""
         if self._gap is not None:
             note_gap(self._log, self._segment, self._gap)
+
+    def _check_epoch(self, position: int, batch: RecordBatch) -> None:
+        index = bisect_right(self._epoch_offsets, batch.base_offset)
+        if index and self._epochs[index - 1].epoch != batch.partition_leader_epoch:
+            self._odd_epochs.append((position, batch.size_bytes, bytes(batch.buffer[:HEADER_BYTES])))
+
+    def repair_epochs(self) -> None:
+        """Correct the flipped leader epochs that the last step has found, which no CRC covers."""
+        found, self._odd_epochs = self._odd_epochs[:EPOCH_REPAIRS_MAX], []
+        for position, size_bytes, header in found:
+            with suppress(OSError, RefusedError):  # a read of the batch, or the next pass, tries again
+                repair_epochs(self._log, self._segment, header, position=position, size_bytes=size_bytes)
 
     def _read_at(self, size_bytes: int, position: int) -> bytes:
         starts = range(position - position % BLOCK_BYTES, position + size_bytes, BLOCK_BYTES)

@@ -11,74 +11,16 @@ from hypothesis import strategies as st
 
 from logstore.log_config import LogConfig
 from logstore.repair import scrub
-from logstore.repair.loss import Guess, plan_loss
-from logstore.repair.patch import fit, read_cached
-from logstore.repair.rewrite import Rewrite, find_lost_part
+from logstore.repair.loss import Guess
 from logstore.storage import PosixStorage
 from tests.logstore import idempotent_writes as idempotent
 from tests.logstore.cleaning_harness import append_keyed, clean, commit, read_keyed
-from tests.logstore.damaged_logs import BATCH_BYTES, CONFIG, flip, records_around_damage, reopen, truncate_file
-from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
+from tests.logstore.damaged_logs import BATCH_BYTES, flip, records_around_damage, truncate_file
+from tests.logstore.fragile_storage import PowerFailureError
 from tests.logstore.owner import Owner, append, copied
+from tests.logstore.repaired_logs import Damaged, scan, twelve
 from tests.logstore.transaction_harness import committed_values, end, send
 from wire.errors import ErrorCode, RefusedError
-
-
-class Damaged:
-    """A log that `fill` has written, with a copy of its intact bytes."""
-
-    def __init__(self, fill, config=CONFIG) -> None:
-        self.storage, self.config = FragileStorage(), config
-        self.owner = Owner(self.storage).open(config)
-        self.log = self.owner.log(config=config)
-        fill(self.log)
-        commit(self.owner, self.log)
-        self.path = self.log.segments[0].file.path
-        self.intact = bytes(self.storage.file(self.path).live)
-        self.positions = {head.base_offset: head.position for head in self.log.segments[0].heads(0, 0)}
-
-    def flip(self, *offsets, at=63, bit=0) -> None:
-        for offset in offsets:
-            flip(self.storage, self.path, self.positions[offset] + at, bit)
-        scan(self.log)
-
-    def restart(self, seed=0) -> None:
-        self.storage.changes_left = -1
-        self.storage.crash(Random(seed))
-        self.owner, self.log = reopen(self.storage, self.config)
-
-    def repair(self, data=None) -> bool:
-        gap = self.log.gaps[0]
-        data = self.intact[gap.position : gap.end_position] if data is None else bytes(data)
-        if (patch := fit(self.log, gap, data, read_cached(self.log, self.path, gap))) is None:
-            return False
-        patch.write()
-        patch.sync()
-        assert patch.reads_back()
-        patch.finish()
-        return True
-
-    def give_up(self):
-        loss = plan_loss(self.log, self.log.gaps[0])
-        rewrite = Rewrite(self.log, loss, find_lost_part(self.log, loss, loss.offset))
-        while rewrite.copy():
-            pass
-        self.owner.settle()
-        rewrite.replace("set-aside/damaged")
-        return loss
-
-
-def scan(log, offset=0):
-    while (one := scrub.plan_scan(log, offset, log.log_end_offset, lambda: None)) is not None:
-        while one.step():
-            pass
-        one.record_gap()
-        offset = one.offset
-
-
-def twelve(log):
-    for number in range(12):
-        append(log, [b"record-%02d" % number])
 
 
 def transactions(*, commits):
@@ -254,7 +196,7 @@ def test_s13_a_producer_continues_once_its_hidden_batch_is_lost_or_trimmed(is_tr
     if is_trimmed:
         damaged.log.delete_records_before(3)
     else:
-        damaged.log.lost_gaps = damaged.log.gaps
+        damaged.log.note_lost(damaged.log.gaps[0], is_lost=True)
     assert 3 == idempotent.send(damaged.log, idempotent.idempotent(3)).base_offset
 
 

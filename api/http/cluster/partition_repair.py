@@ -2,7 +2,7 @@
 
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from api.http.access.needs import ALTER_CLUSTER
 from api.http.protocol.answers import Answer
@@ -12,9 +12,9 @@ from api.http.routing.declaration import route
 from api.http.routing.path_templates import PARTITION
 from api.http.routing.route import SecondCopy
 from broker.access.changes import audited
-from broker.repair.accepted_losses import RepairPartition, Survey
-from metadata.image import METADATA_V12, Topic
-from metadata.integers import MAX_INT64
+from broker.repair.loss_calls import LossKind, RepairPartition, Survey
+from metadata.image import METADATA_V12, METADATA_V13, Topic
+from metadata.integers import MAX_INT32, MAX_INT64
 from metadata.versions import check_version
 from wire.errors import ErrorCode, RefusedError
 
@@ -25,11 +25,14 @@ class LossAcceptance(Struct, forbid_unknown_fields=True):
     partition_epoch: _Number
     offset: _Number
     next_offset: _Number
+    kind: LossKind = "batches"
 
 
 class PartitionRepair(Struct, forbid_unknown_fields=True):
     accept_loss: LossAcceptance | None = None
     """Gives up the `loss` of an earlier response for good. It is refused if the replicas have changed since."""
+    lost_node_ids: Annotated[list[Annotated[int, Meta(ge=0, le=MAX_INT32)]], Meta(max_length=100)] = []
+    """Nodes that are gone for good, so that their replicas need not respond."""
 
 
 class GuessedTransaction(Answer):
@@ -37,6 +40,18 @@ class GuessedTransaction(Answer):
     first_offset: int
     is_aborted: bool
     """Whether its records up to the loss will count as aborted. Otherwise its producer's next marker decides."""
+
+
+class DamagedOffsets(Answer):
+    offset: int
+    next_offset: int
+
+
+class ReplicaEnd(Answer):
+    broker_id: int
+    intact_end_offset: int
+    """The offset after the log's intact part, which may have damaged batches inside."""
+    end_offset: int
 
 
 class LostBatches(Answer):
@@ -48,6 +63,19 @@ class LostBatches(Answer):
     """Whether the topic is compacted, so that older values of the lost records' keys may count again."""
     transactions: list[GuessedTransaction]
     """The transactions whose end may be among the lost batches."""
+    kind: LossKind | UnsetType = UNSET
+    """What an acceptance does. `batches`, which is the default, gives these offsets up.
+
+    `version` fills them with another replica's compacted version. `end` gives up all records from `offset` on.
+    """
+    source_replica_ids: list[int] | UnsetType = UNSET
+    """The replica whose log is kept (`end`), or those with a usable (`version`) or an unusable (`batches`) version."""
+    ignored_replica_ids: list[int] | UnsetType = UNSET
+    """The replicas on `lost_node_ids` that have not responded. Giving up `batches` removes them from the partition."""
+    further_damage: list[DamagedOffsets] | UnsetType = UNSET
+    """The first further ranges that stay damaged, and need an acceptance of their own."""
+    replica_ends: list[ReplicaEnd] | UnsetType = UNSET
+    """Where the replicas' logs end, if `kind` is `end`."""
 
 
 class PartitionRepairData(Answer):
@@ -77,12 +105,18 @@ async def post_repair(context: Context, topic: Topic, partition: int, body: Part
     """Repair the known damage of a partition now, and show or accept what is lost."""
     node, name, wanted = context.node, f"{topic.name}-{partition}", body.accept_loss
     check_version(node.image, METADATA_V12, "the repair of a partition")
-    if (leader := node.image.leader_of(topic, partition)) is None:
+    if body.lost_node_ids:
+        check_version(node.image, METADATA_V13, "lost_node_ids")
+    leader = node.image.leader_of(topic, partition)
+    if leader is None and node.image.cluster_metadata_version < METADATA_V13:
         raise RefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader: see `kraft status`")
     accepted = None if wanted is None else (wanted.partition_epoch, wanted.offset, wanted.next_offset)
+    kind: LossKind = "batches" if wanted is None else wanted.kind
+    call = RepairPartition(topic.topic_id, partition, accepted, kind, tuple(body.lost_node_ids))
+    change: dict[str, object] = {"change": "accept a loss", "partition": name, "kind": kind}
     try:
-        with audited({"change": "accept a loss", "partition": name, "offsets": accepted[1:]} if accepted else None):
-            survey = await node.calls.call(leader.broker_id, RepairPartition(topic.topic_id, partition, accepted))
+        with audited(change | {"offsets": accepted[1:]} if accepted else None):
+            survey = await node.calls.call(node.broker_id if leader is None else leader.broker_id, call)
     except RefusedError as refused:
         if refused.code is ErrorCode.ELECTION_NOT_NEEDED:
             raise ApiError(409, EXISTS, refused.message) from None
@@ -106,4 +140,12 @@ def _loss_of(survey: Survey) -> LostBatches | None:
         next_offset=survey.loss.next_offset,
         may_revive_values=survey.may_revive_values,
         transactions=[GuessedTransaction(**guess._asdict()) for guess in survey.loss.guesses],
+        kind=survey.kind,
+        source_replica_ids=list(survey.source_ids),
+        ignored_replica_ids=list(survey.ignored_ids),
+        further_damage=[DamagedOffsets(offset=first, next_offset=end) for first, end in survey.later_gaps],
+        replica_ends=[
+            ReplicaEnd(broker_id=one.broker_id, intact_end_offset=one.intact_end_offset, end_offset=one.end_offset)
+            for one in survey.extents
+        ],
     )

@@ -50,7 +50,7 @@ class QueueCounts(Answer):
     dropped_count: int
     """How many jobs were given up without a dead letter, since the group began or was last reset."""
     expired_count: int
-    """At most how many jobs retention, a trim or compaction has removed from the topic before they were finished.
+    """At most how many jobs retention, a trim, compaction or damage has removed before they were finished.
 
     It counts since the group began or was last reset.
     """

@@ -20,7 +20,7 @@ OF_STORAGE: Final = {
             Kind.COUNTER,
             "Damaged ranges that were repaired, in place or by a copy of the whole log.",
             ["path"],
-            page="docs/operate/disk-failures.md#data-corruption",
+            page="docs/operate/damage.md#find-the-runbook",
         ),
         Metric(
             "kraft_log_directory_scrub_age_seconds",

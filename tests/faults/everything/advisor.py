@@ -35,7 +35,7 @@ AFTERMATH_S = 5.0
 """How long the cluster may go on with the request of a command that was interrupted."""
 
 COMMAND = re.compile(r"`(kraft [^`]+)`")
-ONLY_SHOWS = re.compile(r"^kraft (status|log |partition repair \S+$|\w+ (list|describe))")
+ONLY_SHOWS = re.compile(r"^kraft (status|log |partition repair( [^-]\S*)?$|\w+ (list|describe))")
 DESTRUCTIVE = re.compile(
     r"quorum recover(?!.*--dry-run)|--unclean|transaction abort|topic delete"
     r"|restore .*--take-over(?! --after-rehearsal)"

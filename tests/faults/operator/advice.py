@@ -21,6 +21,7 @@ ADVICE_DELAY_S = 3.0
 """Advice is followed when it has stood for so long."""
 COMMAND = re.compile(r"kraft (quorum recover|partition transfer-leader (?:[\w.-]+ )?--unclean)")
 CHECKPOINT = re.compile(r"stop this node, delete (\S+-checkpoint), and start it")
+LOST_END = re.compile(r"If no other replica takes over, `kraft (partition repair \S+)`")
 MOVES_METADATA = re.compile(r"\bmove\b.*--format|journal.*damaged|damaged.*journal", re.IGNORECASE)
 
 
@@ -78,10 +79,9 @@ class Operator:
 
     def _follow(self, node: Node, text: str) -> None:
         if (command := COMMAND.search(text)) and self._has_stood(command[1]):
-            words = [str(KRAFT), "-b", f"{node.host}:{node.port}", "--yes", *shlex.split(command[1])]
-            ended = subprocess.run(words, capture_output=True, text=True, check=False, timeout=OPERATION_S + 15)
-            step = "kraft quorum recover" if "recover" in command[1] else "an unclean election"
-            self.steps[step if ended.returncode == 0 else f"{step} (exit code {ended.returncode})"] += 1
+            self._type(node, command[1], "kraft quorum recover" if "recover" in command[1] else "an unclean election")
+        elif (repair := LOST_END.search(text)) and self._has_stood(repair[1]):
+            self._type(node, f"{repair[1]} --accept-loss", "a lost end accepted")
         elif (checkpoint := CHECKPOINT.search(text)) and self._has_stood(checkpoint[0]):
             stop(node)
             Path(node.directory, checkpoint[1]).unlink()
@@ -90,6 +90,11 @@ class Operator:
         elif not command and MOVES_METADATA.search(text) and self._has_stood(f"move {node.node_id}"):
             stop(node)
             self._format(node, moves_metadata=True)
+
+    def _type(self, node: Node, command: str, step: str) -> None:
+        words = [str(KRAFT), "-b", f"{node.host}:{node.port}", "--yes", *shlex.split(command)]
+        ended = subprocess.run(words, capture_output=True, text=True, check=False, timeout=OPERATION_S + 15)
+        self.steps[step if ended.returncode == 0 else f"{step} (exit code {ended.returncode})"] += 1
 
     def _has_stood(self, advice: str) -> bool:
         if time.monotonic() - self._first_seen_s.setdefault(advice, time.monotonic()) < ADVICE_DELAY_S:

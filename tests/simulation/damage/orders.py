@@ -12,6 +12,10 @@ VALUES = [f"order-{number:02d}" for number in range(30)]
 """Each is a batch of its own, and they fill three segments."""
 
 
+def truncate(file, size_bytes: int) -> None:
+    del file.live[size_bytes:], file.durable[size_bytes:]
+
+
 class Orders:
     """Partition `orders-0`. Its replicas are all nodes, and node 1 leads."""
 
@@ -105,6 +109,11 @@ class Orders:
             self.cluster.start(node_id)
         await self.cluster.run_for(0.5)
         await self.until(self.cluster.is_ready, "all nodes ready")
+
+
+def set_aside(orders: Orders, node_id: int, folder: str = "set-aside") -> bytes:
+    disk = orders.cluster.machines[node_id].disk
+    return b"".join(disk.file(path).live for path in disk.paths(".log") if f"/{folder}/" in path)
 
 
 def scenario(nodes_count: int = 3, options: str = "", settings: tuple[str, ...] = ()):

@@ -5,9 +5,9 @@ import json
 
 import pytest
 
-from broker.repair.accepted_losses import RepairPartition
+from broker.repair.loss_calls import RepairPartition
 from broker.transactions.calls import InitProducer
-from tests.simulation.damage.orders import VALUES, Orders, scenario
+from tests.simulation.damage.orders import VALUES, Orders, scenario, set_aside
 from wire.errors import RefusedError
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]
@@ -22,11 +22,6 @@ async def lose_batch(orders: Orders) -> None:
     assert REST == await orders.read(fails=True)
 
 
-def set_aside(orders: Orders, node_id: int) -> bytes:
-    disk = orders.cluster.machines[node_id].disk
-    return b"".join(disk.file(path).live for path in disk.paths(".log") if "/set-aside/" in path)
-
-
 @scenario(4)
 async def test_an_accepted_loss_makes_all_replicas_equal_and_lets_a_move_end(orders):
     await lose_batch(orders)
@@ -34,7 +29,7 @@ async def test_an_accepted_loss_makes_all_replicas_equal_and_lets_a_move_end(ord
     assert "offsets 7 to 7 of orders-0" in await orders.shows("batch_lost", 4)
     assert "Offsets 7 to 7" in (await orders.run("partition repair orders-0", fails=True)).stdout
     assert ("records_lost" not in orders.findings(1), (4,)) == (True, orders.state.adding_replicas)
-    for expected in ("Accepted the loss of offsets 7 to 7.", "orders-0 has no known damage."):
+    for expected in ("Accepted the loss of offsets 7 to 7 of orders-0.", "orders-0 has no known damage."):
         assert (await orders.run("partition repair orders-0 --accept-loss")).stdout.startswith(expected)
     await orders.until(lambda: len(orders.state.in_sync_replicas) == 4, "the move ended")
     await orders.restart(1, 2, 3, 4)
@@ -70,7 +65,7 @@ async def test_a_loss_is_not_accepted_if_the_replicas_have_changed_since_the_pro
 
 
 @scenario(options="-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0.01")
-async def test_compacted_replicas_with_different_versions_agree_after_one_accepted_loss(orders):
+async def test_s18_compacted_replicas_with_different_versions_lose_no_key(orders):
     """Only node 2 has compacted two batches, and each replica has damage in one of them."""
     logs = {one: orders.replica(one).log for one in (1, 2, 3)}
     for log in logs.values():
@@ -85,10 +80,42 @@ async def test_compacted_replicas_with_different_versions_agree_after_one_accept
     orders.damage(2, 32)
     await orders.cluster.kraft("log", "verify", "orders", "--replicas")
     assert "no replica's version of them fits" in await orders.shows("batch_lost", 3)
-    assert "older values" in (await orders.run("partition repair orders-0 --accept-loss")).stderr
+    accepted = await orders.run("partition repair orders-0 --accept-loss")
+    assert "older values" in accepted.stderr
+    assert accepted.stdout.startswith("Took another version of offsets")
     await orders.is_healthy_soon()
-    assert 1 == len({"second", "fourth"} & {*await orders.read()})
+    assert {"second", "fourth"} <= {*await orders.read()}
+    assert "records_lost" not in orders.findings(1)
     assert "same" in (await orders.run("log verify orders --replicas")).stdout
+
+
+@scenario()
+async def test_s18_a_gap_whose_ends_no_replica_has_keeps_the_batches_between_them(orders):
+    orders.damage(1, 3, 4, 5, 6)
+    for node_id in (2, 3):
+        orders.damage(node_id, 3, 6)
+    await orders.cluster.kraft("log", "verify", "orders", "--replicas")
+    shown = await orders.run("partition repair", fails=True)
+    assert shown.stdout.splitlines()[:2] == [
+        "Offsets 3 to 3 of orders-0 are damaged, and no replica can repair them.",
+        "  Offsets 6 to 6 are damaged too, and come next.",
+    ]
+    await orders.run("partition repair --accept-loss")
+    await orders.is_healthy_soon()
+    assert [*VALUES[:3], *VALUES[4:6], *VALUES[7:]] == await orders.read()
+
+
+@scenario(4)
+async def test_a_node_that_is_named_as_lost_is_removed_before_its_batch_is_given_up(orders):
+    orders.cluster.kill(3)
+    await orders.until(lambda: 3 not in orders.state.in_sync_replicas, "node 3 out of sync")
+    for node_id in (1, 2):
+        orders.damage(node_id, 7)
+    await orders.read(fails=True)
+    assert "will be removed" in (await orders.run("partition repair orders-0 --lost 3", fails=True)).stdout
+    assert 3 in orders.state.replicas
+    await orders.run("partition repair orders-0 --lost 3 --accept-loss")
+    assert ((1, 2), REST) == (orders.state.replicas, await orders.read())
 
 
 @scenario(1)

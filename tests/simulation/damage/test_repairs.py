@@ -8,7 +8,7 @@ import pytest
 from broker.schedules.deliveries import Deliveries
 from tests.simulation.campaign import checked
 from tests.simulation.damage.course import fast_scrub
-from tests.simulation.damage.orders import VALUES, scenario
+from tests.simulation.damage.orders import VALUES, scenario, truncate
 from tests.simulation.kinds import DAMAGE, DIVERGED_DONOR
 from tests.simulation.series import few, many
 
@@ -44,7 +44,7 @@ async def test_readers_wait_for_the_node_with_the_last_copy_while_writes_continu
     assert "batch_lost" not in orders.findings(1)
     await orders.write("later")
     refused = await orders.run("partition repair orders-0 --accept-loss", fails=True)
-    assert "kraft partition move orders:0 -r 2 --to 1,2" in refused.stderr
+    assert "If it is gone for good, add --lost 3" in refused.stderr
     await orders.checkpoint()
     await orders.restart(1, 2, 3)
     assert [*VALUES, "later"] == await orders.read()
@@ -104,6 +104,22 @@ async def test_a_leader_whose_batch_the_others_have_compacted_hands_over_and_is_
 
 
 @in_ci
+@fast_scrub()
+@scenario(options="-c min.insync.replicas=1")
+async def test_s18_replicas_whose_segments_have_lost_different_parts_repair_each_other(orders):
+    await orders.run("partition move orders:0 -r 2 --to 1,2")
+    await orders.checkpoint()
+    intact = orders.content(1)
+    for node_id, index in ((1, 0), (2, 1)):
+        orders.cluster.fail_power(node_id)
+        truncate(orders.files(node_id)[index], 0)
+    await orders.restart(1, 2)
+    await orders.until(lambda: [intact] * 2 == [orders.content(one) for one in (1, 2)], "repaired")
+    await orders.is_healthy_soon()
+    assert not {"records_lost", "records_set_aside"} & orders.findings(1).keys()
+
+
+@in_ci
 @scenario(options="-c min.insync.replicas=1")
 async def test_a_stopped_replica_repairs_its_leader_before_it_is_emptied(orders):
     await orders.run("partition move orders:0 -r 2 --to 1,2")
@@ -122,7 +138,7 @@ async def test_the_scrub_continues_after_restarts_and_repairs_what_nobody_reads(
     await orders.write(*VALUES * 3)
     await orders.checkpoint()
     intact, disk = orders.content(3), orders.cluster.machines[3].disk
-    orders.damage(3, 115)
+    orders.damage(3, 90)  # node 3 begins after 85 % of its bytes, so this batch comes last
     orders.cluster.settings += ("log.scrub.max.bytes.per.second=65536",)  # a segment a second, and there are ten
     await orders.restart(3)
     for _ in range(2):
@@ -160,6 +176,17 @@ async def test_a_replica_that_the_scrub_cannot_read_is_copied(orders):
     await orders.until(lambda: orders.replica(2).log.generation, "emptied")
     await orders.until(lambda: len(orders.state.in_sync_replicas) == 3, "in sync")
     assert orders.content(1) == orders.content(2)
+
+
+@in_ci
+@fast_scrub(10**9)
+@patch("broker.repair.scrubber.OVERDUE_S", 5)
+@scenario(1)
+async def test_health_names_a_scrub_that_is_overdue_unless_it_is_turned_off(orders):
+    assert "has not finished a pass over data on node 1" in await orders.shows("scrub_overdue")
+    orders.cluster.settings += ("log.scrub.max.bytes.per.second=0",)
+    await orders.restart(1)
+    assert "scrub_overdue" not in orders.findings(1)
 
 
 @in_ci

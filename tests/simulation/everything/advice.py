@@ -21,7 +21,7 @@ DESTRUCTIVE: Final = re.compile(
 DELETION: Final = re.compile(r"`(kraft topic delete [^`]+)`, and run this again")
 OPEN_TRANSACTION: Final = "has it as aborted"
 TRIM: Final = re.compile(r"kraft topic trim (\S+) -p (\d+) -o (\d+)")
-ONLY_SHOWS: Final = re.compile(r"kraft (status|log |partition repair \S+$|\w+ (list|describe))")
+ONLY_SHOWS: Final = re.compile(r"kraft (status|log |partition repair( [^-]\S*)?$|\w+ (list|describe))")
 KILLED_AFTER_S: Final = (0.002, 0.01, 0.03, 0.1, 0.3)
 INTERRUPTED: Final = 0.3
 """The share of commands that are killed, and then typed again."""

@@ -6,6 +6,7 @@ from random import Random
 
 from broker.errors import OutcomeUnknownError
 from broker.node import Node
+from broker.repair.loss_calls import RepairPartition, ask_until_done
 from logstore.files.checkpoints import RECOVERY_POINT_FILE
 from metadata.requests import ElectLeadersRequest
 from tests.simulation.machine import DISK
@@ -36,6 +37,7 @@ class Advice:
                 ("log.dirs", self._move_data_away),
                 ("--unclean", self._elect),
                 (RECOVERY_POINT_FILE, self._accept_early_end),
+                ("--accept-loss", self._give_up_end),
             ):
                 if words in reasons[node_id]:
                     self.followed[words] += 1
@@ -71,6 +73,21 @@ class Advice:
             cluster.kill(node_id)
             cluster.machines[node_id].disk.unlink(f"{DISK}/{RECOVERY_POINT_FILE}")
             cluster.start(node_id)
+
+    def _give_up_end(self, node_id: int) -> None:
+        """Do what `kraft partition repair --accept-loss` does, for the stopped logs that this node leads."""
+
+        async def give_up(node: Node) -> None:
+            for key in [one.key for one in node.replicas() if one.is_leader and one.log.stopped_from is not None]:
+                with contextlib.suppress(RefusedError, OutcomeUnknownError):
+                    survey = await ask_until_done(node.calls, node_id, RepairPartition(*key))
+                    if survey.loss is not None and survey.kind == "end":
+                        accepted = survey.partition_epoch, survey.loss.offset, survey.loss.next_offset
+                        await ask_until_done(node.calls, node_id, RepairPartition(*key, accepted, "end"))
+
+        process = self._cluster.processes[node_id]
+        assert process.node is not None
+        self._cluster.loop.create_task(give_up(process.node), context=process.os_process.context)
 
     def _elect(self, node_id: int) -> None:
         self._cluster.ask(node_id, ElectLeadersRequest(election="UNCLEAN"))

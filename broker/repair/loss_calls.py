@@ -1,0 +1,104 @@
+"""The calls of `kraft partition repair`, and its refusals. The response to each call is None while the callee works."""
+
+from collections.abc import Collection
+from typing import Literal, TypeVar
+from uuid import UUID
+
+from msgspec import Struct
+
+from broker.calls.broker_calls import BrokerCalls
+from broker.calls.messages import BrokerCall
+from logstore.damage_repair import Loss
+from wire.errors import ErrorCode, RefusedError
+
+Result = TypeVar("Result")
+LossKind = Literal["batches", "version", "end"]
+"""What an acceptance does: give up a gap's batches, fill the gap with another version of them, or truncate the log."""
+
+
+class IntactExtent(Struct, frozen=True, kw_only=True):
+    """How far a replica's log is intact, if its inner gaps are ignored."""
+
+    broker_id: int
+    is_stopped: bool
+    start_offset: int
+    intact_end_offset: int
+    last_epoch: int
+    """The leader epoch of the last record before `intact_end_offset`."""
+    end_offset: int
+    gaps: tuple[tuple[int, int], ...]
+    """The offset and the next offset of its first inner gaps."""
+    is_compacted: bool
+
+
+class Survey(Struct, frozen=True):
+    """What is left after all replicas have tried to repair themselves. `loss` is the first thing to decide on."""
+
+    partition_epoch: int
+    damaged_ids: tuple[int, ...]
+    loss: Loss | None = None
+    may_revive_values: bool = False
+    kind: LossKind = "batches"
+    source_ids: tuple[int, ...] = ()
+    """The replica whose log is kept (`end`), or those with a usable (`version`) or an unusable (`batches`) version."""
+    ignored_ids: tuple[int, ...] = ()
+    """The replicas that have not responded, and that the operator has named as lost."""
+    later_gaps: tuple[tuple[int, int], ...] = ()
+    extents: tuple[IntactExtent, ...] = ()
+
+
+class RepairPartition(BrokerCall[Survey | None], frozen=True):
+    """Asks a leader for a `Survey`. From metadata version 13 on, any node responds for a partition without a leader."""
+
+    topic_id: UUID
+    partition: int
+    accepted: tuple[int, int, int] | None = None
+    """The partition epoch, offset and next offset of an earlier survey, whose loss is to be accepted first."""
+    kind: LossKind = "batches"
+    lost_ids: tuple[int, ...] = ()
+    """The nodes that are gone for good. It is empty before metadata version 13."""
+
+
+class RepairReplica(BrokerCall[int | None], frozen=True):
+    """Asks a replica to try a repair now, and for the number of offsets that stay damaged."""
+
+    topic_id: UUID
+    partition: int
+
+
+class MeasureReplica(BrokerCall[IntactExtent | None], frozen=True):
+    """Asks a replica to try a repair now, and how far its log is intact. It needs metadata version 13."""
+
+    topic_id: UUID
+    partition: int
+
+
+class GiveUpBatches(BrokerCall[bool | None], frozen=True):
+    topic_id: UUID
+    partition: int
+    applied_index: int
+    leader_id: int
+    loss: Loss
+
+
+async def ask_until_done(calls: BrokerCalls, broker_id: int, call: BrokerCall[Result | None]) -> Result:
+    while (result := await calls.call(broker_id, call)) is None:
+        pass  # each call waits for some time
+    return result
+
+
+def conflict(message: str) -> RefusedError:
+    """Return the refusal that no client retries. The route turns it into 409."""
+    return RefusedError(ErrorCode.ELECTION_NOT_NEEDED, message)
+
+
+def changed(name: str) -> RefusedError:
+    return conflict(f"the replicas of {name} have changed meanwhile: repeat the command")
+
+
+def silence_text(name: str, broker_ids: Collection[int]) -> str:
+    return f"node {min(broker_ids)} does not say which batches of {name} it has: start it, or check its disk"
+
+
+def lost_advice(broker_ids: Collection[int]) -> str:
+    return f". If it is gone for good, add --lost {','.join(map(str, sorted(broker_ids)))}"

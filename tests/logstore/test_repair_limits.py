@@ -1,0 +1,207 @@
+"""Damage that is harder than a flipped bit: whole sectors, other versions of a batch, and a log's end (S18, T1)."""
+
+import contextlib
+from random import Random
+
+import pytest
+
+from logstore.damage_repair import Refill, VersionCheck, own_batches, truncate_damaged_end
+from logstore.log_answers import DamagedRangeError
+from logstore.log_config import LogConfig
+from logstore.repair import rewrite
+from tests.logstore.cleaning_harness import append_keyed, clean, commit, read_keyed
+from tests.logstore.damaged_logs import BATCH_BYTES, flip, records_around_damage, truncate_file
+from tests.logstore.fragile_storage import PowerFailureError
+from tests.logstore.owner import append, copied
+from tests.logstore.repaired_logs import Damaged, scan, twelve
+from tests.logstore.transaction_harness import committed_values, end, send
+from wire.errors import RefusedError
+
+COMPACTED = LogConfig.from_topic_configs({"cleanup.policy": "compact", "delete.retention.ms": "0"})
+
+
+def overwrite(damaged, position, data):
+    file = damaged.storage.file(damaged.path)
+    file.live[position : position + len(data)] = data
+    file.sync()
+
+
+def batches_of(donor, offset, next_offset):
+    """Return what a replica with the log `donor` supplies, one batch at a time."""
+    try:
+        found = donor.read(offset, max_bytes=1, upper_offset=next_offset)
+    except DamagedRangeError as damaged:
+        return None, min(damaged.next_offset, next_offset)
+    return own_batches(donor, bytes(found.data)), found.next_offset
+
+
+def refill(damaged, donor):
+    gap = damaged.log.gaps[0]
+    work = Refill(damaged.log, gap)
+    while work.copy():
+        if work.is_waiting:
+            work.supply(*batches_of(donor, work.offset, gap.next_offset))
+    damaged.owner.settle()
+    work.replace("set-aside/damaged")
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_s18_swapped_sectors_cost_only_their_own_batches(seed):
+    damaged = Damaged(lambda log: log.append_replicated(copied(range(100)), now_ms=0))
+    first = Random(seed).randrange(1, 5) * 512
+    second = first + Random(-seed).randrange(3, 9) * 512
+    overwrite(damaged, first, damaged.intact[second : second + 512])
+    overwrite(damaged, second, damaged.intact[first : first + 512])
+    now = damaged.storage.file(damaged.path).live
+    spans = {offset: slice(at, at + BATCH_BYTES) for offset, at in damaged.positions.items()}
+    if seed % 2:
+        scan(damaged.log)
+    assert [one for one, span in spans.items() if now[span] == damaged.intact[span]] == records_around_damage(
+        damaged.log
+    )
+    assert damaged.repair()
+    assert damaged.repair()
+    assert list(range(100)) == records_around_damage(damaged.log)
+
+
+def test_s18_a_compacted_batch_fits_if_it_differs_only_in_zeroed_sectors():
+    def compacted(value):
+        def fill(log):
+            for number in range(30):
+                append_keyed(log, [(b"%02d" % number, value * 40), (b"newest", b"x")])
+            log.roll()
+            append_keyed(log, [(b"z", b"z")])
+
+        damaged = Damaged(fill, COMPACTED)
+        clean(damaged.log)
+        return damaged, bytes(damaged.storage.file(damaged.path).live)
+
+    (damaged, own), (_, other) = compacted(b"a"), compacted(b"b")
+    overwrite(damaged, 1024, bytes(512))
+    scan(damaged.log)
+    span = slice(damaged.log.gaps[0].position, damaged.log.gaps[0].end_position)
+    assert (False, True) == (damaged.repair(other[span]), damaged.repair(own[span]))
+
+
+def test_s18_a_refill_survives_a_power_failure_at_any_step_and_leaves_only_what_the_donor_lacks():
+    donor = Damaged(twelve)
+    donor.flip(3, 6)
+    for changes in range(0, 1_000, 3):
+        damaged, is_done = Damaged(twelve), False
+        damaged.flip(3, 4, 5, 6)
+        damaged.storage.changes_left = changes
+        with contextlib.suppress(PowerFailureError):
+            is_done = refill(damaged, donor.log) is None
+        damaged.restart(changes)
+        scan(damaged.log)
+        if not is_done and len(damaged.log.gaps) == 1:
+            refill(damaged, donor.log)
+        assert [(3, 4), (6, 7)] == [(gap.offset, gap.next_offset) for gap in damaged.log.gaps]
+        assert [0, 1, 2, 4, 5, *range(7, 12)] == records_around_damage(damaged.log)
+        if is_done:
+            break
+    assert is_done
+
+
+def test_s19_a_rewrite_stops_when_clients_take_the_space_that_it_has_counted_on(monkeypatch):
+    monkeypatch.setattr(rewrite, "STEP_BYTES", BATCH_BYTES)
+    damaged = Damaged(twelve)
+    damaged.flip(9)
+    work = Refill(damaged.log, damaged.log.gaps[0])
+    assert work.copy()
+    monkeypatch.setattr(damaged.storage, "free_bytes", lambda _: damaged.log.disk.reserved_bytes + BATCH_BYTES)
+    with pytest.raises(RefusedError, match="free space"):
+        work.copy()
+
+
+def aborted_then_committed(log):
+    send(log, 7, (b"a", b"aborted"))
+    send(log, 7, (b"b", b"aborted"))
+    end(log, 7, commits=False)
+    send(log, 7, (b"c", b"committed"))
+    end(log, 7, commits=True)
+    log.roll()
+    append_keyed(log, [(b"z", b"z")])
+
+
+def passes(damaged, donor):
+    check = VersionCheck(damaged.log, damaged.log.gaps[0])
+    while check.needs_more:
+        check.add(*batches_of(donor.log, check.offset, check.span.next_offset))
+    return check.has_passed
+
+
+def without_aborted_transaction():
+    damaged = Damaged(aborted_then_committed, COMPACTED)
+    for now_ms in (10**6, 10**7, 10**8):
+        clean(damaged.log, now_ms=now_ms)
+    damaged.positions = {head.base_offset: head.position for head in damaged.log.segments[0].heads(0, 0)}
+    assert 2 not in damaged.positions
+    return damaged
+
+
+@pytest.mark.parametrize("offset", range(5))
+def test_t1_a_version_with_all_markers_takes_the_place_of_any_batch(offset):
+    damaged, donor = Damaged(aborted_then_committed, COMPACTED), Damaged(aborted_then_committed, COMPACTED)
+    damaged.flip(offset)
+    assert passes(damaged, donor)
+    refill(damaged, donor.log)
+    damaged.restart()
+    assert [b"committed", b"z"] == committed_values(damaged.log)
+
+
+def test_t1_a_version_without_the_marker_of_an_open_transaction_is_not_used():
+    damaged = Damaged(aborted_then_committed, COMPACTED)
+    damaged.flip(2)
+    assert not passes(damaged, without_aborted_transaction())
+
+
+def test_t1_a_version_whose_marker_this_log_has_lost_is_not_used():
+    damaged = Damaged(aborted_then_committed, COMPACTED)
+    damaged.flip(0, 2)
+    assert not passes(damaged, Damaged(aborted_then_committed, COMPACTED))
+
+
+def test_a_less_compacted_version_is_cleaned_again():
+    def fill(log):
+        append_keyed(log, [(b"a", b"old"), (b"b", b"kept")])
+        append_keyed(log, [(b"a", b"new")])
+        log.roll()
+        append_keyed(log, [(b"z", b"z")])
+
+    damaged = Damaged(fill, COMPACTED)
+    clean(damaged.log)
+    damaged.flip(0)
+    refill(damaged, Damaged(fill, COMPACTED).log)
+    assert [0, 1, 2, 3] == [one[0] for one in read_keyed(damaged.log)]
+    commit(damaged.owner, damaged.log)
+    clean(damaged.log)
+    assert [1, 2, 3] == [one[0] for one in read_keyed(damaged.log)]
+
+
+@pytest.mark.parametrize("kept_bytes", [0, 8 * BATCH_BYTES, 8 * BATCH_BYTES + 30])
+def test_s21_a_log_without_its_end_is_patched_while_stopped_and_takes_appends_once_that_end_is_given_up(kept_bytes):
+    damaged = Damaged(twelve)
+    damaged.flip(3)
+    truncate_file(damaged.storage, damaged.path, kept_bytes)
+    if not kept_bytes:
+        damaged.storage.unlink(damaged.path.rpartition("/")[0] + "/damaged-ranges")
+    damaged.restart()
+    count = kept_bytes // BATCH_BYTES
+    assert not kept_bytes or damaged.repair()
+    assert count == damaged.log.stopped_from == damaged.log.damaged_from
+    truncate_damaged_end(damaged.log, "set-aside/damaged")
+    assert count == append(damaged.log, [b"later"], epoch=2).base_offset
+    damaged.owner.settle()
+    damaged.restart()
+    assert (list(range(count + 1)), None) == (records_around_damage(damaged.log), damaged.log.damaged_from)
+    kept = [len(damaged.storage.file(path).live) for path in damaged.storage.paths(".log") if "set-aside" in path]
+    assert kept_bytes % BATCH_BYTES == sum(kept)
+
+
+@pytest.mark.parametrize("offset", [0, 5, 11])
+def test_the_scrub_corrects_a_flipped_leader_epoch(offset):
+    damaged = Damaged(twelve)
+    flip(damaged.storage, damaged.path, damaged.positions[offset] + 15, 2)
+    scan(damaged.log)
+    assert damaged.intact == damaged.storage.file(damaged.path).live
