@@ -1,5 +1,7 @@
 """What other packages use of `repair/`, which finds damaged batches, repairs them, or gives them up (S18)."""
 
+from logstore.log.log_mark import LogMark
+from logstore.log.lost_files import note_lost_files
 from logstore.log.truncation import truncate_damaged_end
 from logstore.repair.kept_batches import intact_batches, kept_files
 from logstore.repair.loss import Loss, loss_of, placeholders, plan_loss
@@ -10,7 +12,7 @@ from logstore.repair.scrub import plan_scan
 from logstore.segments.gaps import Gap
 
 __all__ = [
-    "Gap", "Loss", "Patch", "Refill", "Rewrite", "SegmentRewrite", "VersionCheck", "find_lost_part", "fit",
-    "intact_batches", "kept_files", "loss_of", "own_batches", "placeholders", "plan_loss", "plan_scan", "read_cached",
-    "segment_of", "truncate_damaged_end",
+    "Gap", "LogMark", "Loss", "Patch", "Refill", "Rewrite", "SegmentRewrite", "VersionCheck", "find_lost_part", "fit",
+    "intact_batches", "kept_files", "loss_of", "note_lost_files", "own_batches", "placeholders", "plan_loss",
+    "plan_scan", "read_cached", "segment_of", "truncate_damaged_end",
 ]  # fmt: skip

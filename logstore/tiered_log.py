@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from logstore.files.disk import storage_refusal
 from logstore.log.damage import note_damage
+from logstore.log.log_mark import LogMark
 from logstore.log.retention import segments_beyond
 from logstore.producers.producer_state import ANYTHING_FORGOTTEN, ProducerState, SnapshotError
 from logstore.producers.replay import BrokenHeadersError
@@ -88,13 +89,13 @@ def producers_before(log: PartitionLog, offset: int) -> Generator[None, None, by
     The generator yields after each step, so that the caller can do other work. It raises KAFKA_STORAGE_ERROR if the log
     was truncated or its start has moved meanwhile.
     """
-    unchanged = log.generation, log.log_start_offset
     first = log.segments[0]
+    mark, start_offset = LogMark(log, first), log.log_start_offset
     try:
         for state in log.producers.replay_in_steps(log.segments, offset):
             last = state
             yield
-            if log.is_closed or unchanged != (log.generation, log.log_start_offset) or first is not log.segments[0]:
+            if not mark.is_current or log.log_start_offset != start_offset:
                 raise storage_refusal(f"the start of {log.name} has moved")
     except BrokenHeadersError as found:
         note_damage(log, found.segment, found.broken)

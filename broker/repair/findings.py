@@ -1,7 +1,8 @@
 """What health says about damage: each replica that is not repaired yet, and what each disk has lately done (S18)."""
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
+from itertools import pairwise
 from typing import Final
 
 from broker.disks.disk_space import reported_path
@@ -63,6 +64,17 @@ class DiskHistory:
         return self._node.clock.monotonic_ms() - at_ms < REMEMBERED_MS
 
 
+def join_lost_files(gaps: list[Gap], lost: Container[Gap]) -> list[Gap]:
+    """Return the gaps, with one gap for each run of files that are `lost`. It is the first with a later end."""
+    joined = gaps[:1]
+    for before, gap in pairwise(gaps):
+        if before.next_offset == gap.offset and all(one.is_lost_file and one in lost for one in (before, gap)):
+            joined[-1] = joined[-1]._replace(next_offset=gap.next_offset)
+        else:
+            joined.append(gap)
+    return joined
+
+
 def gap_finding(log: PartitionLog, gap: Gap, responses: Responses, *, node_id: int, is_stuck: bool) -> Finding | None:
     """Say why a gap is not repaired, or return None if its repair is under way.
 
@@ -70,8 +82,9 @@ def gap_finding(log: PartitionLog, gap: Gap, responses: Responses, *, node_id: i
     """
     subject = f"offsets {gap.offset} to {gap.next_offset - 1} of {log.name}"
     command = f"kraft partition repair {log.name}"
-    if gap in log.lost_gaps:
-        text = f"{subject} are damaged, and no replica has them: `{command} --accept-loss` gives them up"
+    if any(one.offset == gap.offset for one in log.lost_gaps):
+        cause = " (a segment file is missing, or has lost its end)" if gap.is_lost_file else ""
+        text = f"{subject} are damaged{cause}, and no replica has them: `{command} --accept-loss` gives them up"
         return Finding(Condition.BATCH_LOST, text)
     if responses.failure:
         text = f"node {node_id} can't write the repair of {subject}: {responses.failure}"

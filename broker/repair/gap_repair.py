@@ -6,7 +6,7 @@ from broker.event_log import logger
 from broker.repair.donors import RUN_BYTES_MAX, Donors, Responses
 from broker.repair.findings import DiskHistory
 from broker.repair.log_writes import LogWrites
-from logstore.damage_repair import Gap, fit, loss_of, own_batches, read_cached, segment_of
+from logstore.damage_repair import Gap, LogMark, fit, loss_of, own_batches, read_cached, segment_of
 from logstore.partition_log import PartitionLog
 from wire.placeholders import is_placeholder
 
@@ -18,7 +18,7 @@ class GapRepair:
         self.responses = Responses()
         self._log = log
         self._gap = gap
-        self._generation = log.generation
+        self._mark = LogMark(log)
         self._donors = donors
         self._writes = writes
         self._history = history
@@ -26,9 +26,7 @@ class GapRepair:
     @property
     def is_open(self) -> bool:
         """Whether the log still has this very gap, and may be written."""
-        log = self._log
-        is_online = not log.is_closed and log.disk.failure is None
-        return is_online and log.generation == self._generation and self._gap in log.inner_gaps
+        return self._mark.is_current and self._log.disk.failure is None and self._gap in self._log.inner_gaps
 
     async def run(self, donor_ids: list[int]) -> None:
         """Fill the gap or a part of it, or else leave the reason in `responses`. Raises RefusedError or OSError."""

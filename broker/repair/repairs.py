@@ -19,7 +19,7 @@ from broker.reconciler import Reconciler
 from broker.repair.core import Facts, Phase, Step, following, next_step, verify
 from broker.repair.damaged_replica import DamagedReplica
 from broker.repair.donors import Donors, Responses
-from broker.repair.findings import DiskHistory, damage_text, gap_finding
+from broker.repair.findings import DiskHistory, damage_text, gap_finding, join_lost_files
 from broker.repair.gap_repair import GapRepair
 from broker.repair.log_writes import LogWrites
 from broker.repair.scrubber import Scrubber
@@ -274,9 +274,10 @@ class Repairs:
             yield Finding(Condition.LOG_DAMAGED, damage_text(log, path, node_id=node_id, image=self._node.image))
             if (damaged := self.damaged.get(log)) is not None:
                 is_stuck = damaged.replica.is_leader and not self._intact_followers(damaged)
-                gaps = [gap for gap in log.retained_gaps if gap in damaged.responses][:GAPS_NAMED_MAX]
+                responses = {gap.offset: found for gap, found in damaged.open_responses().items()}
+                gaps = join_lost_files([*damaged.open_responses()], {*log.lost_gaps})[:GAPS_NAMED_MAX]
                 found = (
-                    gap_finding(log, gap, damaged.responses[gap], node_id=node_id, is_stuck=is_stuck) for gap in gaps
+                    gap_finding(log, one, responses[one.offset], node_id=node_id, is_stuck=is_stuck) for one in gaps
                 )
                 yield from filter(None, found)
         yield from self.history.findings()

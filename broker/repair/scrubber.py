@@ -22,7 +22,7 @@ from broker.event_log import logger
 from broker.health.conditions import Condition, Finding
 from broker.node_context import NodeContext
 from broker.repair.findings import DiskHistory
-from logstore.damage_repair import plan_scan
+from logstore.damage_repair import note_lost_files, plan_scan
 from logstore.log_directory import LogDirectory
 from logstore.partition_log import PartitionLog
 from logstore.storage import TRANSIENT_ERRORS, read_whole_file, replace_file
@@ -223,7 +223,9 @@ class Scrubber:
                 except OSError as error:
                     if error.errno in TRANSIENT_ERRORS:
                         raise
-                    if scan.is_current:
+                    if isinstance(error, FileNotFoundError):
+                        note_lost_files(log)
+                    if scan.is_current and log.is_usable:
                         self._on_read_error(log, scan.offset, error)
                         yield (offset := scan.end_offset), None
                     break

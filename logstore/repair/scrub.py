@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from logstore.log.damage import note_gap
 from logstore.log.epoch_repair import repair_epochs
+from logstore.log.log_mark import LogMark
 from logstore.segments.batch_walk import BrokenBatchError, scan_batches
 from logstore.segments.gaps import Gap, Stretch, gap_at
 from wire.errors import RefusedError
@@ -72,7 +73,7 @@ class Scan:
         self.read_bytes = 0
         self._log = log
         self._segment = segment
-        self._planned = log.generation, segment.gaps
+        self._mark = LogMark(log, segment)
         self._read = partial(log.disk.storage.read_uncached, segment.file.path, BLOCK_BYTES)
         self._blocks: dict[int, bytes] = {}
         self._gap: Gap | None = None
@@ -89,8 +90,7 @@ class Scan:
     @property
     def is_current(self) -> bool:
         """Whether the segment is as planned. Otherwise the results and errors of the last step mean nothing."""
-        log, segment = self._log, self._segment
-        return not log.is_closed and self._planned == (log.generation, segment.gaps) and log.segments.holds([segment])
+        return self._mark.is_current
 
     def step(self) -> bool:
         """Check about one block, and return whether there is more to check. Raises OSError."""

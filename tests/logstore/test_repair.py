@@ -15,10 +15,11 @@ from logstore.repair.loss import Guess
 from logstore.storage import PosixStorage
 from tests.logstore import idempotent_writes as idempotent
 from tests.logstore.cleaning_harness import append_keyed, clean, commit, read_keyed
+from tests.logstore.damage.repaired_logs import Damaged, twelve
+from tests.logstore.damage.repairs import scrub_log
 from tests.logstore.damaged_logs import BATCH_BYTES, flip, records_around_damage, truncate_file
 from tests.logstore.fragile_storage import PowerFailureError
 from tests.logstore.owner import Owner, append, copied
-from tests.logstore.repaired_logs import Damaged, scan, twelve
 from tests.logstore.transaction_harness import committed_values, end, send
 from wire.errors import ErrorCode, RefusedError
 
@@ -77,7 +78,7 @@ def test_the_scrub_finds_what_the_page_cache_hides_and_a_missing_end(monkeypatch
     truncate_file(damaged.storage, damaged.path, 10 * BATCH_BYTES)
     damaged.restart()
     damaged.storage.file(damaged.path).durable[5 * BATCH_BYTES + 63] ^= 1
-    scan(damaged.log, 4)
+    scrub_log(damaged.log, 4)
     assert [(5, 6), (10, 12)] == [(gap.offset, gap.next_offset) for gap in damaged.log.gaps]
 
 
@@ -286,7 +287,7 @@ def test_a_power_failure_at_any_step_loses_nothing_and_the_work_can_be_repeated(
         with contextlib.suppress(PowerFailureError):
             is_done = damaged.give_up() if gives_up else damaged.repair()
         damaged.restart(changes)
-        scan(damaged.log)
+        scrub_log(damaged.log)
         if damaged.log.damaged_from == 3:
             assert not is_done
             assert damaged.give_up() if gives_up else damaged.repair()

@@ -13,6 +13,7 @@ def scrub_log(log, offset=0):
         while scan.step():
             pass
         scan.record_gap()
+        scan.repair_epochs()
         offset = scan.offset
 
 

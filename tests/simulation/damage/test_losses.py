@@ -7,6 +7,7 @@ import pytest
 
 from broker.repair.loss_calls import RepairPartition
 from broker.transactions.calls import InitProducer
+from tests.simulation.damage.course import fast_scrub
 from tests.simulation.damage.orders import VALUES, Orders, scenario, set_aside
 from wire.errors import RefusedError
 
@@ -116,6 +117,25 @@ async def test_a_node_that_is_named_as_lost_is_removed_before_its_batch_is_given
     assert 3 in orders.state.replicas
     await orders.run("partition repair orders-0 --lost 3 --accept-loss")
     assert ((1, 2), REST) == (orders.state.replicas, await orders.read())
+
+
+@fast_scrub()
+@scenario(1)
+async def test_one_acceptance_gives_up_a_run_of_removed_files(orders):
+    await orders.write(*VALUES)
+    await orders.checkpoint()
+    disk = orders.cluster.machines[1].disk
+    *removed, kept_offset = [(one.file.path, one.base_offset) for one in orders.replica(1).log.segments][:4]
+    for path, _ in removed:
+        disk.unlink(path)
+    offsets = f"offsets 0 to {kept_offset[1] - 1} of orders-0"
+    await orders.until(lambda: offsets in orders.findings(1).get("batch_lost", ""), "one finding")
+    assert "a segment file is missing" in orders.findings(1)["batch_lost"]
+    accepted = (await orders.run("partition repair orders-0 --accept-loss")).stdout
+    assert [f"Accepted the loss of {offsets}.", "orders-0 has no known damage."] == accepted.splitlines()
+    assert not {"disk_failing", "records_set_aside"} & orders.findings(1).keys()
+    await orders.restart(1)
+    assert (VALUES * 2)[kept_offset[1] :] == await orders.read()
 
 
 @scenario(1)

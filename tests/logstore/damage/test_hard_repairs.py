@@ -10,10 +10,11 @@ from logstore.log_answers import DamagedRangeError
 from logstore.log_config import LogConfig
 from logstore.repair import rewrite
 from tests.logstore.cleaning_harness import append_keyed, clean, commit, read_keyed
+from tests.logstore.damage.repaired_logs import Damaged, twelve
+from tests.logstore.damage.repairs import scrub_log
 from tests.logstore.damaged_logs import BATCH_BYTES, flip, records_around_damage, truncate_file
 from tests.logstore.fragile_storage import PowerFailureError
 from tests.logstore.owner import append, copied
-from tests.logstore.repaired_logs import Damaged, scan, twelve
 from tests.logstore.transaction_harness import committed_values, end, send
 from wire.errors import RefusedError
 
@@ -55,7 +56,7 @@ def test_s18_swapped_sectors_cost_only_their_own_batches(seed):
     now = damaged.storage.file(damaged.path).live
     spans = {offset: slice(at, at + BATCH_BYTES) for offset, at in damaged.positions.items()}
     if seed % 2:
-        scan(damaged.log)
+        scrub_log(damaged.log)
     assert [one for one, span in spans.items() if now[span] == damaged.intact[span]] == records_around_damage(
         damaged.log
     )
@@ -78,7 +79,7 @@ def test_s18_a_compacted_batch_fits_if_it_differs_only_in_zeroed_sectors():
 
     (damaged, own), (_, other) = compacted(b"a"), compacted(b"b")
     overwrite(damaged, 1024, bytes(512))
-    scan(damaged.log)
+    scrub_log(damaged.log)
     span = slice(damaged.log.gaps[0].position, damaged.log.gaps[0].end_position)
     assert (False, True) == (damaged.repair(other[span]), damaged.repair(own[span]))
 
@@ -93,7 +94,7 @@ def test_s18_a_refill_survives_a_power_failure_at_any_step_and_leaves_only_what_
         with contextlib.suppress(PowerFailureError):
             is_done = refill(damaged, donor.log) is None
         damaged.restart(changes)
-        scan(damaged.log)
+        scrub_log(damaged.log)
         if not is_done and len(damaged.log.gaps) == 1:
             refill(damaged, donor.log)
         assert [(3, 4), (6, 7)] == [(gap.offset, gap.next_offset) for gap in damaged.log.gaps]
@@ -203,5 +204,5 @@ def test_s21_a_log_without_its_end_is_patched_while_stopped_and_takes_appends_on
 def test_the_scrub_corrects_a_flipped_leader_epoch(offset):
     damaged = Damaged(twelve)
     flip(damaged.storage, damaged.path, damaged.positions[offset] + 15, 2)
-    scan(damaged.log)
+    scrub_log(damaged.log)
     assert damaged.intact == damaged.storage.file(damaged.path).live

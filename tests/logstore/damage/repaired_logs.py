@@ -2,11 +2,9 @@
 
 from random import Random
 
-from logstore.repair import scrub
-from logstore.repair.loss import plan_loss
 from logstore.repair.patch import fit, read_cached
-from logstore.repair.rewrite import Rewrite, find_lost_part
 from tests.logstore.cleaning_harness import commit
+from tests.logstore.damage.repairs import give_up, scrub_log
 from tests.logstore.damaged_logs import CONFIG, flip, reopen
 from tests.logstore.fragile_storage import FragileStorage
 from tests.logstore.owner import Owner, append
@@ -28,7 +26,7 @@ class Damaged:
     def flip(self, *offsets, at=63, bit=0) -> None:
         for offset in offsets:
             flip(self.storage, self.path, self.positions[offset] + at, bit)
-        scan(self.log)
+        scrub_log(self.log)
 
     def restart(self, seed=0) -> None:
         self.storage.changes_left = -1
@@ -47,22 +45,7 @@ class Damaged:
         return True
 
     def give_up(self):
-        loss = plan_loss(self.log, self.log.gaps[0])
-        rewrite = Rewrite(self.log, loss, find_lost_part(self.log, loss, loss.offset))
-        while rewrite.copy():
-            pass
-        self.owner.settle()
-        rewrite.replace("set-aside/damaged")
-        return loss
-
-
-def scan(log, offset=0):
-    while (one := scrub.plan_scan(log, offset, log.log_end_offset, lambda: None)) is not None:
-        while one.step():
-            pass
-        one.record_gap()
-        one.repair_epochs()
-        offset = one.offset
+        return give_up(self.owner, self.log)
 
 
 def twelve(log):
