@@ -7,15 +7,18 @@ import ssl
 import pytest
 
 from api.kafka.listener import KafkaListener
+from api.kafka.login.login import Login
 from api.node_tls import read_node_tls
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from broker.configuration.config import load_config
 from broker.configuration.config_values import Listener
 from broker.replication.leader_connection import open_connection
 from metadata.image import Endpoint
+from tests.api.kafka.login.logins import create_user, log_in
 from tests.api.kafka.messages import fetch
 from tests.api.kafka.raw_client import RawClient
 from tests.api.secure_cluster import Authority
+from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 
@@ -105,3 +108,32 @@ async def test_a_follower_copies_only_from_the_broker_that_it_means(authority, l
     with pytest.raises(ConnectionAbortedError, match="node-3"):
         await open_connection(at, client_id="test", leader_id=3, tls=context)
     await asyncio.sleep(0)
+
+
+async def test_a_client_that_leaves_as_its_login_ends_leaves_nothing_behind(cluster, authority, monkeypatch):
+    """TLS reports the end some iterations later, to the protocol that it had at one moment in between."""
+    files, trust = authority.certify("node-1"), ssl.create_default_context(cafile=authority.file)
+    tls, trust.check_hostname = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH), False
+    tls.load_cert_chain(files.certificate, files.key)
+    at, security = Listener("CLIENTS", "127.0.0.1", 0, tls=True), ListenerSecurity(mechanisms=(SaslMechanism.PLAIN,))
+    listener = KafkaListener(cluster.context, at, is_replication=False, tls=tls, security=security)
+    await create_user(cluster.context.node, "alice", "secret")
+    await listener.start()
+    authenticate, left_counts = Login.authenticate, [0, 1, 2, 3]
+
+    async def authenticate_and_leave(login, message):
+        response = await authenticate(login, message)
+        assert not response.error_code
+        (connection,) = listener._connections
+        connection.transport.abort()
+        for _ in range(left_counts.pop()):
+            await asyncio.sleep(0)
+        return response
+
+    monkeypatch.setattr(Login, "authenticate", authenticate_and_leave)
+    for _ in range(len(left_counts)):
+        with pytest.raises(ConnectionError):
+            await log_in(await RawClient.connect(listener.port, trust), "alice", "secret")
+        await until(lambda: not listener.connections)
+    assert [] == left_counts
+    await listener.stop()

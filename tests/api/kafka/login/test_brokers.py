@@ -6,6 +6,7 @@ import pytest
 
 from broker.access.identity import Identity
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
+from broker.calls.messages import CALLS_MECHANISM
 from broker.replication.leader_connection import open_connection
 from metadata.access.access_state import AccessControl
 from metadata.deciding import controller
@@ -153,6 +154,20 @@ class TestProof:
         await connection.log_in(2, secret)
         (known,) = cluster.nodes[0].clients._connections
         assert ("Node:2", LOOPBACK, True) == known.identity
+
+    async def test_a_connection_that_closes_as_it_switches_is_not_passed_on(self, cluster, connection, monkeypatch):
+        await connection.log_in(2, cluster.nodes[0].node.image.access.secret)
+        ask = connection.ask
+
+        async def ask_and_close(*arguments, **options):
+            response = await ask(*arguments, **options)
+            assert not response.error_code
+            connection.close()
+            return response
+
+        monkeypatch.setattr(connection, "ask", ask_and_close)
+        with pytest.raises(ConnectionRefusedError):
+            await connection.switch_to(CALLS_MECHANISM)
 
     async def test_a_broker_fetches_for_itself_only(self, cluster):
         node, topic = cluster.nodes[0].node, await cluster.create("t")
