@@ -203,11 +203,10 @@ async def _try(
     """Make one attempt at the current leader. Every failure is raised as ApiError, with an outcome for a write."""
     context, named, partition, may_forward = target
     node = context.node
-    image = node.image
-    topic = image.topics.get(named.topic_id)
+    topic = node.image.topics.get(named.topic_id)  # in a variable, each long poll would keep another old image alive
     if topic is None:
         raise _with_not_written(topic_not_found(named.name), write)
-    leader = _leader_for(target, image, topic, write)
+    leader = _leader_for(target, node.image, topic, write)
     if leader is None:
         leaderless = stale_route_error(
             f"partition {partition} of topic {topic.name!r} has no leader at the moment: retry"
@@ -219,7 +218,8 @@ async def _try(
                 return await locally(node.replica(topic.topic_id, partition), leader)
             except IsolatedLeaderError:
                 # Perhaps only the controller link is blocked. A reader that knows no other node is then still served.
-                successor = node.presumed_leader(image, topic, partition)
+                current = node.image.topics.get(topic.topic_id)
+                successor = None if current is None else node.presumed_leader(node.image, current, partition)
                 if not may_forward or successor is None or successor.broker_id not in node.quorum.connected_ids:
                     raise
                 leader = successor
