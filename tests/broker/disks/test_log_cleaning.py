@@ -10,6 +10,7 @@ import pytest
 from broker.disks import log_cleaning
 from broker.replication.replica import ACKS_ALL
 from logstore.log_directory import LogDirectory
+from tests.api.http.real_groups import C, group_cluster
 from tests.broker.nodes import leader_on, ready
 from tests.cli.copying.sites import running_site
 from tests.clusters import RealCluster, create
@@ -173,3 +174,23 @@ async def test_a_node_removes_the_due_tombstones_of_a_quiet_log(tmp_path: Path):
         replica.log.roll()
         await until(lambda: replica.log.compaction.clean_end_offset and not replica.log.compaction.tombstones_due_ms)
         assert [(1, b"kept", b"1")] == await records(replica)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_a_cleaning_at_a_very_low_rate_continues_when_the_rate_is_raised(tmp_path: Path, monkeypatch):
+    configs = {"cleanup_policy": "compact", "segment_bytes": "100000", "min_cleanable_dirty_ratio": "0"}
+    throttled_sizes, throttle = [], log_cleaning.LogCleaning._throttle
+    monkeypatch.setattr(log_cleaning, "THROTTLE_S", 0.02)
+    monkeypatch.setattr(
+        log_cleaning.LogCleaning, "_throttle", lambda own, size: throttled_sizes.append(size) or throttle(own, size)
+    )
+    async with group_cluster(tmp_path, size=1, settings=SOON) as api:
+        setting = f"{C}/broker-configs/log.cleaner.io.max.bytes.per.second"
+        assert 204 == (await api("PUT", setting, json={"value": "1"})).status
+        node = api.cluster.running_nodes[0]
+        replica = await leader_on(node, await create(node, "latest", **configs))
+        await asyncio.gather(*(put(replica, b"k", bytes(20_000)) for _ in range(60)))
+        await until(lambda: sum(throttled_sizes) > 10_000)  # at this rate, it now waits for hours
+        assert 204 == (await api("DELETE", setting)).status
+        await until(lambda: replica.log.compaction.clean_end_offset > 50)
