@@ -9,10 +9,13 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from itertools import accumulate
 from operator import attrgetter
 from time import perf_counter
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from broker.refused_webhooks import WebhookRefusals
 from logstore.log_answers import AppendResult
+
+if TYPE_CHECKING:
+    from runtime.tls.expiry import Lifetime
 
 RECENT_REQUESTS: Final = 1_000
 """How many of an API's latest requests are kept for its quantiles. Kafka samples the same number."""
@@ -152,8 +155,8 @@ class BrokerCounts:
         self.kept_fetch_partitions: Callable[[], int] = lambda: 0
         self.connections: Final[dict[str, Callable[[], int]]] = {}
         """For each Kafka listener by name, a function that returns its number of connections."""
-        self.certificate_ends_s: Mapping[str, int] = {}
-        """When each link's certificate expires. The owner of the listeners sets it."""
+        self.certificate_lifetimes: Mapping[str, Sequence[Lifetime]] = {}
+        """The lifetimes of each link's certificate and of its authorities. The owner of the listeners sets it."""
         self._topics: Final[dict[str, TopicCounts]] = {}
         self._deleted = TopicCounts()
 

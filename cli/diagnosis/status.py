@@ -48,8 +48,6 @@ from kraft_log.api_types import BrokerData, ConditionData, HealthData, Partition
 
 TIMEOUT_S: Final = 5.0
 PAUSE_S: Final = 0.1
-CERTIFICATE_DAYS_MIN: Final = 30
-"""A node's certificate is reported as a problem if it expires within this many days."""
 SHOWN_MAX: Final = 10
 """The most partitions that are listed for each kind of problem. The counts in the report still cover all partitions."""
 LAST_PARTITION: Final = 999_999
@@ -260,7 +258,7 @@ def _address_reasons(cluster: LocalCluster) -> list[Finding]:
 
 
 def _local_reasons(nodes: list[NodeStatus]) -> list[Finding]:
-    """Return the problems of local nodes that are down, are not ready, or have a certificate that expires soon.
+    """Return the problems of local nodes that are down or are not ready.
 
     Checking the nodes directly finds them before the controller does, which notices them only after a timeout.
     """
@@ -269,15 +267,6 @@ def _local_reasons(nodes: list[NodeStatus]) -> list[Finding]:
     if down:
         condition = Condition.NODE_DOWN if len(down) < len(nodes) else Condition.CLUSTER_DOWN
         reasons.append(Finding(condition, f"{nodes_text(down)} down: kraft up"))
-    soon = _date(time.time() + CERTIFICATE_DAYS_MIN * 86_400)
-    reasons += [
-        Finding(
-            Condition.CERTIFICATE_EXPIRES,
-            f"the certificate of node {row['node_id']} expires on {row['certificate_ends']}: kraft up renews it",
-        )
-        for row in nodes
-        if row.get("certificate_ends", soon) < soon
-    ]
     return reasons + [
         Finding(
             Condition.NODE_NOT_READY, f"node {row['node_id']} is not ready: {'; '.join(row['reasons']) or 'starting'}"

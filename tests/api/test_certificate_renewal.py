@@ -15,6 +15,7 @@ from api.node_tls import _handshake
 from kraft.peers.mutual_tls import renewed_contexts
 from kraft.quorum_config import PeerTls
 from runtime.tls.contexts import client_context, server_context
+from runtime.tls.expiry import Lifetime
 from tests.api.certificate_kinds import AUTHORITY, NAMES, ROOT, Kind, issue
 from tests.api.handshakes import node_tls, refusal
 from tests.waiting import until
@@ -117,8 +118,9 @@ def test_a_reload_reads_everything_at_once_and_repeats_what_is_wrong(tmp_path):
     assert ["certificate not renewed"] * 2 + ["certificate renewed"] == [entry["event"] for entry in log]
 
 
-def end_s(issued) -> int:
-    return int(issued.certificate.not_valid_after_utc.timestamp())
+def lifetime(issued) -> Lifetime:
+    begins, ends = issued.certificate.not_valid_before_utc, issued.certificate.not_valid_after_utc
+    return Lifetime(start_s=int(begins.timestamp()), end_s=int(ends.timestamp()))
 
 
 def test_the_expiry_is_that_of_the_loaded_certificate_or_of_its_authority(tmp_path):
@@ -126,10 +128,15 @@ def test_the_expiry_is_that_of_the_loaded_certificate_or_of_its_authority(tmp_pa
     first, renewed = (issue("node", root, NAMES, days=days) for days in (5, 30_000))
     files = Kind([first], [unrelated, root]).write(tmp_path)
     tls, _ = node_tls(files)
-    assert dict.fromkeys(("HTTPS listener", "peer link", "listener SSL"), end_s(first)) == tls.ends_s
+    links = ("HTTPS listener", "peer link", "listener SSL")
+    assert {link: [lifetime(first), lifetime(root)] for link in links} == tls.lifetimes
     files["certificate"].write_bytes(renewed.pem)
     CertificateRenewal(tls).reload()
-    assert {end_s(first)} == set(tls.ends_s.values()), "without its key, the new certificate is not in use"
+    assert lifetime(first) == tls.lifetimes["peer link"][0], "without its key, the new certificate is not in use"
     Kind([renewed], [unrelated, root]).write(tmp_path)
     CertificateRenewal(tls).reload()
-    assert {end_s(root)} == set(tls.ends_s.values())
+    assert {link: [lifetime(renewed), lifetime(root)] for link in links} == tls.lifetimes
+    alone = issue("node", None, NAMES)
+    Kind([alone], [alone]).write(tmp_path)
+    CertificateRenewal(tls).reload()
+    assert [lifetime(alone)] == tls.lifetimes["peer link"], "a certificate that signs itself is no second one"

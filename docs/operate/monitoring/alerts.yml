@@ -66,7 +66,7 @@ groups:
         expr: |
           job:kraft_condition:max{
             severity!="notice",
-            condition!~"node_down|node_hangs|not_known_yet|no_leader|too_few_in_sync|under_replicated|transaction_hangs|disk_slow|follower_slow"
+            condition!~"node_down|node_hangs|not_known_yet|no_leader|too_few_in_sync|under_replicated|transaction_hangs|disk_slow|follower_slow|certificate_expires"
           } > 0
         for: 2m
         keep_firing_for: 3m
@@ -90,7 +90,7 @@ groups:
           summary: "The condition {{ $labels.condition }} has come and gone {{ $value }} times in an hour"
       - alert: KraftNotice
         # A bulk load is no incident. An overload that clients suffer from becomes a warning.
-        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!~"records_lost|hole_truncated|node_overloaded"}[5m]) > 0
+        expr: max_over_time(job:kraft_condition:max{severity="notice", condition!~"records_lost|hole_truncated|node_overloaded|certificate_expires"}[5m]) > 0
         annotations:
           summary: "`kraft status` has a notice: {{ $labels.condition }}"
 

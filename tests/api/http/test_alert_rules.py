@@ -23,6 +23,7 @@ UNDER_REPLICATED = "kafka_server_replicamanager_underreplicatedpartitions"
 FAILED_JOBS = "kraft_share_group_failed_jobs_total"
 QUEUE = {"sharegroup": "q", "topic": "t"}
 WITH_OWN_ALERT = {"no_leader", "too_few_in_sync", "under_replicated", "transaction_hangs", "disk_slow", "follower_slow"}
+WITH_OWN_ALERT |= {"certificate_expires", "certificate_expires_notice"}
 
 
 class Story:

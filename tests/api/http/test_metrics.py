@@ -16,6 +16,7 @@ from api.http.metrics import scrape as scraping
 from api.http.metrics.exposition import Family, labels_of
 from broker.replication import replica_role
 from broker.shares.context import ShareContext
+from runtime.tls.expiry import Lifetime
 from tests.api.http.queues import HttpQueue
 from tests.api.http.real_groups import group_cluster
 from tests.api.http.scrapes import Scraped
@@ -253,7 +254,7 @@ async def test_deliveries_are_counted_by_their_leader_also_after_the_queue_has_r
 
 
 async def test_dashboard_and_alerts_ask_only_for_what_there_is(api):
-    api.cluster.running_nodes[0].counts.certificate_ends_s = {"peer link": 1}
+    api.cluster.running_nodes[0].counts.certificate_lifetimes = {"peer link": [Lifetime(end_s=1, start_s=0)]}
     await api.ready("orders", 1)
     await api.produce("orders", 0, "a")
     assert 200 == (await api.commit("g", {("orders", 0): 0})).status
