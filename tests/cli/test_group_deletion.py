@@ -47,6 +47,17 @@ async def test_a_pattern_needs_a_confirmation_and_matches_whole_names(api, delet
     assert (0, ["a-2x"]) == ((await delete("--matching", r"a-\d", "-y"))[0], await existing(api, "a-"))
 
 
+async def test_a_group_without_a_name_does_not_stop_the_deletion_of_the_others(api, delete):
+    offsets = [{"topic_name": "t", "partition_id": 0, "offset": 0}]
+    for name in ("", "z-1", "z-" + 9_000 * "x"):  # no URL can have the first or the last
+        body = {"group_id": name, "offsets": offsets}
+        assert 204 == (await api("POST", f"{C}/consumer-groups:commit", json=body)).status
+    said = (await delete("--matching", "(z-.*)?", "-y"))[1]
+    assert "Keeping a group: its name is empty" in said
+    assert "Deleted group z-1." in said
+    assert "z-1" not in await existing(api, "z-")
+
+
 @pytest.mark.parametrize("words", [(), ("g", "--matching", "g"), ("g", "--queues"), ("--matching", "*")])
 async def test_wrong_arguments_of_a_deletion_are_a_usage_error(delete, words):
     assert 2 == (await delete(*words))[0]

@@ -131,6 +131,15 @@ def test_offsets_of_topics_that_members_no_longer_subscribe_to_expire():
     assert (3, None) == (group.offset(), group.offset("u"))
 
 
+def test_a_commit_with_the_longest_retention_is_stored_and_never_expires():
+    group = Conversation(offsets_retention_ms=DAY_MS)
+    group.commit(3, retention_ms=2**63 - 1)
+    group = group.successor()
+    group.now_ms += 100_000 * DAY_MS
+    expire_offsets(group)
+    assert 3 == group.offset()
+
+
 def test_a_commit_may_set_its_own_retention():
     group = Conversation()
     group.commit(3, retention_ms=1_000)
