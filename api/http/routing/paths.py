@@ -179,9 +179,10 @@ def is_forwarded(request: web.Request) -> bool:
 def redirect_to_leader(context: Context, request: web.Request, topic: Topic, partition: int) -> None:
     """Redirect the client to the partition's leader, by raising ApiError (307), if another node leads.
 
-    The new location has the same path and query, without the parameter `redirect`.
+    The new location has the same path and query, without the parameter `redirect`. A partition that the topic lacks has
+    no leader, so the caller goes on to refuse the request as it does without a redirect.
     """
-    leader = context.node.image.leader_of(topic, partition)
+    leader = context.node.image.leader_of(topic, partition) if 0 <= partition < len(topic.partitions) else None
     if leader is None or leader.broker_id == context.node.broker_id:
         return
     query = "&".join(part for part in request.rel_url.raw_query_string.split("&") if part.split("=")[0] != "redirect")

@@ -61,8 +61,10 @@ LOOP_KEY_BYTES_MAX: Final = 256 * 1024
 """The most bytes of keys that are hashed on the event loop to choose partitions. More are hashed in a thread."""
 TIME_WAIT_S: Final = 5.0
 TIME_POLL_S: Final = 0.02
+READ_ONLY: Final = "the topic is a read-only copy"
 PRODUCE_ERRORS: Final = {
-    409: "the producer's sequence is not the next one, or the records were written too long ago to know their offset",
+    409: f"{READ_ONLY}, the producer's sequence is not the next one, or the records were written too long ago to know "
+    "their offset",
     412: "the partition does not end at `expected_offset`",
     413: "a record is above the topic's `max.message.bytes`, or the body above `http.body.max.bytes`",
     422: "the body has no records, or too many; or a key or value does not fit its schema",

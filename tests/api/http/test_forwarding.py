@@ -123,6 +123,11 @@ async def test_a_client_that_prefers_a_redirect_is_redirected_to_the_leader(led_
         ("POST", f"/topics/t/partitions/{api.there}"),
     ):
         assert 307 == (await api(method, path + "?redirect=true")).status
+    for media_type in ("application/octet-stream", "application/vnd.kafka.recordbatch"):
+        write = {"data": build_batch([(None, b"v", (), 1)]), "headers": {"Content-Type": media_type}}
+        refusal = await api("POST", RECORDS + "?partition_id=70", **write)
+        redirected = await api("POST", RECORDS + "?partition_id=70&redirect=true", **write)
+        assert (404, refusal.body) == (redirected.status, redirected.body), "a missing partition has no leader"
 
 
 # -- S15: a produce reaches the leader at most once --------------------------------------------------------------------

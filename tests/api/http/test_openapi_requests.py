@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import re
 from collections.abc import Mapping
 
@@ -10,6 +11,7 @@ import pytest
 import pytest_asyncio
 from jsonschema import Draft202012Validator
 
+from api.http.access.quotas import WRITES
 from api.http.protocol.media import BINARY_V2
 from api.http.routes import routes
 from api.http.routing.path_templates import PATH_PARTS
@@ -200,3 +202,20 @@ async def test_the_answers_to_made_up_requests_are_described_ones(api):
                 parts = failure.exceptions if isinstance(failure, BaseExceptionGroup) else [failure]
                 failures += [f"{name}, {mode}: {part}" for part in parts]
     assert not failures, "\n\n".join(failures)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_the_document_has_the_refusals_of_empty_writes_and_of_writes_to_a_copy(tmp_path):
+    async with group_cluster(tmp_path, size=1) as api:
+        await api.cluster.create("orders")
+        await api.cluster.create("copy", mirror_source="a backup")
+        document, statuses = (await api("GET", "/openapi.json")).body, set()
+        for route in OPERATIONS.values():
+            if route.method != "POST" or "{topic}" not in route.path or route.quota is not WRITES:
+                continue
+            for topic, body in itertools.product(("orders", "copy"), ({}, {"records": []}, {"entries": []})):
+                path = route.path.format(**parts_of(route) | {"topic": topic, "partition": 0})
+                statuses.add(status := (await api("POST", path, json=body)).status)
+                assert str(status) in document["paths"][route.path]["post"]["responses"], (path, body)
+        assert statuses >= {409, 422}
