@@ -86,6 +86,13 @@ def test_far_etas_become_schedules_even_with_one_id_or_without_a_time_zone(app, 
 
 
 @in_ci
+def test_a_task_id_that_is_a_uuid_object_is_the_key_as_text(app, kraft, name):
+    text = "6f1c1f0e-8a54-4d0b-9f57-2f4f7d3c9a10"
+    app.send_task("now", task_id=uuid.UUID(text))
+    assert [text.encode()] == [record.key for record in kraft.read(f"{name}.celery")]
+
+
+@in_ci
 def test_purge_takes_only_its_queues_waiting_tasks(app, connection, kraft, name, caplog):
     for queue in ("celery", "other"):
         for countdown in (None, None, None, 10**8):
