@@ -1,16 +1,24 @@
 """`kraft produce --input csv` and `--input json` read files as people save them, or say why they can't."""
 
+import bz2
+import gzip
+import io
 import json
+import lzma
 import os
+import shlex
+import subprocess
+import tarfile
 import threading
 
 import pytest
 
-from cli.records.inputs import text_input
+from cli.records.inputs import line_source, text_input
 from cli.records.inputs.csv_input import CsvOptions, CsvReader
 from cli.records.inputs.json_input import JsonReader
 from cli.records.inputs.text_input import TextInput, runs_of
 from cli.terminal.failure import Failure
+from tests.programs import skip_without
 
 TABLE = 'id,name,total\n007,"Zoë ""Z"",\nBerlin",1.50\n8,,-5\n'
 ROWS = [{"id": "007", "name": 'Zoë "Z",\nBerlin', "total": "1.50"}, {"id": "8", "name": "", "total": "-5"}]
@@ -21,6 +29,7 @@ def reader_of(kind, source, notices, **options):
     if kind == "json":
         return JsonReader(source, key_field=options.get("key_field"), key_is_json=False, notice=notices.append)
     unset = dict.fromkeys(("separator", "decimal", "null_marker", "key_field", "value_types", "key_types"))
+    unset |= {"columns": ()}
     unset |= {"time_numbers": None, "quotes": None, "skip_lines": 0, "header_lines": (), "has_one_header": False}
     return CsvReader(source, CsvOptions(**unset | options), notices.append)
 
@@ -310,3 +319,62 @@ def test_a_harmless_notice_does_not_hide_a_later_one(read):
     assert "line 5 becomes a record" in read("csv", "id,size\n1,2\n2,3\nNA,x\nid,weight\n")[1]
     assert "line 3: a quote joins" in read("csv", 'a\n"x"\n"y\nz"\n', separator="\t")[1]
     assert 5 == read("csv", "word,kind\n" + "word,noun\n" * 50)[1].count("may be another header")
+
+
+def test_columns_name_the_cells_of_a_file_without_a_header(read):
+    columns, body = ("id", "name", "total"), TABLE.partition("\n")[2]
+    for content, options in ((body, {}), ("\ufeff" + body, {}), ("a,b,c\n" + body, {"skip_lines": 1})):
+        lines, said = read("csv", content, columns=columns, key_field="id", **options)
+        assert (ROWS, [b"007", b"8"], "") == (values(lines), [line.key for line in lines], said)
+    lines, said = read("csv", TABLE, columns=columns)
+    assert (ROWS, "line 1 repeats the header, and is skipped") == (values(lines), said)
+    assert [["1", "", ""], ["2", "b", "5"], ["2", "2", "2"]] == [
+        list(row.values()) for row in values(read("csv", "1;;\n2;b;5\n2;2;2\n", columns=columns)[0])
+    ]
+    for content in ("1,a\n", "1,a,5,6\n"):
+        lines, said = read("csv", content, columns=columns)
+        assert not lines
+        assert said.startswith("line 1 does not have a cell for each of the 3 names in --columns, but ")
+    assert "--columns has only id, name, total" in read("csv", body, columns=columns, key_field="key")[1]
+    assert "name its columns with --columns" in read("csv", body)[1]
+
+
+@pytest.mark.parametrize("columns", ["", "a,,b", "a, a"])
+def test_columns_need_names_of_their_own(kraft, columns):
+    assert "give each column its own name" in kraft("produce", "t", "--input", "csv", "--columns", columns).err
+
+
+def tar_of(content):
+    with tarfile.open(fileobj=(archive := io.BytesIO()), mode="w") as file:
+        (member := tarfile.TarInfo("rows")).size = len(content)
+        file.addfile(member, io.BytesIO(content))
+    return archive.getvalue()
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("pack", [gzip.compress, bz2.compress, lzma.compress, tar_of])
+@pytest.mark.parametrize(
+    ("words", "content", "value"),
+    [
+        ((), b"a\n", "a"),
+        (("--input", "csv", "--columns", "a, b"), b"1,2\n", '{"a":"1","b":"2"}'),
+        (("--input", "json"), b"[7]", "7"),
+    ],
+)
+def test_compressed_input_is_refused_with_a_command_that_works(kraft, cluster, pack, words, content, value):
+    cluster.add_topic("t", 1)
+    ended = kraft("produce", "t", *words, stdin=pack(content))
+    assert (1, []) == (ended.code, cluster.values("t"))
+    *_, unpacking, command = ended.err.splitlines()[0].partition("its records: ")[2].split(" | ")
+    program = shlex.split(unpacking.partition(" < ")[0])
+    skip_without(program[0])
+    unpacked = subprocess.run(program, input=pack(content), capture_output=True, check=True).stdout
+    assert 0 == kraft(*shlex.split(command)[1:], stdin=unpacked).code
+    assert [value] == cluster.values("t")
+
+
+def test_compression_is_recognised_in_a_pipe_that_delivers_single_bytes(kraft, cluster, monkeypatch):
+    monkeypatch.setattr(line_source, "READ_BYTES", 1)
+    cluster.add_topic("t", 1)
+    assert "compressed with bzip2" in kraft("produce", "t", stdin=bz2.compress(b"a\n")).err
+    assert (0, ["BZh9"]) == (kraft("produce", "t", stdin=b"BZh9").code, cluster.values("t"))

@@ -1,4 +1,4 @@
-"""`kraft produce --input csv`: converts each row to a JSON object whose field names come from the header.
+"""`kraft produce --input csv`: converts each row to a JSON object with the field names of the header or `--columns`.
 
 Only a piece of the file is in memory at a time. Invariant: a cell keeps its exact text unless a schema gives its column
 a type. A row whose number of cells does not match the header is refused, because its cells may have moved into the
@@ -48,6 +48,8 @@ _TOTAL: Final = re.compile(r"\s*(grand )?(totals?|sum|summe|gesamt):?\s*", re.IG
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CsvOptions:
+    columns: tuple[str, ...]
+    """The names of the columns if the input has no header, and otherwise empty."""
     separator: str | None
     skip_lines: int
     decimal: str | None
@@ -136,7 +138,9 @@ class CsvReader:
         csv.field_size_limit(2**31 - 1)  # `_Lines` has the limit
         sample = self._read_sample()
         rows = sample_rows(sample, self._lines.taken + 1, self._separator, has_quotes=self._has_quotes)
-        if rows:
+        if self._options.columns:
+            self._take_names(list(self._options.columns), len(self._options.columns), "--columns")
+        elif rows:
             check_for_title(self._of_first_file(rows))
         # People who type a blank after each comma do so in the header too. In other files blanks belong to the cell.
         header_text = sample[rows[0].number - self._lines.taken - 1].rstrip() if rows else ""
@@ -266,18 +270,20 @@ class CsvReader:
         self._take_header(row)
         return True
 
+    def _take_names(self, names: list[str], width: int, origin: str) -> None:
+        self._names, self._watch = names, HeaderWatch(names)
+        self._header_width, self._width_max = width, 0
+        key_field = self._options.key_field
+        if key_field is not None and key_field not in (names[0] or INDEX_NAME, *filter(None, names)):
+            raise Failure(f"--key-field {key_field}: {origin} has only {_listed(names)}")
+
     def _take_header(self, header: Row) -> None:
-        self._names = column_names(header)
-        self._watch = HeaderWatch(self._names)
-        self._header_width, self._width_max = len(header.cells), 0
+        self._take_names(column_names(header), len(header.cells), f"the header in line {header.number}")
         self._header_has_quotes = '"' in self._lines.row_lines[0]
-        key_field, listed = self._options.key_field, ", ".join(filter(None, self._names))[:200]
-        if key_field is not None and key_field not in (self._names[0] or INDEX_NAME, *filter(None, self._names)):
-            raise Failure(f"--key-field {key_field}: the header in line {header.number} has only {listed}")
+        key_field = self._options.key_field
         if any(map(_NUMBER.fullmatch, self._names)):
-            self._notice_once(
-                "numbers", f"line {header.number} is taken for the header, although it has numbers: {listed!r}"
-            )
+            taken = f"line {header.number} is taken for the header, although it has numbers: {_listed(self._names)!r}"
+            self._notice_once("numbers", f"{taken}. If the file has no header, name its columns with --columns")
         if set(self._names) >= _EXPORT_SIGNS:
             export = (
                 f"line {header.number} is the header of kraft consume --format csv, and each row would become a new "
@@ -300,7 +306,9 @@ class CsvReader:
             cause = "it ends like the header, so a line break may be missing between two files that were joined"
         elif not any(map(_NUMBER.match, row.cells)):
             cause += f". If it is the header of another file, add --header-at {row.number}"
-        raise Failure(f"line {row.number} does not have the header's {columns} cells, but {cells}: {cause}")
+        is_named = tuple(self._names) == self._options.columns
+        wanted = f"a cell for each of the {columns} names in --columns" if is_named else f"the header's {columns} cells"
+        raise Failure(f"line {row.number} does not have {wanted}, but {cells}: {cause}")
 
     def _record(self, row: Row) -> Line:
         options = self._options
@@ -350,3 +358,7 @@ class CsvReader:
             )
         except ValueError as error:
             raise Failure(f"line {row.number}, column {name}: {error}") from None
+
+
+def _listed(names: list[str]) -> str:
+    return ", ".join(filter(None, names))[:200]

@@ -1,9 +1,13 @@
 """Recognises files that were passed to `kraft produce` in the wrong way, and suggests the right command for them."""
 
+import os
 import re
 import shlex
 from pathlib import Path
 from typing import Final
+
+from cli.terminal.command_line import input_file, shell_line, typed_arguments
+from cli.terminal.failure import Failure
 
 PRINTED_RECORD: Final = re.compile(rb'\{"(topic_name": ?"|topic":"[\w.-]+","partition":|event":"start","id":"\d)')
 _PARQUET: Final = (
@@ -13,25 +17,48 @@ _PARQUET: Final = (
 _WORKBOOK: Final = "save the sheet as CSV, and use kraft produce TOPIC --input csv < FILE"
 _BINARY_KINDS: Final = {
     b"PAR1\x15": ("a Parquet file", _PARQUET),
-    b"PK\x03\x04": ("a workbook or another ZIP file", _WORKBOOK),
+    b"PK\x03\x04": ("a workbook or another ZIP file", f"pipe unzip -p FILE into the command, or {_WORKBOOK}"),
     b"\xd0\xcf\x11\xe0": ("a workbook or another Office file", _WORKBOOK),
-    b"\x1f\x8b\x08": ("compressed with gzip", "unpack it with zcat FILE | kraft produce TOPIC"),
-    b"\x28\xb5\x2f\xfd": ("compressed with zstd", "unpack it with zstdcat FILE | kraft produce TOPIC"),
     b"Obj\x01": ("an Avro file", "for its records, use fastavro FILE | kraft produce TOPIC --input json"),
 }
 """Maps the first bytes of a binary file to a description of the file, and to advice on how to produce its records."""
+_COMPRESSIONS: Final = {
+    b"\x1f\x8b\x08": "gzip",
+    b"\x28\xb5\x2f\xfd": "zstd",
+    b"\x50\x2a\x4d\x18": "zstd",  # as pzstd writes it
+    b"\xfd7zXZ\0": "xz",
+    b"\x04\x22\x4d\x18": "lz4",
+    **{b"BZh%d1AY&SY" % level: "bzip2" for level in range(1, 10)},
+}
+"""Maps the first bytes of a compressed file to the program that unpacks it with `-dc`."""
+_MAGICS: Final = (*_BINARY_KINDS, *_COMPRESSIONS)
+_TAR: Final = re.compile(rb"(?s).{256}\0ustar[\0 ]")
 _INPUTS: Final = {".csv": "csv", ".tsv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}
 
 
-def binary_advice(head: bytes) -> str | None:
-    """Return advice if `head`, the start of the input, belongs to a known kind of binary file.
+def read_head(descriptor: int, size_bytes: int, *, bytes_min: int = 1) -> bytes:
+    """Read the first piece of an input that must be text. Raise Failure for a known kind of binary or compressed file.
 
-    Otherwise return None.
+    It waits for more than `bytes_min` only while the piece may be the start of such a file, which no typed line is.
     """
+    head = b""
+    while len(head) < bytes_min or any(magic != head and magic.startswith(head) for magic in _MAGICS):
+        if not (more := os.read(descriptor, size_bytes)):
+            break
+        head += more
+    whole = "kraft produce TOPIC -f FILE writes it as one record"
     for magic, (kind, way) in _BINARY_KINDS.items():
         if head.startswith(magic):
-            return f"the input is {kind}, not text: {way}; kraft produce TOPIC -f FILE writes it as one record"
-    return None
+            raise Failure(f"the input is {kind}, not text: {way}; {whole}")
+    if program := next((name for magic, name in _COMPRESSIONS.items() if head.startswith(magic)), None):
+        kind, unpacking = f"compressed with {program}", f"{program} -dc"
+    elif _TAR.match(head):
+        kind, unpacking = "a tar archive", "tar -xOf -"
+    else:
+        return head
+    pipe = f"{unpacking} < {file}" if (file := input_file(descriptor)) else f"... | {unpacking}"
+    command = f"{pipe} | {shell_line(typed_arguments())}"
+    raise Failure(f"the input is {kind}, not text. {whole}, and this writes its records: {command}")
 
 
 def file_name_advice(topic: str, value: str) -> str | None:
@@ -49,7 +76,7 @@ def file_name_advice(topic: str, value: str) -> str | None:
     kind = "ndjson" if PRINTED_RECORD.match(head) else kind
     if kind is not None:
         way = f"{command} --input {kind} < {name} writes its records"
-    elif b"\0" in head or binary_advice(head):
+    elif b"\0" in head or head.startswith(_MAGICS):
         way = f"{command} -f {name} writes it as one record"
     else:
         way = f"{command} < {name} writes its lines, and -f {name} the whole file as one record"

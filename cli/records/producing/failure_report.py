@@ -2,17 +2,14 @@
 
 import contextlib
 import os
-import shlex
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 from typing import Final
-
-import click
 
 from cli.records.inputs.line_runs import numbers_text
 from cli.records.producing.producer import Producer
 from cli.records.producing.resume_file import ResumeFile
 from cli.records.producing.resumption import ResumePoint, Resumption
+from cli.terminal.command_line import input_file, shell_line, typed_arguments
 from cli.terminal.rendering import count
 
 _RESUME_OPTIONS: Final = ("--resume", "--resume-at", "--also-written")
@@ -36,7 +33,7 @@ def failure_report(producer: Producer, resumption: Resumption, noun: str, descri
         by_text = {resumption.text_of(ResumePoint(min(own), own)): batch for batch, own in numbers.items()}
         with contextlib.suppress(OSError, RuntimeError):  # without a home that takes files, the lines must do
             path = ResumeFile(producer.ids, resumption.text_of(point), by_text, digest, lines).save()
-            command = resume_command(click.get_current_context().meta["kraft.arguments"], path, descriptor)
+            command = resume_command(typed_arguments(), path, descriptor)
             unknown = f", {sum(map(len, numbers.values())):,} with an unknown outcome" if batches else ""
             return (
                 f"{count(producer.receipts.records, 'record')} acknowledged{unknown}. To write what is missing from "
@@ -85,14 +82,5 @@ def resume_command(arguments: Sequence[str], path: str, descriptor: int | None) 
     ]
     # A `--` either ends the options or is an option's value, so `--resume` is safe on neither side of it.
     at = kept.index("produce") + 1 if "--" in kept else len(kept)
-    line = " ".join(map(_quoted, ["kraft", *kept[:at], "--resume", path, *kept[at:]]))
-    with contextlib.suppress(OSError):  # only Linux names the file
-        if descriptor is not None and (source := Path(f"/proc/self/fd/{descriptor}").readlink()).is_file():
-            line += f" < {_quoted(str(source))}"
-    return line
-
-
-def _quoted(word: str) -> str:
-    if word.isprintable():
-        return shlex.quote(word)
-    return "$'" + "".join(f"\\x{byte:02x}" for byte in os.fsencode(word)) + "'"
+    line = shell_line([*kept[:at], "--resume", path, *kept[at:]])
+    return f"{line} < {file}" if (file := input_file(descriptor)) else line
