@@ -18,7 +18,7 @@ from cli.client.http_client import HttpClient, trusting_context
 from cli.client.login import chosen_access
 from cli.local.data_directory import HOST, read_cluster
 from cli.terminal.failure import ExitCode, Failure
-from cli.terminal.installation import KEY, Installation
+from cli.terminal.installation import uncompiled_text
 from cli.terminal.invocation import Invocation, command, current, data_directory_option
 from cli.terminal.rendering import count, print_document, table_lines
 from kraft_log.core.access.search import usual_http_port
@@ -71,11 +71,7 @@ def doctor(*, config_files: tuple[str, ...], data_directory: str) -> None:
 
 def _notices() -> list[str]:
     """Return what is worth knowing about this installation but is no problem, and so leaves the exit code at 0."""
-    installed: Installation | None = click.get_current_context().meta[KEY]  # None if a program has called `run`
-    if installed is None or (state := installed.compiled_state()) == "compiled":
-        return []
-    advice = "Nodes need more CPU time without compiled modules, which pip builds if it finds a C compiler."
-    return [f"this installation is {state}. {advice}"]
+    return [f"this installation is {text}"] if (text := uncompiled_text()) else []
 
 
 def _files(invocation: Invocation, given: Sequence[str], directory: Path) -> list[Path]:

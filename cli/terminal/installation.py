@@ -3,7 +3,10 @@
 The application starts the command line and passes these functions in, because `cli` must not import it.
 """
 
+import os
+import shlex
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
 import click
@@ -24,3 +27,18 @@ def installation() -> Installation:
     """Return the installation that started the current command."""
     found: Installation = click.get_current_context().meta[KEY]
     return found
+
+
+def uncompiled_text() -> str | None:
+    """Return "not compiled: " with the reason and the remedy, or None if new nodes are compiled."""
+    installed: Installation | None = click.get_current_context().meta[KEY]  # None if a program has called `run`
+    if installed is None or (state := installed.compiled_state()) == "compiled":
+        return None
+    script = Path(__file__).parents[2] / "scripts/build"  # only a checkout has it
+    shortest = min(str(script), os.path.relpath(script), key=len)
+    remedy = f"run {shlex.quote(shortest)}" if script.is_file() else "install Kraft again"
+    if "KRAFT_COMPILED=no" in state:
+        remedy = "unset that variable" + ("" if state.endswith("=no") else f", {remedy}")
+    elif "to build them" in state:
+        remedy = f"install gcc and Python's headers, {remedy}"
+    return f"{state}. That takes up to 1.8 times the CPU time, so {remedy} and restart the nodes."

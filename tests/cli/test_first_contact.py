@@ -4,10 +4,13 @@ import json
 import shlex
 import subprocess
 import sys
+from pathlib import Path
 
+import click
 import pytest
 
 from cli.main import COMMANDS, SECTIONS, run
+from cli.terminal import installation
 from cli.terminal.installation import Installation
 from kraft_log import Client
 from kraft_log.core.release import VERSION
@@ -151,3 +154,36 @@ def test_a_member_of_a_group_says_that_it_waits_only_if_no_record_comes(away, kr
     monkeypatch.setattr("cli.consume.GROUP_WAITING_AFTER_S", 0.01)
     assert 5 == run([*consume, "--timeout", "1"])
     assert "Waiting for records" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_checkout", "remedy"),
+    [
+        ("scripts/build was not run", True, "run scripts/build"),
+        ("KRAFT_COMPILED=no", True, "unset that variable"),
+        ("KRAFT_COMPILED=no when it was built", False, "unset that variable, install Kraft again"),
+        ("there was no Python.h to build them", False, "install gcc and Python's headers, install Kraft again"),
+    ],
+)
+def test_the_remedy_for_uncompiled_nodes_fits_the_installation(monkeypatch, tmp_path, reason, is_checkout, remedy):
+    monkeypatch.chdir(Path(__file__).parents[2])
+    if not is_checkout:
+        monkeypatch.setattr(installation, "__file__", str(tmp_path / "kraft_bundle/cli/terminal/installation.py"))
+    with click.Context(click.Command("up")) as context:
+        context.meta[installation.KEY] = installed(f"not compiled: {reason}")
+        assert installation.uncompiled_text().endswith(f", so {remedy} and restart the nodes.")
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_up_says_in_one_line_that_the_nodes_which_it_starts_are_not_compiled(away, fake_nodes, capfd):
+    uncompiled = installed("not compiled: there was no C compiler")
+    for words, state, lines_count in (
+        (["up", "--any-port"], uncompiled, 1),
+        (["up"], uncompiled, 0),
+        (["down"], uncompiled, 0),
+        (["up"], installed("compiled"), 0),
+    ):
+        assert 0 == run(words, state)
+        out, err = capfd.readouterr()
+        assert (0, lines_count) == (out.count("compil"), err.count("The nodes are not compiled: there was no C"))
