@@ -85,3 +85,29 @@ def test_a_finished_environment_is_not_touched_again(checkout, tmp_path):
     ended = environment(checkout, path)
     assert (0, "") == (ended.returncode, ended.stderr)
     assert f"made in {checkout}/.venv/bin" == ended.stdout.strip()
+
+
+@pytest.mark.parametrize(
+    ("pip_settings", "uv_code", "installers"),
+    [
+        ("global.timeout='9'", 0, ["uv"]),
+        ("", 2, ["uv", "pip"]),
+        ("global.index-url='file:///index'", 0, ["pip"]),
+        ("install.extra-index-url='file:///index'", 0, ["pip"]),
+        (":env:.find-links='/wheels'", 0, ["pip"]),
+        (":env:.no-index='1'", 0, ["pip"]),
+        (":env:.constraint='own.txt'", 0, ["pip"]),
+        (":env:.build-constraint='own.txt'", 0, ["pip"]),
+    ],
+)
+def test_uv_installs_unless_it_fails_or_pip_has_other_sources(checkout, tmp_path, pip_settings, uv_code, installers):
+    python = 'case "$3" in config) echo "$SETTINGS";; install) echo pip "$@" >>calls;; esac'
+    path = only_tools(tmp_path / "bin", uv=f'echo uv "$@" >>calls; exit {uv_code}', python=python)
+    (checkout / ".venv/bin").mkdir(parents=True)
+    shutil.copy(tmp_path / "bin/python", checkout / ".venv/bin")
+    assert 0 == environment(checkout, path, SETTINGS=pip_settings).returncode
+    calls = (checkout / "calls").read_text().splitlines()
+    assert installers == [call.split()[0] for call in calls]
+    assert all(call.endswith("--editable .[protobuf,s3]") for call in calls)
+    wanted = "--no-python-downloads --compile-bytecode --build-constraint scripts/build-constraints.txt"
+    assert all(wanted in call for call in calls if call.startswith("uv"))
