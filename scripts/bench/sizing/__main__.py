@@ -11,7 +11,7 @@ from typing import Final
 
 from scripts.bench.nodes import cluster
 from scripts.bench.report import parser, show
-from scripts.bench.sizing import costs, read_loads, stored_state, waiting_clients
+from scripts.bench.sizing import churn, costs, read_loads, stored_state, waiting_clients
 from scripts.bench.sizing.limited_nodes import Load, limited_cluster
 
 LOADS: Final[dict[Load, int]] = {**read_loads.LOADS, **waiting_clients.LOADS, **stored_state.LOADS}
@@ -19,7 +19,8 @@ LOADS: Final[dict[Load, int]] = {**read_loads.LOADS, **waiting_clients.LOADS, **
 
 
 def main() -> None:
-    parts, loads = {part.__name__: part for part in costs.PARTS}, {load.__name__: load for load in LOADS}
+    parts = {part.__name__: part for part in (*costs.PARTS, churn.churn)}
+    loads = {load.__name__: load for load in LOADS}
     options = parser(__doc__)
     options.add_argument("--only", choices=[*parts, *loads], action="append", help="run only this; may be repeated")
     options.add_argument("--mib", type=int, default=512, help="the memory limit of each node under a load")
@@ -29,7 +30,8 @@ def main() -> None:
     try:
         for name in chosen.only or [*parts, *loads]:
             if name in parts:
-                with cluster(3 if name == "partitions" else 1, directory=chosen.directory) as made:
+                words = churn.OPTIONS if name == "churn" else ()
+                with cluster(3 if name == "partitions" else 1, directory=chosen.directory, options=words) as made:
                     figures += parts[name](made)
                 continue
             with limited_cluster(LOADS[loads[name]], chosen.mib * costs.MIB, chosen.directory) as limited:
