@@ -20,7 +20,7 @@ from tests.faults.record_batches import Producer
 from tests.faults.workload import PAUSE_S, Workload
 
 RETRIED_UNKNOWN_S = 60.0
-DELIVERY_TIMEOUT_MS = 60_000
+FLUSH_S = 65.0
 MAX_SEQUENCE = 2**31 - 1
 
 
@@ -101,7 +101,7 @@ class ReplicatedWorkload(Workload):
                 "enable.idempotence": True,
                 "acks": "all",
                 "linger.ms": 5,
-                "delivery.timeout.ms": DELIVERY_TIMEOUT_MS,
+                "message.timeout.ms": 0,  # after a timeout it resends under a new epoch, which no broker can recognise
                 "reconnect.backoff.max.ms": 500,
                 "retry.backoff.ms": 50,
                 "log_level": 0,
@@ -111,8 +111,9 @@ class ReplicatedWorkload(Workload):
                 self._deliver(producer, partition, f"{partition}/{name}/{next(counter)}")
                 self._stopping.wait(self.think_s / 10)
                 producer.poll(0.01 if self.in_flight > 100 or chance.random() < 0.2 else 0)
-            left = producer.flush(DELIVERY_TIMEOUT_MS / 1000 + 5)
-            assert left == 0, f"{left} messages were neither delivered nor given up by their deadline (L1)"
+            if producer.flush(FLUSH_S):
+                producer.purge()  # their delivery reports then have an error
+            assert 0 == producer.flush(FLUSH_S), "messages were neither delivered nor given up"
 
     def _deliver(self, producer: confluent_kafka.Producer, partition: int, value: str) -> None:
         began_s = time.monotonic()

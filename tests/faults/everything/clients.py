@@ -44,6 +44,8 @@ from tests.faults.transactions.producers import LIBRDKAFKA, LibrdkafkaProducer, 
 THINK_S = 0.5
 REGISTRATION_PAUSE_S = 5.0
 DELIVERY_TIMEOUT_S = 15
+IDEMPOTENT = {"enable.idempotence": True, "message.timeout.ms": 0}
+"""After a timeout librdkafka takes a new epoch and sends its open batches again, which no broker can recognise."""
 PYTHON_GROUPS = ("python", "python-async")
 RACK_GROUPS = ("rack-committed", "rack-uncommitted")
 """The groups that always have a rack, and so read most partitions from a follower."""
@@ -159,11 +161,8 @@ class Writers(ClientThreads):
 
     def _librdkafka(self, _: str, chance: random.Random) -> None:
         """A fatal error, such as a sequence that a shorter log does not expect, restarts the application."""
-        # The delivery timeout must outlast every outage. After a timeout librdkafka takes a new epoch and sends its
-        # other open batches again, which no broker can recognise as repeats.
-        settings = {"enable.idempotence": True, "delivery.timeout.ms": 900_000}
         while not self._stopping.wait(THINK_S):
-            producer = confluent_kafka.Producer(connection_settings(self._shared) | settings)
+            producer = confluent_kafka.Producer(connection_settings(self._shared) | IDEMPOTENT)
             try:
                 while not self._stopping.is_set():
                     produce(self._shared, producer, chance.choice(TOPICS), chance.randrange(PARTITIONS))

@@ -9,7 +9,14 @@ import time
 import confluent_kafka
 
 import kraft_log
-from tests.faults.everything.clients import DELIVERY_TIMEOUT_S, Shared, connection_settings, http_servers, produce
+from tests.faults.everything.clients import (
+    DELIVERY_TIMEOUT_S,
+    IDEMPOTENT,
+    Shared,
+    connection_settings,
+    http_servers,
+    produce,
+)
 from tests.faults.everything.evidence import PARTITIONS
 from tests.faults.history import Outcome, Send
 
@@ -22,7 +29,7 @@ class LastingProducers:
     def __init__(self, shared: Shared, topic: str) -> None:
         self._shared = shared
         self._topic = topic
-        self._librdkafka = confluent_kafka.Producer(connection_settings(shared) | {"enable.idempotence": True})
+        self._librdkafka = confluent_kafka.Producer(connection_settings(shared) | IDEMPOTENT)
         self._python = kraft_log.Client(http_servers(shared), timeout_s=CALL_TIMEOUT_S)
 
     def write(self) -> None:
