@@ -229,8 +229,9 @@ class SimulatedCluster:
         bug = self.bug or next(iter(self.loop.bugs), None)
         if bug is not None:
             raise bug
-        for node in self.nodes().values():
-            node.repairs.verify()
+        for process in self.processes.values():
+            if process.node is not None and process.os_process.is_alive:
+                process.node.repairs.verify()
 
     async def until(self, condition: object, what: str, within_s: float, *, promise: str = "L1") -> None:
         """Wait for `condition()`; raises a violation of `promise` after `within_s`."""
