@@ -18,6 +18,9 @@ storage:
   size: 20Gi
   # The storage class of the volumes, if it is not the default class. An upgrade alone can't change it either.
   className: ""
+  # With 10, a topic that fills the last tenth of the volumes is refused while the others continue
+  # (`log.dir.shared.percent`). 0 leaves that off.
+  sharedPercent: 0
 
 # Settings of all nodes, such as `num.partitions: 6`. They are stored in a ConfigMap.
 # See docs/reference/configuration.md.

@@ -8,6 +8,7 @@ from broker.clock import SystemClock
 from broker.clock_check import ClockCheck
 from broker.machine import THIS_MACHINE
 from broker.metrics import BrokerCounts
+from broker.replication.short_disks import ShortDisks
 from broker.replication.unserved_clients import UnservedClients
 from metadata.image import Image
 from runtime.background.backoff import Alarm
@@ -32,5 +33,6 @@ def stand_in_node(**attributes: object) -> SimpleNamespace:
         "has_blocked_links": False,
         "counts": BrokerCounts(),
         "unserved": UnservedClients(),
+        "short_disks": ShortDisks(),
     }
     return SimpleNamespace(**usual | attributes)

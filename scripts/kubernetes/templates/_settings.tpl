@@ -26,6 +26,9 @@ single node that restarted as the cluster grows would refuse writes meanwhile.
   "default.replication.factor" "-1"
   "auto.replica.moves" "balance"
 }}
+{{- with .Values.storage.sharedPercent }}
+  {{- $_ := set $settings "log.dir.shared.percent" (toString .) }}
+{{- end }}
 {{- with .Values.store.url }}
   {{- $_ := set $settings "remote.storage.url" . }}
 {{- end }}

@@ -37,6 +37,7 @@ from broker.health.trouble_reasons import NodeView
 from broker.metrics import BrokerCounts, TopicCounts
 from broker.replication.replica import Fetched
 from broker.replication.replica_role import ReplicaRole
+from broker.replication.short_disks import ShortDisks
 from broker.replication.unserved_clients import UnservedClients
 from broker.schemas.client import SchemaClient
 from broker.schemas.coordinator import NoLog, RegistryCoordinator
@@ -292,6 +293,7 @@ class FakeNode:
         self.follower_lag = FollowerLag(self)
         self.leader_changes = Alarm()
         self.unserved = UnservedClients()
+        self.short_disks = ShortDisks()
         self.shares = SimpleNamespace(context=SimpleNamespace())
         self.calls = SimpleNamespace(incoming=CallHandlers(), records=RecordLinks(self, ReceiveBuffers(0), self._link))
         self.groups = SimpleNamespace(groups=self._no_coordinator)

@@ -1,0 +1,39 @@
+"""Knows from the controller's last summary which brokers are short of space, and decides which topics are refused.
+
+Each broker measures its disks (`broker/disks/growth.py`), but only a leader refuses, and only the writes of clients.
+Followers store whatever their leader has accepted, so no topic's share takes a replica out of sync.
+"""
+
+from collections.abc import Collection
+from uuid import UUID
+
+from metadata.broker_reports import ClusterTroubles, ShortSpace, full_disks_of
+
+
+class ShortDisks:
+    """The brokers of the cluster whose disks are short of space, and the topics that have outgrown them."""
+
+    def __init__(self) -> None:
+        self.on_summary(ClusterTroubles())
+
+    def on_summary(self, troubles: ClusterTroubles) -> None:
+        self._reports: tuple[ShortSpace, ...] = troubles.short_spaces or ()
+        self.full_ids = {disk.broker_id for disk in full_disks_of(troubles)}
+        self.filling_ids = {one.broker_id for one in self._reports if one.is_filling}
+        self.short_ids = {one.broker_id for one in self._reports} | self.full_ids
+        self.outgrown_topic_ids = {topic_id for one in self._reports for topic_id in one.outgrown}
+
+    def refusing_ids(
+        self, topic_id: UUID, in_sync: Collection[int], replicas_count: int, *, is_for_workers: bool = False
+    ) -> list[int]:
+        """Return the brokers for whose sake a partition refuses writes, or none if it accepts them.
+
+        It accepts them while half of its replicas are in sync and have space for the topic. So one small disk stops no
+        topic: its broker hands its partitions over when it is full (S19).
+        """
+        short = [
+            one.broker_id
+            for one in self._reports
+            if one.broker_id in in_sync and topic_id in (one.exhausted if is_for_workers else one.outgrown)
+        ]
+        return short if 2 * (len(in_sync) - len(short)) < replicas_count else []
