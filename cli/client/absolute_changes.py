@@ -6,6 +6,7 @@ A cluster that is not upgraded to release 0.5.0 refuses these forms. It gets the
 from http import HTTPStatus
 
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.queue_retention import confirm_seek
 from kraft_log.api_types import GroupOffsetReset, NewOffset, ResetOffsetData, RetryRequest
 from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
 from kraft_log.core.requests.session import CALLS
@@ -25,11 +26,15 @@ def delete_topic(client: HttpClient, name: str) -> None:
 
 
 def reset_offsets(client: HttpClient, group: str, reset: GroupOffsetReset, *, is_queue: bool) -> list[ResetOffsetData]:
-    """Learn the new offsets from a dry run, and then set exactly those. Return the old and new offsets."""
+    """Learn the new offsets from a dry run, and then set exactly those. Return the old and new offsets.
+
+    Ask or warn first if the skipped records would be deleted.
+    """
     build = CALLS.reset_share_group_offsets if is_queue else CALLS.reset_consumer_group_offsets
     planned = client.ask(build(group, reset | {"dry_run": True})._replace(is_write=False), repeatable=True)["data"]
     if reset.get("dry_run"):
         return planned
+    confirm_seek(client, group, planned, is_queue=is_queue)
     offsets: list[NewOffset] = [
         {"topic_name": row["topic_name"], "partition_id": row["partition_id"], "offset": row["new_offset"]}
         for row in planned

@@ -6,6 +6,7 @@ from typing import Final
 
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.client.questions import ask_or_warn
+from cli.client.queue_retention import RETENTION_QUEUE, queue_setting_losses
 from cli.terminal.failure import Failure
 from kraft_log.api_types import AlteredConfig
 from kraft_log.core.protocol.error_codes import TOPIC_NOT_FOUND
@@ -16,8 +17,14 @@ RETENTION_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
 def confirm_topic_changes(client: HttpClient, topic: str, changes: Sequence[AlteredConfig]) -> None:
     """Ask or warn if these changes would delete stored records. Raise Failure if the operator declines."""
     wanted = {one["name"]: str(one.get("value", "default")) for one in changes if one["name"] in RETENTION_KEYS}
-    if wanted:
-        ask_or_warn(client, f"Change topic {topic}", lambda: _retention_losses(client, topic, wanted))
+    queue = next((one.get("value") for one in changes if one["name"] == RETENTION_QUEUE), None)
+
+    def find_losses() -> Iterator[str]:
+        yield from _retention_losses(client, topic, wanted) if wanted else ()
+        yield from queue_setting_losses(client, topic, str(queue).strip()) if queue else ()
+
+    if wanted or queue:
+        ask_or_warn(client, f"Change topic {topic}", find_losses)
 
 
 def _retention_losses(client: HttpClient, topic: str, wanted: dict[str, str]) -> Iterator[str]:

@@ -411,3 +411,27 @@ async def test_dialogs_count_what_a_deletion_or_a_shorter_retention_destroys(tab
     await button(dialog, "Save").click()
     await expect(dialog).to_have_count(0)
     assert "30" == ask(cluster, "GET", "/topics/payouts/configs/retention.ms")["value"]
+
+
+async def test_dialogs_say_what_retention_queue_deletes_and_who_else_reads_the_topic(tab, cluster):
+    create(cluster, "parcels")
+    write(cluster, "parcels", 25)
+    for group, offset in (("packers", 20), ("auditors", 3)):
+        offsets = [{"topic_name": "parcels", "partition_id": 0, "offset": offset}]
+        ask(cluster, "POST", f"/share-groups/{group}/offsets:reset", {"offsets": offsets})
+    dialog = tab.get_by_role("dialog")
+    await tab.goto(address(cluster, "/console/topics?topic=parcels"))
+    await tab.get_by_role("link", name="Settings").click()
+    await button(tab, "Change retention.queue").click()
+    await dialog.get_by_label("Value").fill("packers")
+    await button(dialog, "Save").click()
+    await expect(dialog).to_contain_text("About 20 records will go")
+    await expect(dialog).to_contain_text("before them: auditors.")
+    await dialog.get_by_label("Accept the loss of records").check()
+    await button(dialog, "Save").click()
+    await expect(dialog).to_have_count(0)
+    await tab.goto(address(cluster, "/console/queues?queue=packers"))
+    await tab.get_by_role("link", name="Settings").click()
+    await button(tab, "Reset offsets").click()
+    await dialog.get_by_label("Read again from").select_option("latest")
+    await expect(dialog).to_contain_text("records will go, even if a mirror or a backup has not copied them")

@@ -223,3 +223,17 @@ async def test_q10_a_seek_that_is_stored_before_a_trim_keeps_its_jobs(nodes, mon
     has_moved.set()
     assert 0 == await checking
     assert ["a", "b"] == values(await queue.acquire(timeout=30_000))
+
+
+async def test_the_commands_warn_before_the_setting_or_a_seek_deletes_records_and_name_the_other_groups(nodes, capfd):
+    queue = await HttpQueue(nodes).create(*"abcde")
+    configure = "topic", "config", queue.name, "-c", f"retention.queue={queue.name}"
+    await finish(queue, "accept", "accept")
+    assert "Warning" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", 1))[1]
+    await nodes.commit(f"{queue.name}-audit", {(queue.name, 0): 1})
+    code, output = await run_command(nodes, capfd, *configure)
+    assert (0, True, True) == (code, "About 3 records will go" in output, f"them: {queue.name}-audit." in output)
+    assert "Warning" not in (await run_command(nodes, capfd, *configure))[1]
+    assert "Warning" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", -1))[1]
+    code, output = await run_command(nodes, capfd, "group", "seek", queue.name, "--to", "end")
+    assert (0, True, True) == (code, "About 5 records will go" in output, f"them: {queue.name}-audit." in output)

@@ -29,7 +29,7 @@ export function stateBadge(state) {
 
 /** The buttons that reset a group's offsets and delete it. `topics()` returns the topic of each of its partitions, and `losses()` counts for the deletion. */
 export function groupActions(group, { topics, noun, text, losses, onReset, onDelete }) {
-  const reset = async () => (await resetOffsets(group, [...new Set(topics())])) && onReset?.();
+  const reset = async () => (await resetOffsets(group, [...new Set(topics())], { isQueue: noun === "queue" })) && onReset?.();
   const remove = async () => {
     const submit = () => call("deleteKafkaConsumerGroup", { group });
     if (!(await confirmDeed({ title: `Delete ${group}`, text, losses: losses?.(), action: `Delete ${noun}`, nameToType: group, submit }))) return;

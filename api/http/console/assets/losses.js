@@ -7,6 +7,7 @@ import { call } from "./request.js";
 
 const COUNTING_MS = 2000;
 const AT_ONCE = 5;
+const QUEUE = "retention.queue";
 const RETENTION = /^(log\.)?(cleanup\.policy|retention\.ms|retention\.bytes)$/;
 
 const sum = (numbers) => numbers.reduce((total, one) => total + one, 0);
@@ -61,8 +62,32 @@ export async function* queueLosses(read, group) {
   yield `Queue ${group} has ${unfinished(lag)}, and its topics still hold about ${counted(sum(finished), "finished job")}.`;
 }
 
+/** `starts` maps each partition to the queue's first unfinished job after the change. */
+async function* finishedJobLosses(read, topic, group, starts) {
+  const { data } = await read("listKafkaPartitions", { topic });
+  const lost = sum(data.map((one) => Math.max(0, (starts.get(one.partition_id) ?? 0) - one.log_start_offset)));
+  if (lost) yield `With retention.queue, topic ${topic} deletes all records before the first unfinished job of queue ${group}. About ${counted(lost, "record")} will go, even if a mirror or a backup has not copied them.`;
+  const others = (await read("listKraftConsumerLags", { topic })).data.map((one) => one.consumer_group_id).filter((one) => one !== group);
+  if (others.length > 0) yield `These groups read ${topic} too, and lose the records that ${group} finishes before them: ${others.slice(0, 10).join(", ")}${others.length > 10 ? " and more" : ""}.`;
+}
+
+/** What a reset deletes in the topics that name the group in retention.queue. `moves` are the rows of its dry run. */
+export async function* seekLosses(read, group, moves) {
+  for (const [topic, own] of Map.groupBy(moves.filter((one) => one.new_offset > (one.old_offset ?? 0)), (one) => one.topic_name)) {
+    const { data } = await read("listKafkaTopicConfigs", { topic });
+    if (data.some((one) => one.name === QUEUE && one.value === group)) yield* finishedJobLosses(read, topic, group, new Map(own.map((one) => [one.partition_id, one.new_offset])));
+  }
+}
+
 /** What this value of a setting would delete, or "". `preview(read, query)` asks the cluster. The value "default" is a reset. */
-export async function settingLosses(preview, name, value) {
+export async function settingLosses({ preview, topic }, name, value) {
+  if (name === QUEUE && value.trim() && value !== "default") {
+    return countLosses(async function* (read) {
+      const group = value.trim();
+      const { partitions } = await read("getKraftShareGroup", { group }).catch((error) => (error.status === 404 ? { partitions: [] } : Promise.reject(error)));
+      yield* finishedJobLosses(read, topic, group, new Map(partitions.filter((one) => one.topic_name === topic).map((one) => [one.partition_id, one.start_offset])));
+    });
+  }
   const key = RETENTION.exec(name)?.[2].replace(".", "_");
   if (!key || !preview) return "";
   return countLosses(async function* (read) {

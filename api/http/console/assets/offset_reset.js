@@ -3,6 +3,7 @@
 import { openForm } from "./dialog.js";
 import { element, field, select, show } from "./elements.js";
 import { count, timeOfInput, timeZone } from "./format.js";
+import { lossesPart, seekLosses } from "./losses.js";
 import { announce, notice } from "./notices.js";
 import { call, orElse } from "./request.js";
 import { debounce } from "./store.js";
@@ -18,7 +19,7 @@ const TARGETS = [
 const ALL = "";
 
 /** `topics`: those that the group has committed. Returns whether the offsets were reset. */
-export async function resetOffsets(group, topics) {
+export async function resetOffsets(group, topics, { isQueue }) {
   const topic = select({ onchange: preview }, [[ALL, "All topics of the group"], ...topics.map((one) => [one, one])], ALL);
   const target = select({ onchange: onTarget }, TARGETS, "earliest");
   const value = element("input", { oninput: debounce(preview, 300) });
@@ -72,7 +73,7 @@ export async function resetOffsets(group, topics) {
     });
     table.setRows(moved);
     const text = moved.length === 0 ? "Nothing would change." : `${count(moved.length)} of ${count(data.length)} partitions would change:`;
-    show(place, element("p", {}, text), moved.length > 0 && table.root);
+    show(place, element("p", {}, text), moved.length > 0 && table.root, isQueue && lossesPart((read) => seekLosses(read, group, moved)));
   }
 
   preview();

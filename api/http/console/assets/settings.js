@@ -19,7 +19,7 @@ const SOURCES = { PRESET_CONFIG: "preset", STATIC_BROKER_CONFIG: "node's file", 
 export function createTopicSettings(topic, actions) {
   return createSettings({
     actions,
-    scopes: [{ source: "DYNAMIC_TOPIC_CONFIG", alter: (body) => call("updateKafkaTopicConfigBatch", { topic }, { body }), preview: (read, query) => read("previewKraftTopicRetention", { topic, ...query }) }],
+    scopes: [{ source: "DYNAMIC_TOPIC_CONFIG", topic, alter: (body) => call("updateKafkaTopicConfigBatch", { topic }, { body }), preview: (read, query) => read("previewKraftTopicRetention", { topic, ...query }) }],
     common: ["cleanup.policy", "retention.ms", "retention.bytes", "min.insync.replicas", "max.message.bytes", "compression.type"],
     read: async (signal) => (await call("listKafkaTopicConfigs", { topic }, { signal })).data.filter((one) => one.topic_name === topic), // "-" also stands for all topics
   });
@@ -134,7 +134,7 @@ async function change(setting, scopes) {
   async function submit() {
     const [chosen, wanted] = useDefault.checked ? [own, { name, operation: "DELETE" }] : [scopes[scope.selectedIndex], { name, value: input.value }];
     const key = JSON.stringify([chosen.source, wanted]);
-    const losses = key === warned && accept.checked ? "" : await settingLosses(chosen.preview, name, wanted.value ?? "default");
+    const losses = key === warned && accept.checked ? "" : await settingLosses(chosen, name, wanted.value ?? "default");
     if (!losses) return chosen.alter({ data: [wanted] });
     [warned, accept.checked] = [key, false];
     show(acceptance, element("label", { class: "check" }, accept, "Accept the loss of records"));

@@ -1,0 +1,58 @@
+"""Counts what `retention.queue` would delete, for the question before it is set and before its queue seeks forward."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from cli.client.deletion_losses import find_queue
+from cli.client.http_client import HttpClient
+from cli.client.questions import ask_or_warn
+from cli.terminal.rendering import count
+from kraft_log.api_types import ResetOffsetData
+
+RETENTION_QUEUE: Final = "retention.queue"
+GROUPS_NAMED_MAX: Final = 10
+
+
+def queue_setting_losses(client: HttpClient, topic: str, group: str) -> Iterator[str]:
+    """Yield what the topic and its other groups lose if it names this queue, unless it does so already."""
+    if _named_queue(client, topic) != group:
+        rows = [] if (queue := find_queue(client, group)) is None else queue["partitions"]
+        starts = {row["partition_id"]: row["start_offset"] or 0 for row in rows if row["topic_name"] == topic}
+        yield from _losses(client, topic, group, starts)
+
+
+def confirm_seek(client: HttpClient, group: str, planned: Sequence[ResetOffsetData], *, is_queue: bool) -> None:
+    """Ask or warn if the seek skips jobs that their topic then deletes. Raise Failure if the operator declines."""
+    starts: dict[str, dict[int, int]] = {}
+    for row in planned:
+        if row["new_offset"] > (row["old_offset"] or 0):
+            starts.setdefault(row["topic_name"], {})[row["partition_id"]] = row["new_offset"]
+
+    def find_losses() -> Iterator[str]:
+        for topic in starts if is_queue or find_queue(client, group) else ():
+            if _named_queue(client, topic) == group:
+                yield from _losses(client, topic, group, starts[topic])
+
+    if starts:
+        ask_or_warn(client, f"Seek queue {group}", find_losses)
+
+
+def _named_queue(client: HttpClient, topic: str) -> str | None:
+    rows = client.api.list_topic_configs(topic)["data"]  # an older node would refuse a request for the one setting
+    return next((row["value"] for row in rows if row["name"] == RETENTION_QUEUE), None)
+
+
+def _losses(client: HttpClient, topic: str, group: str, starts: Mapping[int, int]) -> Iterator[str]:
+    """`starts` has the queue's first unfinished job in each partition, after the change."""
+    rows = client.api.list_partitions(topic)["data"]
+    if lost_count := sum(max(0, starts.get(row["partition_id"], 0) - (row["log_start_offset"] or 0)) for row in rows):
+        yield (
+            f"With {RETENTION_QUEUE}, topic {topic} deletes all records before the first unfinished job of queue "
+            f"{group}. About {count(lost_count, 'record')} will go, even if a mirror or a backup has not copied them."
+        )
+    readers = client.api.list_topic_lags(topic=topic)
+    if others := sorted({row["consumer_group_id"] for row in readers["data"]} - {group}):
+        names = ", ".join(others[:GROUPS_NAMED_MAX]) + " and more" * (len(others) > GROUPS_NAMED_MAX)
+        yield f"These groups read {topic} too, and lose the records that {group} finishes before them: {names}."
+    if user := client.limited_user:
+        yield f"Groups that {user} may not describe are not named."
