@@ -32,8 +32,8 @@ class PublishBatch:
         if self._held_count >= self._count_max or self._held_bytes >= HELD_BYTES_MAX:
             self.flush()
 
-    def hold(self, topic: str, value: str, key: str | None) -> None:
-        self._held.setdefault(topic, []).append(Message(value, key))
+    def hold(self, topic: str, value: str, key: str | None, headers: dict[str, str] | None = None) -> None:
+        self._held.setdefault(topic, []).append(Message(value, key, headers))
         self._held_count += 1
         self._held_bytes += len(value)
 

@@ -9,7 +9,9 @@ from typing import Final
 from kraft_log._clock import monotonic
 from kraft_log.celery.application import Application, start_thread, warn_once
 from kraft_log.client import Client
+from kraft_log.core.queues.finished_jobs import set_up_topic
 from kraft_log.core.queues.handlers import log
+from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.errors import Refused
 
 DELIVERY_LIMIT: Final = "share.delivery.count.limit"
@@ -25,6 +27,8 @@ def declare(application: Application, client: Client, topics: list[str]) -> None
     """Create the missing topics, and add them to the group. Settings that an operator has chosen stay."""
     for topic in topics:
         application.with_topic(topic, client.api.get_topic, client)
+        if application.settings.delete_finished:
+            run(set_up_topic(client._parts.session, topic, application.group))  # noqa: SLF001 - as in `Client`
     api, group, settings = client.api, application.group, dict(SETTINGS)
     try:
         if api.get_group_config(group, DELIVERY_LIMIT)["source"] != "DEFAULT_CONFIG":

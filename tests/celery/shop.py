@@ -30,6 +30,13 @@ def note(text, gate=None):
     return text
 
 
+@app.task(name="relay", acks_late=True)
+def relay(text, padding, left):
+    if left:
+        relay.delay(text, padding, left - 1)
+    write(f"{text}-{left}")
+
+
 @app.task(name="limited", rate_limit="10/m")
 def limited(text):
     write(text)

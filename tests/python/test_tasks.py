@@ -10,7 +10,7 @@ from datetime import UTC
 
 import pytest
 
-from kraft_log import AsyncClient, Client, Job, Refused, Reject, Retry
+from kraft_log import AsyncClient, Client, Job, Refused, Reject, Retry, Unavailable
 from kraft_log.core.queues.handlers import call_function
 from kraft_log.tasks import Queue, current_job
 from tests.waiting import wait_until
@@ -180,3 +180,44 @@ def test_the_gravest_member_of_an_exception_group_decides_in_any_order():
             verdict = call_function(fail, Job(is_last_delivery=True))
             assert expected == (verdict.name, verdict.reason)
             assert verdict.name == "snooze" or all(str(one) in verdict.traceback for one in members)
+
+
+def own_settings(kraft, topic):
+    return {row["name"]: row["value"] for row in kraft.api.list_topic_configs(topic)["data"] if not row["is_default"]}
+
+
+def test_delete_finished_sets_up_new_and_existing_topics_once(name, topic, kraft_client, caplog):
+    queue = Queue(name, topics=[topic], delete_finished=True)
+    queue.declare()
+    wanted = {"retention.queue": name, "retention.ms": "-1", "retention.bytes": "-1", "segment.bytes": "16777216"}
+    assert all(wanted.items() <= own_settings(kraft_client, one).items() for one in (name, topic))
+    assert [f"topic {topic} now deletes"] == re.findall(r"topic \S+ now deletes", caplog.text)
+    kraft_client.api.update_topic_config_batch(topic, {"data": [{"name": "retention.ms", "value": "5000000"}]})
+    queue.declare()
+    assert "5000000" == own_settings(kraft_client, topic)["retention.ms"]
+    Queue(topic, delete_finished=True).declare()
+    assert name == own_settings(kraft_client, topic)["retention.queue"]
+    assert f"deletes the jobs that queue {name} has finished" in caplog.text
+
+
+def test_a_job_marks_its_enqueue_only_after_a_full_disk_has_refused_it(name, kraft_client, monkeypatch):
+    queue, seen, send = Queue(name), [], Client.send
+
+    @queue.task
+    def step(left: int):
+        seen.append(current_job().headers)
+        if left:
+            step.enqueue(left - 1)
+
+    def refuse_unmarked(client, topic, message):
+        if len(seen) == 2 and not message.headers:
+            raise Unavailable("its share", 507)
+        return send(client, topic, message)
+
+    monkeypatch.setattr(Client, "send", refuse_unmarked)
+    step.enqueue(2)
+    assert (3, 0, 0) == queue.drain()
+    assert [{}, {}, {"__worker.send": b""}] == seen
+    seen.pop()
+    with pytest.raises(Unavailable):  # outside a job
+        step.enqueue(0)

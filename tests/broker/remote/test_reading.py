@@ -299,3 +299,17 @@ async def test_readers_that_need_a_turn_for_each_batch_get_the_same_records(tmp_
         whole = (await site.replica("t").fetch(0, max_bytes=1)).slice
         withheld = (await site.replica("t").fetch(0, max_bytes=1, batch_bytes_max=62)).slice
         assert (b"", len(whole.data)) == (withheld.data, withheld.withheld_bytes)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_q10_finished_jobs_leave_the_store_and_waiting_jobs_are_still_read_from_it(site):
+    await site.create(**TIERED, retention_queue="q")
+    await site.fill(60)
+    await site.free()
+    await site.http("POST", "/share-groups/q/offsets:reset", json={"topics": ["t"], "offset": 45})
+    await site.node.shares.leader.finished_jobs.trim_all(is_check=True)
+    assert (45, 45) == (site.replica().earliest_offset, site.uploaded().start_offset)
+    body = {"topics": ["t"], "max_records": 1, "timeout": 30_000}
+    (job,) = (await site.http("POST", "/share-groups/q/records:acquire", json=body))["records"]
+    assert 45 == job["offset"]

@@ -19,6 +19,7 @@ from metadata.topic_configs import TOPIC_CONFIGS, validate
 from tests.api.kafka.rights import allow, set_acls
 from tests.cli.copying.sites import records, running_site
 from tests.cli.mirroring.kafka_settings import GROUP_KEYS_4_3, TOPIC_KEYS_2_8, TOPIC_KEYS_4_3
+from tests.waiting import until
 from wire.messages.describe_configs import DescribeConfigsResourceResult
 
 OF_TOPIC, OF_BROKERS, BUILT_IN, OF_GROUP = 1, 4, 5, 8
@@ -158,3 +159,23 @@ async def test_a_mirror_gets_the_protection_of_its_source_only_when_it_is_promot
     assert "deletion.protection" not in target.node.image.topic("t").configs
     await promote("t", "plain")
     assert ["true", None] == [target.node.image.topic(one).configs.get("deletion.protection") for one in ("t", "plain")]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_q10_a_mirror_copies_retention_queue_which_deletes_only_after_the_promotion(
+    mirror, promote, source, target
+):
+    async def trim():
+        await target.http("GET", "/share-groups/q")
+        await target.node.shares.leader.finished_jobs.trim_all(is_check=True)
+        return target.replica().earliest_offset
+
+    await source.create("t", retention_queue="q")
+    await source.fill(5)
+    await source.http("POST", "/share-groups/q/offsets:reset", json={"topics": ["t"], "offset": 3})
+    await mirror()
+    assert 0 == await trim()
+    await promote("t", "-y")
+    await until(lambda: not target.replica().log.config.mirror_source)
+    assert 3 == await trim()

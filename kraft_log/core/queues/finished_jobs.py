@@ -1,0 +1,72 @@
+"""Sets up a queue's topics for the option `delete_finished`, so that a job stays until it is finished and no longer.
+
+The settings go in one request. Unlimited retention without `retention.queue` would fill the disk, so a cluster that
+refuses one of them gets none.
+"""
+
+from __future__ import annotations
+
+import logging
+import shlex
+from typing import TYPE_CHECKING, Final
+
+from kraft_log.core.requests.session import CALLS
+from kraft_log.errors import Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from kraft_log.api_types import AlteredConfig
+    from kraft_log.core.requests.session import Session
+
+log: Final = logging.getLogger("kraft_log")
+
+RETENTION_QUEUE: Final = "retention.queue"
+SEGMENT_BYTES: Final = 16 << 20
+"""A trim frees only whole segments."""
+WORKER_HEADERS: Final = {"__worker.send": ""}
+"""Marks a record that a running job sends, which a topic still accepts after it has used up its share of a disk."""
+_TOO_OLD: Final = "topic %s keeps its finished jobs: delete_finished needs release 0.11.0 and kraft cluster upgrade"
+
+
+def _settings_for(group: str) -> dict[str, str]:
+    return {RETENTION_QUEUE: group, "retention.ms": "-1", "retention.bytes": "-1", "segment.bytes": str(SEGMENT_BYTES)}
+
+
+def _is_too_old(error: Refused) -> bool:
+    return error.status == 400 and RETENTION_QUEUE in str(error)
+
+
+async def create_topic(
+    session: Session, topic: str, group: str | None, *, partitions: int | None, configs: Mapping[str, object]
+) -> None:
+    """Create a topic unless it exists. With a `group`, the topic deletes the jobs that this queue has finished."""
+    try:
+        settings = {**configs, **_settings_for(group)} if group else configs
+        await session.create_topic(topic, partitions, None, settings, exist_ok=True)
+    except Refused as error:
+        if not _is_too_old(error):
+            raise
+        log.warning(_TOO_OLD, topic)
+        await session.create_topic(topic, partitions, None, configs, exist_ok=True)
+
+
+async def set_up_topic(session: Session, topic: str, group: str) -> None:
+    """Give an existing topic the settings, unless it names a queue already. Only warn if the cluster refuses that."""
+    settings = _settings_for(group)
+    try:
+        rows = (await session.ask(CALLS.list_topic_configs(topic)))["data"]
+        if not (named := next((row["value"] for row in rows if row["name"] == RETENTION_QUEUE), None)):
+            changes: list[AlteredConfig] = [{"name": name, "value": value} for name, value in settings.items()]
+            await session.ask(CALLS.update_topic_config_batch(topic, {"data": changes}), repeatable=True)
+            log.warning("topic %s now deletes what queue %s has finished, also for its other readers", topic, group)
+        elif named != group:
+            log.warning("topic %s deletes the jobs that queue %s has finished, even if %s has not", topic, named, group)
+    except Refused as error:
+        if _is_too_old(error):
+            log.warning(_TOO_OLD, topic)
+        else:
+            options = " ".join(f"-c {shlex.quote(f'{name}={value}')}" for name, value in settings.items())
+            log.warning(
+                "topic %s may keep its finished jobs (%s): run kraft topic config %s %s", topic, error, topic, options
+            )
