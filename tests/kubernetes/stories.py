@@ -43,7 +43,7 @@ def upgrade_and_losses(plane: ControlPlane) -> None:
     release.install("replicas=3")
     release.writers = Writers(release.kubelet)
     cluster_id, first_pods = release.get("health")["cluster_id"], release.uids()
-    release.upgrade(r"settings.num\.partitions=4")
+    lower_the_retention(release)
     assert set(first_pods.values()).isdisjoint(release.uids().values())
     assert cluster_id == release.get("health")["cluster_id"]
     for name, with_volume in (("kraft-1", False), ("kraft-0", True)):
@@ -53,6 +53,24 @@ def upgrade_and_losses(plane: ControlPlane) -> None:
     release.kraft("status")
     release.writers.stop()
     release.finish()
+
+
+def lower_the_retention(release: Release) -> None:
+    """The files differ while the pods restart. That stops no restart, and the lower value acts at the last (S32)."""
+
+    def retention_ms() -> str:
+        return release.get(f"topics/{TOPIC}/configs/retention.ms")["value"]
+
+    def is_reported() -> bool:
+        return any("files differ in log.retention.ms" in notice for notice in release.get("health")["notices"])
+
+    note("upgrade to a retention of one day")
+    values = r"--set=settings.log\.retention\.hours=24"
+    release.plane.run("helm", "upgrade", "kraft", CHART, "--reset-then-reuse-values", values)
+    release.wait(is_reported, "kraft-0, which restarts last, reports the difference")
+    assert "604800000" == retention_ms()
+    release.wait_for_pods()
+    assert ("86400000", False) == (retention_ms(), is_reported())
 
 
 def three_five_three_five(plane: ControlPlane) -> None:
