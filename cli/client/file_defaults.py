@@ -84,7 +84,7 @@ def removal_changes(client: HttpClient, node_ids: Collection[int]) -> Iterator[s
     for name in _cautious_names(client) if staying else ():
         if (before := most_cautious(name, files.values())) != (after := most_cautious(name, staying)):
             yield (
-                f"Without the file of {nodes_text(sorted(node_ids), verb=False)}, {assignment(name, after)} replaces "
+                f"Without {nodes_text(sorted(node_ids), verb=False)}, {assignment(name, after)} replaces "
                 f"{assignment(name, before)} at once, wherever a topic or group has no value of its own."
             )
 

@@ -7,7 +7,8 @@ import click
 from cli.client.http_client import DEFAULT_TIMEOUT_S
 from cli.client.login import chosen_access
 from cli.local.data_directory import require_cluster
-from cli.membership.node_file import next_node_id, write_node_file
+from cli.local.formation import common_settings
+from cli.membership.node_file import plan_node, write_node_file
 from cli.security.machine_addresses import is_host
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import command, current, data_directory_option
@@ -44,11 +45,13 @@ def certificate(*, hosts: tuple[str, ...], output: str | None, node_id: int | No
     cluster = require_cluster(Path(data_directory))
     if cluster.secure is None:
         raise Failure("this cluster has no TLS, so its nodes need no certificates", ExitCode.CONFLICT)
-    chosen = node_id or next_node_id(
-        cluster, chosen_access(invocation), timeout_s=invocation.timeout_s or DEFAULT_TIMEOUT_S
-    )
+    if node_id is None:
+        timeout_s = invocation.timeout_s or DEFAULT_TIMEOUT_S
+        chosen, common = plan_node(cluster, chosen_access(invocation), timeout_s=timeout_s)
+    else:
+        chosen, common = node_id, common_settings(cluster)
     path = Path(output or f"node-{chosen}.pem")
-    write_node_file(cluster, chosen, hosts, path)
+    write_node_file(cluster, chosen, hosts, path, common)
     print_document(
         invocation, {"node_id": chosen, "file": str(path)}, [f"Wrote {path} for node {chosen} on {hosts[0]}."]
     )

@@ -173,6 +173,6 @@ async def test_the_commands_name_a_difference_and_each_change_of_the_value_in_fo
         await cluster.members[3].leave()
         await cluster.members.pop(3).stop()
         code, output = await kraft("broker", "remove", 3, "--timeout", 20)
-        warning = "Without the file of node 3, log.retention.ms=3600000 replaces log.retention.ms=-1 (no limit) at once"
+        warning = "Without node 3, log.retention.ms=3600000 replaces log.retention.ms=-1 (no limit) at once"
         assert (0, True) == (code, warning in output), output
         assert "3600000" == cluster.running_nodes[0].topic_defaults["retention.ms"]

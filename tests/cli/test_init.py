@@ -64,6 +64,14 @@ def test_run_again_it_adds_a_host_and_changes_no_other(kraft, away):
     assert "kafka4:9092" in read_client_properties(hosts / "client.properties").bootstrap_servers
 
 
+def test_a_further_host_gets_the_retention_in_force_and_not_that_of_the_old_folder(kraft, away, monkeypatch):
+    assert 0 == kraft("init", "--nodes", "kafka1", "--set", "log.retention.hours=1").code
+    monkeypatch.setattr("cli.machines.host_folders.ask_voters", lambda *_, **__: [1])
+    monkeypatch.setattr("cli.client.file_defaults.stated_files", lambda _: {1: {"retention.ms": "-1"}})
+    assert 0 == kraft("init", "--nodes", "kafka2").code
+    assert {"retention.ms": "-1"} == settings(away / "kraft-hosts/kafka2").topic_defaults
+
+
 def test_run_again_it_renews_a_certificate_that_lacks_a_name(kraft, away):
     assert 0 == kraft("init", "--nodes", "kafka1=10.0.0.1").code
     assert "all certificates are valid" in kraft("init").out
