@@ -14,6 +14,7 @@ from typing import Final
 
 from broker.configuration.config_values import format_endpoint
 from broker.configuration.node_config import NodeConfig
+from kraft.errors import DamagedError
 from logstore.storage import OUT_OF_SPACE
 from runtime.system.threads import NoThreadError
 
@@ -56,6 +57,26 @@ def cannot_join_quorum(error: OSError, config: NodeConfig) -> str:
     if error.errno in {errno.ENOLCK, errno.EINVAL, errno.ENOTSUP, errno.ENOSYS}:
         return f"{error.filename}: {error.strerror}; use a local file system that supports file locks and fsync"
     return f"{error.filename}: {error.strerror}; give the node a data directory that user {os.getuid()} may write to"
+
+
+def damaged_metadata_message(error: DamagedError, config: NodeConfig) -> str:
+    """Return the message for a damaged file of the quorum. A node that began alone may have no voters to rejoin."""
+    if set(config.voters) != {config.node_id}:
+        return str(error)
+    return (
+        f"{error.path}: {error.damage}, so the node does not start. Its records are not affected. Move "
+        f"{config.metadata_directory} away. If the cluster has no other node, {restore_advice(config)}. If it has "
+        "other nodes, start them, and this one with --format"
+    )
+
+
+def restore_advice(config: NodeConfig) -> str:
+    """Return the end of a sentence that tells the operator of a single node how to get its metadata back."""
+    return (
+        f"restore {config.metadata_directory} from a copy, and accept that copy with `kraft quorum recover`, as "
+        "docs/operate/directory-copies.md#restore-metadata describes. Without a copy, restore a backup into a new "
+        "cluster with `kraft restore URL`, and get the newer records with `kraft log export`"
+    )
 
 
 def cannot_listen(what: str, where: str, error: OSError) -> str:

@@ -6,7 +6,8 @@ import ssl
 import uuid
 from typing import Final
 
-from api.exit_messages import StartError, cannot_join_quorum
+from api.exit_messages import StartError, cannot_join_quorum, restore_advice
+from api.identity_damage import check_identity_files
 from api.systemd import Systemd
 from api.waiting_listeners import answering
 from broker.configuration.config_values import ConfigError, is_loopback
@@ -97,6 +98,7 @@ def _has_running_cluster(config: NodeConfig, cluster_id: str | None) -> bool:
 
 def _form_alone(config: NodeConfig) -> None:
     """Form a cluster with one voter."""
+    check_identity_files(config, may_format=False)
     _refuse_old_records(config)
     format_directory(
         config.node_directory,
@@ -141,8 +143,8 @@ def identity_of(config: NodeConfig, *, may_be_empty: bool) -> tuple[MetaProperti
     if is_lost and not (may_be_empty and _has_running_cluster(config, identity.cluster_id)):
         raise ConfigError(
             f"{config.metadata_directory} is empty, and this node was the only voter: the cluster's metadata is lost. "
-            "Restore the directory from where it was moved or from a backup; `kraft purge` deletes the cluster. If "
-            "the cluster has other nodes, start them, and this one with --format"
+            f"Put the directory back if it was moved. Otherwise {restore_advice(config)}; `kraft purge` deletes the "
+            "cluster. If the cluster has other nodes, start them, and this one with --format"
         )
     if config.is_voter and formation is None and not may_be_empty and not _has_journal(config):
         raise ConfigError(

@@ -10,11 +10,12 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from api.exit_messages import StartError, cannot_join_quorum, cannot_listen
+from api.exit_messages import StartError, cannot_join_quorum, cannot_listen, damaged_metadata_message
 from api.kafka.context import KafkaContext
 from api.kafka.listener import KafkaListener
 from broker.configuration.config_values import Listener
 from broker.health.conditions import Condition, Finding
+from kraft.errors import DamagedError
 from metadata.image import Endpoint
 from runtime.background.job_threads import starved_pools
 from runtime.system.threads import LIMIT_ADVICE
@@ -70,6 +71,8 @@ class ServedNode:
             await self.node.start_quorum()
         except OSError as error:
             raise StartError(cannot_join_quorum(error, self.node.config)) from error
+        except DamagedError as error:
+            raise StartError(damaged_metadata_message(error, self.node.config)) from error
         endpoints = {}
         for listener, advertised in kafka_listeners.items():
             await self._open("Kafka", listener)

@@ -1,4 +1,4 @@
-"""Finds a backup's damaged objects while the cluster still has their records, and writes them again.
+"""Finds a backup's damaged objects while the cluster still has their records, and writes them again (R7).
 
 Each object is due once in every `PERIOD_MS`, at a moment that its name decides. A backup verifies the objects whose
 moment has passed since the last backup that verified them. So the cost per month is the same, however often it runs.

@@ -207,6 +207,9 @@ def _next_steps(report: RecoveryData) -> Iterator[str]:
 def _recovery_lines(plan: RecoveryData) -> Iterator[str]:
     if plan["generation"] is None:
         yield "Changes of topics, settings, users and ACLs since the metadata's backup are lost."
+        yield "Old users and ACLs return, and an old retention or cleanup.policy can delete newer records at once."
+        yield "To correct such settings before they act, first restart the nodes with these settings:"
+        yield "  log.retention.check.interval.ms=9000000000000 and log.cleaner.enable=false"
     else:
         yield "Records, and changes of topics, settings, users and ACLs, that only the lost nodes have are lost."
     nodes = nodes_text(plan["node_ids"], verb=False)

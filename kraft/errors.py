@@ -78,6 +78,7 @@ class DamagedError(Exception):
             f"node with --format; it catches up from the leader before it votes again."
         )
         self.path = path
+        self.damage = damage
 
 
 class UnreadableStateError(Exception):

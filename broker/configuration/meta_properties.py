@@ -103,12 +103,13 @@ def check_meta_properties(directory: Path, identity: MetaProperties, *, node_id:
     """Raise ConfigError if the directory belongs to another node or cluster. A `cluster_id` of None accepts any."""
     if identity.node_id != node_id:
         raise ConfigError(
-            f"{directory} belongs to node {identity.node_id}, but node.id is {node_id}; "
-            "point log.dirs and node.directory to this node's own directory"
+            f"{directory} belongs to node {identity.node_id}, but node.id is {node_id}: correct that setting, or "
+            f"point log.dirs and node.directory to this node's own directory, unless its {META_PROPERTIES} is damaged"
         )
     if cluster_id is not None and identity.cluster_id != cluster_id:
         raise ConfigError(
-            f"{directory} belongs to cluster {identity.cluster_id}, but cluster.id is {cluster_id}; use another one"
+            f"{directory} belongs to cluster {identity.cluster_id}, but cluster.id is {cluster_id}: correct that "
+            f"setting, or use this cluster's own directory, unless its {META_PROPERTIES} is damaged"
         )
 
 

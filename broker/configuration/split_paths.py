@@ -23,6 +23,8 @@ def directories_in_use(paths: Sequence[str], node_directory: str | None, file: P
     if len(set(split := split_list(",".join(paths)))) < len(split):
         return list(paths)  # earlier releases refused such a list, so it is newer, and may name the parts themselves
     parts = {path: _formatted_parts(path, file.parent) for path in paths if "," in path}
+    if not parts:
+        return list(paths)
     if node_directory is None and len(first := parts.get(paths[0], [])) > 1:
         # The node's own files are then in its first log directory. The part before the comma is not enough to show
         # that, because it is the same for all nodes below that folder.

@@ -18,7 +18,12 @@ def section(heading: str) -> str:
 
 def recipe(heading: str) -> str:
     """The section's first block of commands, which is indented if it belongs to a numbered step."""
-    return textwrap.dedent(re.search(r"(?ms)^ *```sh\n(.*?)^ *```$", section(heading))[1])
+    return recipes(heading)[0]
+
+
+def recipes(heading: str) -> list[str]:
+    """All blocks of commands in the section."""
+    return [textwrap.dedent(block) for block in re.findall(r"(?ms)^ *```sh\n(.*?)^ *```$", section(heading))]
 
 
 def quoted(heading: str, beginning: str) -> str:

@@ -16,7 +16,7 @@ import pytest
 
 from tests.faults.client import Client
 from tests.faults.harness import KRAFT
-from tests.faults.operator.manual import quoted, recipe
+from tests.faults.operator.manual import quoted, recipe, recipes
 from tests.faults.preload import DATA, METADATA, FailingCalls
 from tests.logstore.owner import copied
 from tests.waiting import wait_until
@@ -293,13 +293,16 @@ def test_a_running_cluster_is_backed_up_and_a_deleted_topic_is_restored(shell):
 
 
 def test_metadata_is_restored_and_a_later_topic_is_brought_back(shell):
-    shell("kraft up --any-port", "kraft topic create old -p 3", recipe("Back up"), "kraft topic create orders -p 3")
+    shell("kraft up --any-port", "kraft topic create old -p 3 -c retention.ms=1", recipe("Back up"))
+    shell(longer := "kraft topic config old -c retention.ms=30d", "kraft topic create orders -p 3")
     shell.write("old", "tuesday")
     shell.write("orders", "tuesday", "-k key -H name=value")
     shell("printf 'gone:-\\n\\377:\\376\\n' | kraft produce orders -K : --null-marker -")
     consume = "kraft consume orders --from-beginning --format ndjson"
     before = sorted(shell(consume).splitlines())
-    shell("kraft down", "rm -r kraft-data/node-1/metadata", recipe("Restore metadata"))
+    assert "kraft quorum recover" in shell("kraft down", "echo > kraft-data/node-1/metadata/journal", "! kraft up 2>&1")
+    *recovery, restart = recipes("Restore metadata")
+    shell(*recovery, longer, restart)
     shell.expect("tuesday", topic="old")
     shell.await_status("set aside")
     assert "set-aside" in shell("kraft topic create orders -p 3", recipe("Write the records again"))
@@ -324,7 +327,7 @@ def test_metadata_of_a_cluster_with_logins_is_recovered_by_its_administrator_onl
     add("bob")
     shell.write("orders", "tuesday")
     shell("kraft down", "rm -r kraft-data/node-*/metadata")
-    down, copy, up, *recovery = recipe("Restore metadata").splitlines()
+    down, _, copy, up, *recovery, _ = "".join(recipes("Restore metadata")).splitlines()
     shell(down, *(copy.replace("node-1", f"node-{n}") for n in range(1, nodes + 1)), up)
     shell.await_status("kraft quorum recover")
     refused = attempt("alice", recovery[-1])
