@@ -1,6 +1,7 @@
 """Runs in which disks damage all replicas of every partition, each in another batch, while all features work (S18).
 
-No operator repairs anything. The scrub's week lasts a few seconds, and finds what no client reads.
+No operator repairs anything. The scrub's week lasts a few seconds, and finds what no client reads. In the end one node
+restarts with damaged headers and lost files, and then leads a topic whose records expire and are trimmed (S21).
 """
 
 from collections import Counter
@@ -10,8 +11,9 @@ from unittest.mock import patch
 
 from broker.repair import scrubber
 from broker.replication.replica import ACKS_LEADER
+from logstore.partition_log import PartitionLog
 from tests.broker.replication.model_checkers import ViolationError
-from tests.faults.bit_rot import choose_bits
+from tests.faults.bit_rot import HEADER_BYTES, MAGIC_AT, batch_spans, choose_bits
 from tests.simulation.course import Course
 from tests.simulation.damage.orders import VALUES, Orders
 from tests.simulation.everything.course import EverythingCourse
@@ -19,6 +21,7 @@ from tests.simulation.everything.ledger import TIERED
 
 ROUNDS = 2
 REPAIRED_WITHIN_S = 60.0
+RETENTION_MS = 10_000
 
 
 def fast_scrub(pass_interval_ms: int = 4_000):
@@ -42,14 +45,57 @@ class DamageCourse(EverythingCourse):
                 self._nemesis.begin()
                 await cluster.run_for(5.0)
                 self._nemesis.end()
-                await cluster.until(
-                    partial(self._is_repaired, flipped), "all repaired", REPAIRED_WITHIN_S, promise="S18"
-                )
-                for node in cluster.nodes().values():  # as if the day of the warning `disk_failing` had passed
-                    node.repairs.history._failures.clear()
-                await self._settle()
+                await self._await_repairs(flipped)
+            await self._damage_one_node(rng)
             self._clients.stop()
             await self._replicas.check_command()
+
+    async def _await_repairs(self, flipped: list[tuple[int, str, bytes]]) -> None:
+        cluster = self._cluster
+        await cluster.until(partial(self._is_repaired, flipped), "all repaired", REPAIRED_WITHIN_S, promise="S18")
+        for node in cluster.nodes().values():  # as if the day of the warning `disk_failing` had passed
+            node.repairs.history._failures.clear()
+        await self._settle()
+
+    async def _damage_one_node(self, rng: Random) -> None:
+        cluster, orders = self._cluster, Orders(self._cluster)
+        await orders.begin()
+        await orders.run(f"-y topic trim orders -p 0 -o {rng.randrange(1, 15)}")
+        await orders.run(f"-y topic config orders -c retention.ms={RETENTION_MS}")
+        for value in VALUES[:12]:
+            await cluster.run_for(0.3)
+            await orders.write(value)
+        await orders.checkpoint()
+        logs = [replica.log for replica in cluster.nodes()[1].replicas() if len(replica.log.segments) > 1]
+        cluster.kept_down.add(1)
+        rng.choice([cluster.kill, cluster.fail_power])(1)
+        flipped = [(1, *found) for log in logs if (found := self._damage_closed_segment(log, rng))]
+        cluster.kept_down.remove(1)
+        cluster.start(1)
+        await cluster.run_for(2.0)
+        await cluster.kraft("partition", "transfer-leader", "orders-0", "--to", "1", killed_after_s=2.0)
+        await self._await_repairs(flipped)
+
+    def _damage_closed_segment(self, log: PartitionLog, rng: Random) -> tuple[str, bytes] | None:
+        """Damage a file of a stopped node. Return its path and its new content if a bit has flipped."""
+        disk = self._cluster.machines[1].disk
+        closed = [one for one in log.segments if one.next_offset > log.log_start_offset][:-1]
+        paths = [one.file.path for one in closed if one.size_bytes and disk.status(one.time_index.path)]
+        if not (paths := [path for path in paths if disk.status(path)]):
+            return None
+        path, how = rng.choice([paths[0], *paths]), rng.choice(["header", "header", "removed", "shortened"])
+        self._cluster.say(f"damage on node 1 in {path}: {how}")
+        self._cluster.ledger.counts[f"damage: {how}"] += 1
+        file = disk.file(path)
+        position = rng.choice([*batch_spans(file.live)]).position
+        if how == "removed":
+            disk.unlink(path)
+        elif how == "shortened":
+            del file.live[rng.choice([0, position, position + 1]) :]
+        else:
+            file.live[position + rng.choice([11, *range(MAGIC_AT, HEADER_BYTES)])] ^= 1 << rng.randrange(8)
+        file.sync()
+        return (path, bytes(file.live)) if how == "header" else None
 
     def _flip_bits(self, rng: Random) -> list[tuple[int, str, bytes]]:
         """Return the node, the path and the new beginning of each damaged file."""
