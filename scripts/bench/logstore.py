@@ -1,6 +1,7 @@
 """The cost of the log, compared with system calls of the same sizes in the same run.
 
-python -m scripts.bench.logstore [append] [read] [open] [restart]     # all but restart by default
+python -m scripts.bench.logstore [append] [read] [open]     # these three by default
+python -m scripts.bench.logstore replay
 python -m scripts.bench.logstore restart --gigabytes 5
 """
 
@@ -26,6 +27,9 @@ from wire.record_batch import build_batch, check_batches
 
 ROUNDS = 7
 BYTES_A_ROUND = 64 << 20
+REPLAYED_LOGS = 20
+REPLAYS = ((16_000, 99, True), (16_000, 999, False), (1_000_000, 35, True), (1_000_000, 33, False))
+"""The size and number of each log's batches, and whether the directory is closed cleanly."""
 RELAXED = LogConfig(flush_messages=1 << 40)
 
 
@@ -197,6 +201,41 @@ def bench_restart(bench: Bench, gigabytes: float) -> None:
     directory.close()
 
 
+def bench_replay(bench: Bench) -> None:
+    """Open logs with transactions, each of which has as many batches after its snapshot as a busy log can have."""
+    for size_bytes, count, is_clean in REPLAYS:
+        name = f"replay-{size_bytes}-{count}"
+        directory = bench.directory(name)
+        directory.open()
+        logs = [directory.create_log(UUID(int=1), "bench", partition) for partition in range(REPLAYED_LOGS)]
+        value = os.urandom(size_bytes - 80)
+        for sequence in range(count):
+            numbers = {"producer_id": 1, "producer_epoch": 0, "base_sequence": sequence}
+            buffer = build_batch([(None, value, (), 1)], is_transactional=True, **numbers)
+            for log in logs:
+                log.append(buffer, check_batches(buffer, max_batch_bytes=1 << 20), leader_epoch=1, now_ms=1)
+            if size_bytes >= 1_000_000 or sequence == count - 1:
+                while any(log.durable_end_offset < log.log_end_offset for log in logs):
+                    bench.posted.get()()
+                directory.checkpoint()
+                while directory.is_checkpointing:
+                    bench.posted.get()()
+        if is_clean:
+            directory.close()
+        else:
+            os.close(directory._lock_handle)  # noqa: SLF001 - as in `bench_restart`
+        times = []
+        for _ in range(ROUNDS):
+            directory = bench.directory(name)
+            times.append(timed(directory.open))
+            os.close(directory._lock_handle)  # noqa: SLF001 - a close would take snapshots
+        print(
+            f"start after a {'clean stop' if is_clean else 'crash'}, {count} batches of {size_bytes:,} bytes:"
+            f" {1000 * statistics.median(times) / REPLAYED_LOGS:.2f} ms for each log"
+        )
+        shutil.rmtree(directory.path)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("what", nargs="*", default=["append", "read", "open"])
@@ -210,7 +249,7 @@ def main() -> None:
             if what == "restart":
                 bench_restart(bench, options.gigabytes)
             else:
-                {"append": bench_append, "read": bench_read, "open": bench_open}[what](bench)
+                {"append": bench_append, "read": bench_read, "open": bench_open, "replay": bench_replay}[what](bench)
         bench.pool.shutdown()
     finally:
         shutil.rmtree(Path(path), ignore_errors=True)
