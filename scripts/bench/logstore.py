@@ -210,8 +210,9 @@ def bench_replay(bench: Bench) -> None:
         logs = [directory.create_log(UUID(int=1), "bench", partition) for partition in range(REPLAYED_LOGS)]
         value = os.urandom(size_bytes - 80)
         for sequence in range(count):
-            numbers = {"producer_id": 1, "producer_epoch": 0, "base_sequence": sequence}
-            buffer = build_batch([(None, value, (), 1)], is_transactional=True, **numbers)
+            buffer = build_batch(
+                [(None, value, (), 1)], is_transactional=True, producer_id=1, producer_epoch=0, base_sequence=sequence
+            )
             for log in logs:
                 log.append(buffer, check_batches(buffer, max_batch_bytes=1 << 20), leader_epoch=1, now_ms=1)
             if size_bytes >= 1_000_000 or sequence == count - 1:
