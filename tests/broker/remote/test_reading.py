@@ -313,3 +313,14 @@ async def test_q10_finished_jobs_leave_the_store_and_waiting_jobs_are_still_read
     body = {"topics": ["t"], "max_records": 1, "timeout": 30_000}
     (job,) = (await site.http("POST", "/share-groups/q/records:acquire", json=body))["records"]
     assert 45 == job["offset"]
+
+
+async def test_a_preview_of_retention_counts_the_records_that_are_only_in_the_store(site):
+    await site.create(**TIERED)
+    for count, days in ((5, 3), (3, 0)):
+        await site.write(records(*[b"x" * 500] * count, age_ms=days * 86_400_000))
+    await site.free()
+    found = []
+    for query in ("retention_ms=400000000", "retention_ms=86400000", "retention_ms=30", "retention_bytes=0"):
+        found.append((await site.http("GET", f"/topics/t/retention-preview?{query}"))["expiring_count"])
+    assert [0, 5, 8, 8] == found

@@ -1,6 +1,7 @@
 """An operator's slip is refused, counted before it happens, or can be looked up afterwards."""
 
 import uuid
+from contextlib import suppress
 from unittest.mock import Mock
 
 import pytest
@@ -11,8 +12,12 @@ from broker.health.conditions import Condition
 from cli.copying.topic_restore import TopicRestore
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import Invocation
+from metadata.requests import AlterConfigsRequest, ConfigChange
+from metadata.topic_configs import TOPIC_CONFIGS, ConfigType
+from metadata.topic_names import is_internal
 from tests.cli.copying.sites import records, running_site
 from tests.waiting import until
+from wire.errors import RefusedError
 
 DAY_MS = 86_400_000
 PROTECTED = {"deletion.protection": "true"}
@@ -169,3 +174,41 @@ async def test_s33_a_policy_that_an_earlier_release_has_accepted_deletes_no_offs
     (notice,) = source.node.health().notices
     await kraft(source, *notice.split("`")[1].split()[1:])
     assert [] == source.node.health().notices
+
+
+def extreme_value(config, end):
+    if config.type is ConfigType.BOOLEAN:
+        return end("false", "true")
+    if config.type in (ConfigType.STRING, ConfigType.LIST):
+        return "delete" if "delete" in config.choices else end(config.choices or ["q"])
+    return str(end(max(0, config.minimum), config.maximum))
+
+
+@pytest.mark.long
+@pytest.mark.ci
+@pytest.mark.parametrize("end", [min, max])
+async def test_s33_no_value_of_any_setting_costs_an_internal_topic_its_state(tmp_path, kraft, end):
+    async with running_site(tmp_path / "site", settings=["log.cleaner.backoff.ms=10"]) as site:
+
+        async def state():
+            paths = ("/consumer-groups/g/offsets", "/share-groups/q", "/topics/t/schedules")
+            offsets, queue, schedules = [await site.http("GET", path) for path in paths]
+            async with site.cluster.client.get(site.cluster.url("/schemas/ids/1")) as response:
+                schema = (await response.json())["schema"]
+            return offsets["data"][0]["offset"], queue["partitions"][0]["start_offset"], len(schedules["data"]), schema
+
+        await aged_topic(site)
+        await site.commit("g", 4)
+        await kraft(site, "group", "seek", "q", "--queue", "--to", 6, "-t", "t")
+        await site.http("POST", "/topics/t/schedules", json={"value": None, "delay_s": 3600})
+        await site.cluster.client.post(site.cluster.url("/subjects/s/versions"), json={"schema": '"long"'})
+        for topic in filter(is_internal, site.node.image.topics.values()):
+            for config in TOPIC_CONFIGS.values():
+                change = ConfigChange(name=config.name, value=extreme_value(config, end))
+                with suppress(RefusedError):
+                    await site.node.admin(AlterConfigsRequest(name=topic.name, changes=(change,)), timeout_s=30)
+        site.node.apply_retention()
+        await site.cluster.members[1].stop()
+        await site.start_again()
+        assert {0} == {one.log.log_start_offset for one in site.node.replicas()}
+        assert (4, 6, 1, '"long"') == await state()
