@@ -236,14 +236,15 @@ def test_an_accepted_loss_costs_only_its_batch_also_after_a_restart(shell):
     shell.write("access", "monday", "-p 2")
     shell("kraft down", "sed -i s/doomed/Doomed/ kraft-data/node-*/data/access-2.*/*.log", "kraft up")
     shell("kraft consume access --from-beginning", may_fail=True)
-    shell.await_status(quoted("Data corruption", "are damaged, and"))
+    shell.await_status(quoted("Find the runbook", "are damaged, and"))
     shell(recipe("Accept the loss of a batch"), "kraft down", "kraft up")
     shell.await_status()
     shell.write("access", "tuesday", "-p 2")
     assert sorted(day("monday") + day("tuesday")) == shell.read("access")
 
 
-def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_writes_again(shell):
+@pytest.mark.parametrize("block", [0, 1], ids=["one command", "the steps of 0.10.0"])
+def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_writes_again(shell, block):
     shell("kraft up -n 3 --any-port", "kraft topic create access -p 1")
     shell.await_status()
     shell.write("access", "monday")
@@ -255,8 +256,8 @@ def test_a_partition_with_a_hole_in_all_replicas_keeps_its_records_and_takes_wri
     shell.await_status("lost the last replica")
     report = shell("kraft log verify access", may_fail=True)
     chosen = re.search(r"damage: \S*node-(\d)/data/access-0", report)[1]
-    assert "A hole after a power failure" in " ".join(shell("kraft status", may_fail=True).split())
-    shell(*re.sub(r"(?m) 2$", f" {chosen}", recipe("A hole after a power failure")).splitlines())
+    assert "kraft partition repair access-0" in " ".join(shell("kraft status", may_fail=True).split())
+    shell(*re.sub(r"(?m) 2$", f" {chosen}", recipes("Accept the loss of a log's end")[block]).splitlines())
     shell.await_status()
     shell.write("access", "tuesday")
     assert sorted(day("monday") + day("tuesday")) == shell.read("access")
