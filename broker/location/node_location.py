@@ -15,6 +15,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final, Protocol
 
+from broker.configuration.config_values import ConfigError
 from broker.configuration.meta_properties import META_PROPERTIES, read_properties, write_properties
 from broker.configuration.node_config import NodeConfig
 
@@ -58,7 +59,10 @@ class NodeLocation:
         Raise ConfigError if the file can't be read.
         """
         self._path = config.node_directory / LOCATION_PROPERTIES
-        self._stored = read_properties(self._path) or {}
+        try:
+            self._stored = read_properties(self._path) or {}
+        except ConfigError as error:
+            raise ConfigError(f"{error}. Delete that file, unless this directory is a copy of another node's") from None
         self._present = {"place": _location_of(config), "address": "{}:{}".format(*config.advertised_peer)}
         self._record = {**self._present, "has.used.store": "false", **self._stored}
         if not self.may_be_drill and self.placement is not Placement.MOVED:

@@ -73,6 +73,15 @@ async def test_of_two_files_that_differ_neither_is_blamed_until_the_setting_deci
     assert f"cluster.id={cluster_id} node.id=1" in refusal_of(stopped, f"cluster.id={cluster_id}")
 
 
+async def test_a_node_starts_again_once_its_unreadable_place_is_deleted_as_advised(tmp_path):
+    async with running_site(tmp_path / "site") as site:
+        await site.cluster.members[1].stop()
+        (path := site.cluster.directories[1] / "place.properties").write_bytes(b"\xff")
+        assert re.search("place.properties: .* Delete that file", await start(site))
+        path.unlink()
+        assert "" == await start(site)
+
+
 @pytest.mark.long
 @pytest.mark.ci
 async def test_s22_older_metadata_is_recovered_and_its_retention_is_corrected_before_it_acts(tmp_path, kraft):
