@@ -83,3 +83,14 @@ async def test_conditional_writes_are_tested_before_the_upload(kraft, source, bu
     bucket.rule, bucket.ignores_conditions = lambda _: None, True
     assert "simultaneous backups" in (await kraft(source, "backup", bucket.url, "--quiet")).err
     await kraft(None, "restore", bucket.url, "--dry-run")
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_a_backup_verifies_the_objects_in_a_bucket_only_on_request(kraft, source, bucket, backed_up):
+    key = max(key for key in bucket.files if key.endswith(".batches"))
+    intact = bucket.files[key]
+    bucket.files[key] = bytes(len(intact))
+    assert "" == (await kraft(source, "backup", bucket.url, "--quiet")).err
+    assert "copied again" in (await kraft(source, "backup", bucket.url, "--verify")).err
+    assert intact == bucket.files[key]
