@@ -237,3 +237,14 @@ async def test_the_commands_warn_before_the_setting_or_a_seek_deletes_records_an
     assert "Warning" not in (await run_command(nodes, capfd, "group", "seek", queue.name, "--by", -1))[1]
     code, output = await run_command(nodes, capfd, "group", "seek", queue.name, "--to", "end")
     assert (0, True, True) == (code, "About 5 records will go" in output, f"them: {queue.name}-audit." in output)
+
+
+async def test_q10_jobs_that_wait_behind_an_urgent_topic_stay(nodes):
+    queue = await trimmed_queue(nodes, "usual")
+    urgent = await HttpQueue(nodes).create("urgent", topic={"retention_queue": queue.name})
+    await queue.configure(share_urgent_topics=urgent.name)
+    await nodes("PUT", queue.path, json={"topics": [queue.name, urgent.name]})
+    await queue.described(lag=2)
+    await queue.acknowledge("accept", await queue.acquire(1, topics=[queue.name, urgent.name], timeout=30_000))
+    await leader_of(urgent).shares.leader.finished_jobs.trim_all(is_check=True)
+    assert (1, 0) == (replica_of(urgent).earliest_offset, await check(queue))
