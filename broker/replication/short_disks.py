@@ -14,10 +14,14 @@ class ShortDisks:
     """The brokers of the cluster whose disks are short of space, and the topics that have outgrown them."""
 
     def __init__(self) -> None:
-        self.on_summary(ClusterTroubles())
+        self.full_ids, self.filling_ids, self.short_ids = set[int](), set[int](), set[int]()
+        self.outgrown_topic_ids = set[UUID]()
+        self._reports: tuple[ShortSpace, ...] = ()
 
     def on_summary(self, troubles: ClusterTroubles) -> None:
-        self._reports: tuple[ShortSpace, ...] = troubles.short_spaces or ()
+        if not (troubles.short_spaces or troubles.full_disks or self.short_ids):
+            return
+        self._reports = troubles.short_spaces or ()
         self.full_ids = {disk.broker_id for disk in full_disks_of(troubles)}
         self.filling_ids = {one.broker_id for one in self._reports if one.is_filling}
         self.short_ids = {one.broker_id for one in self._reports} | self.full_ids

@@ -71,6 +71,7 @@ def test_a_new_node_gets_the_defaults_in_force_unless_the_operator_chooses(
 ):
     """The node that responds keeps records for 5 ms by its own file, and another node's file overrules that."""
     stated = {"log.retention.ms": ("-1", "5"), "log.cleanup.policy": ("compact",), "offsets.retention.minutes": ("9",)}
+    stated["log.dir.shared.percent"] = ("10",)
     configs = [
         {"name": key, "synonyms": [{"value": value, "source": "STATIC_BROKER_CONFIG"} for value in values]}
         for key, values in stated.items()
@@ -79,7 +80,7 @@ def test_a_new_node_gets_the_defaults_in_force_unless_the_operator_chooses(
     assert 0 == kraft("node", "-c", "node.properties", "--join", cluster.address, *given).code
     config, _ = load_config(away / "node.properties", {}, [])
     assert {"retention.ms": retention_ms, "cleanup.policy": "compact"} == config.topic_defaults
-    assert 9 * 60_000 == config.groups.offsets_retention_ms
+    assert (9 * 60_000, 10) == (config.groups.offsets_retention_ms, config.log_dir_shared_percent)
 
 
 @pytest.mark.sampled(2)

@@ -225,6 +225,7 @@ def test_default_replication_is_safe_and_writable_and_grows_from_one_node(kraft,
     up(kraft, "-n", str(nodes))
     for file in away.glob("kraft-data/node-*/server.properties"):
         assert values == re.findall(r"(?:default.replication.factor|min.insync.replicas)=(.*)", file.read_text())
+        assert "log.dir.shared.percent=10\n" in file.read_text()
 
 
 @pytest.mark.long

@@ -178,12 +178,14 @@ def test_a_disk_that_refuses_a_new_file_is_full_for_a_while():
 
 def test_a_disk_without_inodes_is_full_until_it_has_some_and_its_refusals_say_so():
     storage, owner, log = a_log_with_ten_records()
+    assert owner.directory.shortage() is None
     storage.lacks_inodes = lambda _: True
+    owner.directory.tick(0)
+    owner.directory.tick(5000)
     assert owner.directory.shortage().lacks_inodes
     storage.fail("open", errno.ENOSPC, path=".log")
     with pytest.raises(RefusedError, match="the disk has no free inodes"):
         log.roll()
-    owner.directory.tick(0)
     owner.directory.tick(60_000)
     assert owner.directory.shortage().lacks_inodes
     del storage.lacks_inodes

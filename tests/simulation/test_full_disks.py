@@ -93,7 +93,7 @@ async def test_full_replicas_free_what_was_trimmed_and_health_names_what_does_no
 async def test_a_leader_without_inodes_hands_over_and_health_says_what_is_lacking(one: Partition):
     disk = one.cluster.machines[one.first].disk
     disk.lacks_inodes = lambda _: True
-    await one.led_by(one.second)
+    await one.led_by(one.second, 8)
     await one.write()
     assert "free but no free inodes" in one.reasons(one.third)
     del disk.lacks_inodes

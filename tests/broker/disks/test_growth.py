@@ -116,3 +116,9 @@ def test_s19_a_topic_is_refused_only_if_too_few_replicas_have_space_for_it(short
     assert refusing == disks.refusing_ids(an_id(1), in_sync, replicas_count)
     assert [] == disks.refusing_ids(an_id(1), in_sync, replicas_count, is_for_workers=True)
     assert [] == disks.refusing_ids(an_id(2), in_sync, replicas_count)
+
+
+def test_a_directory_with_many_logs_is_measured_less_often(monkeypatch):
+    disk = Disk(0, history=852, runaway=0, other=0)
+    monkeypatch.setattr("broker.disks.growth.LOGS_PER_CALL", 1)
+    assert [[], [], ["runaway"]] == [disk.grow(runaway=60), disk.grow(), disk.grow()]
