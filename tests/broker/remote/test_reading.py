@@ -320,7 +320,6 @@ async def test_a_preview_of_retention_counts_the_records_that_are_only_in_the_st
     for count, days in ((5, 3), (3, 0)):
         await site.write(records(*[b"x" * 500] * count, age_ms=days * 86_400_000))
     await site.free()
-    found = []
-    for query in ("retention_ms=400000000", "retention_ms=86400000", "retention_ms=30", "retention_bytes=0"):
-        found.append((await site.http("GET", f"/topics/t/retention-preview?{query}"))["expiring_count"])
+    queries = ("retention_ms=400000000", "retention_ms=86400000", "retention_ms=30", "retention_bytes=0")
+    found = [(await site.http("GET", f"/topics/t/retention-preview?{query}"))["expiring_count"] for query in queries]
     assert [0, 5, 8, 8] == found
