@@ -77,8 +77,28 @@ class DifferingFilesCourse(ReplicationCourse):
     async def _before_faults(self) -> None:
         rng = Random(f"{self._cluster.seed} files")
         await self._cluster.run_for(2.0)
+        await self._restart_with_stale_metadata(rng)
         for _ in range(EDITS_COUNT):
             self._cluster.loop.call_later(rng.uniform(0, FAULTS_S), self._edit, rng, context=Context())
+
+    async def _restart_with_stale_metadata(self, rng: Random) -> None:
+        """Raise the retention in one file. Another voter then starts with metadata from before, and reaches no node."""
+        cluster: Any = self._cluster
+        raising_id, stale_id = rng.sample(cluster.voters, 2)
+        stale_index, others = cluster.watch.image.applied_index, set(cluster.node_ids) - {stale_id}
+        cluster.files[raising_id] = cluster.retentions[1]
+        cluster.kill(raising_id)
+        cluster.start(raising_id)
+        await cluster.run_for(3.0)
+        journal = cluster.metadata.nodes[stale_id].journal
+        cluster.kill(stale_id)
+        journal.applied = max(journal.snapshot_index, min(journal.applied, stale_index))
+        for other in sorted(others):
+            cluster.network.block(stale_id, other)
+            cluster.network.block(other, stale_id)
+        cluster.start(stale_id)
+        await cluster.run_for(2.5)
+        await self._heal_replicas()
 
     def _edit(self, rng: Random) -> None:
         cluster: Any = self._cluster

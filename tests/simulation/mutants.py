@@ -409,6 +409,18 @@ def retention_of_the_own_file() -> Iterator[None]:
         yield
 
 
+@mutant("logs open with the retention of stale metadata", "S32", kind=DIFFERING_FILES)
+def retention_before_the_registration() -> Iterator[None]:
+    unlimited = reconciler.Reconciler.config_of
+
+    def config_of(owner: reconciler.Reconciler, topic_id: UUID, name: str) -> Any:
+        topic = owner._image.topics.get(topic_id)
+        return unlimited(owner, topic_id, name) if topic is None else owner._config_of(topic)
+
+    with patch.object(reconciler.Reconciler, "config_of", config_of):
+        yield
+
+
 # ---- clocks
 
 

@@ -137,6 +137,8 @@ class RetentionChecker:
             raise ViolationError("S32", f"{what}, and no trim covers offset {kept[0][-1]}, which {limits[0]} keeps")
         self._covered[log.key] = end_offset
         self.expiries_count += 1
+        if self._is_shortening and log.key in watch.partitions:  # the watch itself sees only whole segments expire
+            watch.partitions[log.key].deleted_to = end_offset
 
     def _defaults(self, image: Image) -> Limits:
         ages, sizes, deletes = zip(*self.files_at(image) or [(0, 0, True)], strict=True)
