@@ -335,6 +335,7 @@ def test_columns_name_the_cells_of_a_file_without_a_header(read):
         lines, said = read("csv", content, columns=columns)
         assert not lines
         assert said.startswith("line 1 does not have a cell for each of the 3 names in --columns, but ")
+    assert "line 1 has only one value: if it is a title" in read("csv", "Orders,,\n" + body, columns=columns)[1]
     assert "--columns has only id, name, total" in read("csv", body, columns=columns, key_field="key")[1]
     assert "name its columns with --columns" in read("csv", body)[1]
 

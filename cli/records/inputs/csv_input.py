@@ -140,6 +140,8 @@ class CsvReader:
         rows = sample_rows(sample, self._lines.taken + 1, self._separator, has_quotes=self._has_quotes)
         if self._options.columns:
             self._take_names(list(self._options.columns), len(self._options.columns), "--columns")
+            if len(rows) > 1 and extent(rows[0].cells) == 1 < extent(rows[1].cells):
+                self._notice(f"line {rows[0].number} has only one value: if it is a title, skip it with --skip-lines")
         elif rows:
             check_for_title(self._of_first_file(rows))
         # People who type a blank after each comma do so in the header too. In other files blanks belong to the cell.
