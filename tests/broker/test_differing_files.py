@@ -122,7 +122,7 @@ async def test_the_size_limit_applies_if_all_nodes_have_the_cleaner_off(tmp_path
 
 @pytest.mark.long
 @pytest.mark.ci
-async def test_a_cleaner_that_is_turned_on_compacts_before_the_size_limit_applies(tmp_path):
+async def test_a_cleaner_that_is_turned_on_compacts_before_the_size_limit_applies(tmp_path, monkeypatch):
     cluster = RealCluster(tmp_path)
     async with cluster.running(1, NO_CLEANER) as node:
         topic_id = (await written(await ready(node), "table", cleanup_policy="compact,delete", **TABLE)).topic_id
@@ -131,7 +131,11 @@ async def test_a_cleaner_that_is_turned_on_compacts_before_the_size_limit_applie
         node.apply_retention()
         assert 0 == replica.log.log_start_offset
         change = ConfigChange(name="log.cleaner.backoff.ms", value="20")
-        await node.admin(AlterBrokerConfigsRequest(broker_id=-1, changes=(change,)), timeout_s=10)
+        with monkeypatch.context() as without_controller:
+            without_controller.setattr(node._directories, "may_delete", asked := Mock(return_value=False))
+            await node.admin(AlterBrokerConfigsRequest(broker_id=-1, changes=(change,)), timeout_s=10)
+            await until(lambda: asked.call_count > 5)
+            assert replica.log.lacks_compaction, "a round that may clean nothing does not count"
         await until(lambda: replica.log.retention_in_force.size_bytes == 3000)
         node.apply_retention()
         assert (0, True) == (replica.log.log_start_offset, replica.log.size_bytes < 3000)
