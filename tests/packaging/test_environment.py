@@ -102,10 +102,10 @@ def test_a_finished_environment_is_not_touched_again(checkout, tmp_path):
 )
 def test_uv_installs_unless_it_fails_or_pip_has_other_sources(checkout, tmp_path, pip_settings, uv_code, installers):
     python = 'case "$3" in config) echo "$SETTINGS";; install) echo pip "$@" >>calls;; esac'
-    path = only_tools(tmp_path / "bin", uv=f'echo uv "$@" >>calls; exit {uv_code}', python=python)
+    path = only_tools(tmp_path / "bin", uv=f'echo uv "$@" $UV_NO_EDITABLE >>calls; exit {uv_code}', python=python)
     (checkout / ".venv/bin").mkdir(parents=True)
     shutil.copy(tmp_path / "bin/python", checkout / ".venv/bin")
-    assert 0 == environment(checkout, path, SETTINGS=pip_settings).returncode
+    assert 0 == environment(checkout, path, SETTINGS=pip_settings, UV_NO_EDITABLE="1").returncode
     calls = (checkout / "calls").read_text().splitlines()
     assert installers == [call.split()[0] for call in calls]
     assert all(call.endswith("--editable .[protobuf,s3]") for call in calls)
