@@ -340,6 +340,11 @@ def test_columns_name_the_cells_of_a_file_without_a_header(read):
     assert "name its columns with --columns" in read("csv", body)[1]
 
 
+def test_a_blank_in_the_first_row_of_a_file_without_a_header_changes_no_cell(read):
+    lines, _ = read("csv", "1, indented\n2,  more\n3,plain\n", columns=("id", "text"))
+    assert [" indented", "  more", "plain"] == [row["text"] for row in values(lines)]
+
+
 @pytest.mark.parametrize("columns", ["", "a,,b", "a, a"])
 def test_columns_need_names_of_their_own(kraft, columns):
     assert "give each column its own name" in kraft("produce", "t", "--input", "csv", "--columns", columns).err
@@ -372,6 +377,16 @@ def test_compressed_input_is_refused_with_a_command_that_works(kraft, cluster, p
     unpacked = subprocess.run(program, input=pack(content), capture_output=True, check=True).stdout
     assert 0 == kraft(*shlex.split(command)[1:], stdin=unpacked).code
     assert [value] == cluster.values("t")
+
+
+def test_binary_records_between_long_delimiters_are_written_as_they_are(kraft, cluster):
+    cluster.add_topic("t", 1)
+    packed = gzip.compress(b"a\r\nb\r\n")
+    assert (1, []) == (kraft("produce", "t", "-D", r"\r\n", stdin=packed).code, cluster.values("t"))
+    records = ["PK\x03\x04\n1", "PK\x03\x04\n2"]
+    ended = kraft("produce", "t", "-D", "-END", stdin="-END".join(records).encode())
+    assert (0, records) == (ended.code, cluster.values("t"))
+    assert "the first record is a compressed or binary file" in ended.err
 
 
 def test_compression_is_recognised_in_a_pipe_that_delivers_single_bytes(kraft, cluster, monkeypatch):

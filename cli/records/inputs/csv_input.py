@@ -145,7 +145,8 @@ class CsvReader:
         elif rows:
             check_for_title(self._of_first_file(rows))
         # People who type a blank after each comma do so in the header too. In other files blanks belong to the cell.
-        header_text = sample[rows[0].number - self._lines.taken - 1].rstrip() if rows else ""
+        has_header = rows and not self._options.columns
+        header_text = sample[rows[0].number - self._lines.taken - 1].rstrip() if has_header else ""
         has_blanks = 0 < header_text.count(self._separator) == header_text.count(self._separator + " ")
         last = None
         for row in self._rows(skips_blanks=has_blanks):

@@ -31,7 +31,7 @@ _COMPRESSIONS: Final = {
     **{b"BZh%d1AY&SY" % level: "bzip2" for level in range(1, 10)},
 }
 """Maps the first bytes of a compressed file to the program that unpacks it with `-dc`."""
-_MAGICS: Final = (*_BINARY_KINDS, *_COMPRESSIONS)
+MAGICS: Final = (*_BINARY_KINDS, *_COMPRESSIONS)
 _TAR: Final = re.compile(rb"(?s).{256}\0ustar[\0 ]")
 _INPUTS: Final = {".csv": "csv", ".tsv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}
 
@@ -42,7 +42,7 @@ def read_head(descriptor: int, size_bytes: int, *, bytes_min: int = 1) -> bytes:
     It waits for more than `bytes_min` only while the piece may be the start of such a file, which no typed line is.
     """
     head = b""
-    while len(head) < bytes_min or any(magic != head and magic.startswith(head) for magic in _MAGICS):
+    while len(head) < bytes_min or any(magic != head and magic.startswith(head) for magic in MAGICS):
         if not (more := os.read(descriptor, size_bytes)):
             break
         head += more
@@ -76,7 +76,7 @@ def file_name_advice(topic: str, value: str) -> str | None:
     kind = "ndjson" if PRINTED_RECORD.match(head) else kind
     if kind is not None:
         way = f"{command} --input {kind} < {name} writes its records"
-    elif b"\0" in head or head.startswith(_MAGICS):
+    elif b"\0" in head or head.startswith(MAGICS):
         way = f"{command} -f {name} writes it as one record"
     else:
         way = f"{command} < {name} writes its lines, and -f {name} the whole file as one record"

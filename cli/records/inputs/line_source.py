@@ -13,7 +13,7 @@ from itertools import repeat
 from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
-from cli.records.inputs.file_kinds import PRINTED_RECORD, read_head
+from cli.records.inputs.file_kinds import MAGICS, PRINTED_RECORD, read_head
 from cli.records.inputs.line_runs import RUN_RECORDS, InputRun, Line, RunScale, RunSplitter
 from cli.records.inputs.text_encoding import Converter, advice
 from cli.terminal.failure import ExitCode, Failure
@@ -22,6 +22,8 @@ READ_BYTES: Final = 1 << 20
 LINE_BYTES_MAX: Final = 64 << 20  # above every topic's max.message.bytes
 LINGER_S: Final = 0.005
 NEWLINE: Final = b"\n"
+BINARY_DELIMITER_BYTES_MIN: Final = 4
+"""A delimiter of this length hardly occurs by chance, so the records may be compressed or binary files."""
 
 
 class Parser(Protocol):
@@ -88,6 +90,8 @@ class LineFormat(NamedTuple):
             return "the lines are records of kraft consume, kcat or a stream: --input ndjson converts them back"
         if first.strip() == b"[":
             return "the lines are pieces of a JSON array: --input json writes a record for each element"
+        if first.startswith(MAGICS):
+            return "the first record is a compressed or binary file: if that is the whole input, unpack it first"
         return advice(first, delimiter, encoding)
 
 
@@ -126,14 +130,14 @@ class Input:
     def __init__(self, descriptor: int, delimiter: bytes, encoding: str | None) -> None:
         self.is_over = False
         self._descriptor = descriptor
-        self._is_at_start = True
+        self._checks_head = len(delimiter) < BINARY_DELIMITER_BYTES_MIN
         self._splitter = Splitter(delimiter)
         self._converter = None if encoding is None else Converter(encoding)
 
     def read(self) -> list[bytes]:
         """Wait for input, and return the texts that it completes. Raise Failure for a file that is not text."""
-        piece = read_head(self._descriptor, READ_BYTES) if self._is_at_start else os.read(self._descriptor, READ_BYTES)
-        self._is_at_start, self.is_over = False, not piece
+        piece = read_head(self._descriptor, READ_BYTES) if self._checks_head else os.read(self._descriptor, READ_BYTES)
+        self._checks_head, self.is_over = False, not piece
         texts = self._splitter.feed(piece if self._converter is None else self._converter.convert(piece))
         return texts + self._splitter.finish() if self.is_over and self.fault is None else texts
 
