@@ -174,6 +174,7 @@ async def test_truncated_tails_and_parts_of_segments_on_a_full_disk_go_only_by_a
         for is_right in (False, True):
             node.apply_retention()
             assert is_right != tail.exists()
+            node._directories.space._full[directory] = []
             assert is_right == bool(await node._directories.space._shortenable(directory))
             node.clock_check.on_answer(answer(node.clock.wall_ms()))
         monkeypatch.undo()
