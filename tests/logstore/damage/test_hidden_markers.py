@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 
 from logstore.log_config import LogConfig
 from logstore.producers.log_producers import REPLAY_STEP_BYTES
-from tests.logstore.cleaning_harness import commit
-from tests.logstore.damage.repairs import give_up
+from tests.logstore.cleaning_harness import COMPACT, commit
+from tests.logstore.damage.repairs import give_up, patch_gaps
 from tests.logstore.damaged_logs import CONFIG, flip, reopen
 from tests.logstore.owner import Owner, append
 from tests.logstore.simulated_storage import SimulatedStorage
@@ -85,6 +85,24 @@ def test_t1_the_outcome_of_a_transaction_that_is_open_at_a_gap(history, later, v
         assert (visible, log.log_end_offset) == (values(log), log.last_stable_offset)
         owner.close()
         owner, log = reopen(storage)
+
+
+@pytest.mark.parametrize(("later", "visible"), [("", "a"), ("1:abort", "a"), ("1:commit", "a b")])
+def test_t1_a_compacted_log_keeps_a_transaction_open_whose_only_batch_is_damaged(later, visible):
+    storage = SimulatedStorage()
+    owner = Owner(storage).open(COMPACT)
+    log = owner.log(config=COMPACT)
+    damaged = play(log, "2:a 2:commit !1:b 5")
+    log.roll()
+    commit(owner, log)
+    path = log.segments[0].file.path
+    intact = {path: bytes(storage.file(path).live)}
+    flip(storage, path, log.segments[0].locate(damaged).position + 65)
+    owner.close()
+    owner, log = reopen(storage, COMPACT)
+    play(log, later)
+    patch_gaps(log, intact)
+    assert ((), visible) == (log.gaps, values(log))
 
 
 @settings(max_examples=40)
