@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from logstore.log.truncation import truncate_damaged_end
 from logstore.log_answers import AwaitedRepairError, DamagedRangeError
 from logstore.log_config import LogConfig
 from tests.logstore.cleaning_harness import append_keyed, clean, commit, read_keyed
@@ -212,6 +213,61 @@ def test_s18_a_closed_segment_that_is_removed_from_a_running_log_becomes_a_gap(c
     four.stop("crash")
     four.start()
     assert (0, [*lost]) == (four.log.log_start_offset, four.lost_offsets())
+
+
+@pytest.mark.parametrize("passed_by", ["retention", "an accepted loss"])
+def test_a_running_log_gets_past_removed_files_whose_indexes_it_has_read(passed_by):
+    four = Four()
+    four.stop("clean stop")
+    four.start()
+    for index in (0, 1):
+        four.log.read(5 * index + 3, max_bytes=1, upper_offset=20)
+        four.damage("removed with its indexes", index)
+    list(four.owner.directory.prepare_retention(0))
+    if passed_by == "retention":
+        four.owner.expire(14_001 + RETENTION_MS)
+    else:
+        for _ in range(2):
+            give_up(four.owner, four.log)
+    assert ((), []) == (four.log.gaps, four.owner.failures)
+
+
+@pytest.mark.parametrize("first", ["intact", "lost before"])
+def test_retention_neither_fails_the_disk_nor_moves_the_start_of_a_log_without_any_file(first):
+    four = Four()
+    four.stop("clean stop")
+    if first == "lost before":
+        four.damage("removed", 0)
+    four.start()
+    for index in range(4):
+        four.damage("removed", index)
+    list(four.owner.directory.prepare_retention(0))
+    four.owner.expire(1 + RETENTION_MS)
+    assert (0, 15, []) == (four.log.log_start_offset, four.log.stopped_from, four.owner.failures)
+
+
+def test_a_listing_that_skips_a_file_destroys_nothing(monkeypatch):
+    four = Four()
+    monkeypatch.setattr(four.storage, "list_directory", lambda _: [])
+    list(four.owner.directory.prepare_retention(0))
+    assert [*range(20)] == records_around_damage(four.log)
+
+
+@each_config
+@pytest.mark.parametrize("is_open", [True, False], ids=["open", "closed"])
+def test_s18_a_running_log_that_gives_up_its_removed_end_writes_into_a_new_file(config, is_open):
+    four = Four(config)
+    four.damage("removed with its indexes", 3)
+    if not is_open:
+        four.log.segments.active.close()
+    list(four.owner.directory.prepare_retention(0))
+    truncate_damaged_end(four.log, "set-aside/damaged")
+    assert is_open == any("set-aside" in path for path in four.storage.paths(".log"))
+    four.append(20)
+    commit(four.owner, four.log)
+    four.storage.crash(Random(0))
+    four.start()
+    assert ([*range(16)], None) == (records_around_damage(four.log), four.log.damaged_from)
 
 
 @each_stop
