@@ -13,6 +13,7 @@ from tests.logstore.damage.repairs import give_up, scrub_log
 from tests.logstore.damaged_logs import flip, records_around_damage, reopen, truncate_file
 from tests.logstore.owner import Owner
 from tests.logstore.simulated_storage import SimulatedStorage
+from tests.logstore.transaction_harness import committed_values, end, send
 from wire.errors import RefusedError
 
 RETENTION_MS = 100_000
@@ -60,6 +61,10 @@ class Four:
         size_bytes = {"emptied": 0, "shortened": 3 * self.batch_bytes, "torn": 3 * self.batch_bytes + 9}[how]
         truncate_file(self.storage, path, size_bytes)
         return range(5 * index + size_bytes // self.batch_bytes, 5 * index + 5)
+
+    def put_back(self, path: str, content: bytes) -> None:
+        self.storage.file(path).live[:] = content
+        self.storage.file(path).sync()
 
     def lost_offsets(self) -> list[int]:
         return [offset for gap in self.log.retained_gaps for offset in range(gap.offset, gap.next_offset)]
@@ -118,6 +123,52 @@ def test_a_full_disk_neither_stops_the_start_nor_loses_the_evidence(config, how)
         four.start()
         assert [*lost] == four.lost_offsets()
         four.stop("crash")
+
+
+def test_a_power_failure_after_the_start_does_not_lose_the_evidence():
+    four = Four(CONFIGS["compacted"])
+    four.stop("clean stop")
+    lost = four.damage("removed with its indexes", 0)
+    four.start()
+    four.stop("crash")
+    four.damage("emptied", 0)  # the byte that replaces the file was not synced
+    four.start()
+    assert [*lost] == four.lost_offsets()
+
+
+@each_config
+@pytest.mark.parametrize("how", DAMAGE)
+@pytest.mark.parametrize("batches", [5, 4], ids=["whole", "an older copy"])
+def test_a_file_that_is_put_back_is_read_again(config, how, batches):
+    four = Four(config)
+    four.stop("clean stop")
+    content = bytes(four.storage.file(four.paths[1]).live)
+    four.damage(how, 1)
+    four.start()
+    four.stop("clean stop")
+    four.put_back(four.paths[1], content[: batches * four.batch_bytes])
+    for _ in range(2):
+        four.start()
+        assert [*range(5 + batches), *range(10, 20)] == records_around_damage(four.log)
+        assert [*range(5 + batches, 10)] == four.lost_offsets()
+        assert (batches < 5) == bool(four.storage.paths("damaged-ranges"))
+        four.stop("crash")
+
+
+def test_t1_a_file_that_is_put_back_without_its_indexes_reveals_no_aborted_record():
+    four = Four()
+    send(four.log, 1, b"aborted")
+    end(four.log, 1, commits=False)
+    four.log.roll()
+    commit(four.owner, four.log)
+    four.stop("clean stop")
+    content = bytes(four.storage.file(four.paths[3]).live)
+    four.damage("removed with its indexes", 3)
+    four.start()
+    four.stop("clean stop")
+    four.put_back(four.paths[3], content)
+    four.start()
+    assert [b"value"] * 20 == committed_values(four.log)
 
 
 def test_a_sole_replica_takes_writes_without_its_oldest_files_and_can_accept_the_loss():
