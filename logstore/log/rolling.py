@@ -53,7 +53,7 @@ def roll(log: LogState, base_offset: int) -> Segment:
     if old is not None and not old.size_bytes:
         log.disk.attempt(partial(discard_segments, log.disk, log.segments.remove_from(old.base_offset)))
     elif old is not None:
-        _seal(log, old)
+        _seal(log, old, base_offset)
         if not log.producers.is_unused:
             known_producers(log)  # loads the state for the snapshot, and records any damage that it meets
             log.producers.take_snapshot(log.segments, base_offset)
@@ -63,7 +63,7 @@ def roll(log: LogState, base_offset: int) -> Segment:
     return segment
 
 
-def _seal(log: LogState, old: Segment) -> None:
+def _seal(log: LogState, old: Segment, next_base_offset: int) -> None:
     """Sync the segment that stops being active, and wait for that sync.
 
     If descriptors are lacking, raise KAFKA_STORAGE_ERROR, so that the append is refused and the next append tries
@@ -71,6 +71,10 @@ def _seal(log: LogState, old: Segment) -> None:
     """
     disk = log.disk
     try:
+        if old.next_offset < next_base_offset:
+            # Entries that a power failure has left beyond the file would make this hole look like a lost end.
+            old.offset_index.truncate_to_position(old.size_bytes)
+            old.time_index.truncate_to_offset(old.next_offset - old.base_offset)
         old.flush_indexes()
         if log.recovery_point[1:] != (old.base_offset, old.size_bytes):
             handle = disk.open_files.handle(old.file)

@@ -11,7 +11,7 @@ from logstore.log_config import LogConfig
 from tests.logstore.cleaning_harness import append_keyed, clean, commit, read_keyed
 from tests.logstore.damage.repairs import give_up, scrub_log
 from tests.logstore.damaged_logs import flip, records_around_damage, reopen, truncate_file
-from tests.logstore.owner import Owner
+from tests.logstore.owner import Owner, copied
 from tests.logstore.simulated_storage import SimulatedStorage
 from tests.logstore.transaction_harness import committed_values, end, send
 from wire.errors import RefusedError
@@ -219,6 +219,22 @@ def test_segments_that_compaction_has_emptied_or_shortened_are_no_damage(stop):
     four.start()
     scrub_log(four.log)
     assert (kept, ()) == (read_keyed(four.log), four.log.gaps)
+
+
+def test_index_entries_of_batches_that_were_never_synced_are_no_evidence():
+    """A follower loses them in a power failure, and its leader has compacted them when it fetches again."""
+    four = Four(CONFIGS["compacted"])
+    for number in (20, 21, 22):
+        four.append(number)
+    four.log.flush_indexes()
+    four.storage.kill()
+    truncate_file(four.storage, four.paths[3], 5 * four.batch_bytes)
+    four.config = replace(four.config, segment_bytes=5 * four.batch_bytes)
+    four.start()
+    four.log.append_replicated(copied(range(30, 31)), now_ms=0)
+    four.stop("crash")
+    four.start()
+    assert (5, ()) == (len(four.log.segments), four.log.gaps)
 
 
 def test_a_list_from_before_a_crash_is_no_evidence():
