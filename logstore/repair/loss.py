@@ -10,15 +10,19 @@ outcome that the log's abort index has. A needless marker only splits a transact
 from __future__ import annotations
 
 from itertools import pairwise
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from crc32c import crc32c
 
 from logstore.log.aborts import find_aborts
 from logstore.log.damage import note_damage
 from logstore.producers.replay import BrokenHeadersError
 from logstore.repair.patch import segment_of
 from logstore.segments.batch_walk import SCAN_BYTES
+from logstore.segments.gaps import MARKER_BYTES_MAX
 from wire.markers import Marker, read_marker
 from wire.placeholders import build_placeholder
+from wire.record_batch import ATTRIBUTES_AT, CRC_AT, MAX_TIMESTAMP_AT
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -27,6 +31,8 @@ if TYPE_CHECKING:
     from logstore.producers.producer_state import ProducerState
     from logstore.segments.gaps import Gap
     from wire.record_batch import RecordBatch
+
+_PRODUCER_ID_AT: Final = MAX_TIMESTAMP_AT + 8
 
 
 class Guess(NamedTuple):
@@ -65,8 +71,8 @@ def plan_loss(log: PartitionLog, gap: Gap) -> Loss:
     aborts = {one.producer_id: one.marker_offset for one in reversed(find_aborts(log, gap.offset, gap.offset + 1))}
     continued = {one.producer_id for one in log.open_transactions() if one.first_offset < gap.offset}
     continued |= {one for one, marker_offset in aborts.items() if marker_offset >= gap.next_offset}
-    # If the gap has room for only some, those come first whose id has survived in its bytes.
-    ended = sorted(starts.keys() - continued, key=lambda one: (one not in aborts, one.to_bytes(8) not in damaged, one))
+    # The gap may have room for only some.
+    ended = sorted(starts.keys() - continued, key=lambda one: (one not in aborts, *_doubts(damaged, one), one))
     markers = tuple(
         Marker(
             one, state.entries[one].epoch, one not in aborts, max(0, state.coordinator_writes(one).coordinator_epoch)
@@ -77,6 +83,16 @@ def plan_loss(log: PartitionLog, gap: Gap) -> Loss:
     guesses = [Guess(one, starts[one], is_aborted=True) for one in ended[:markers_max] if one in aborts]
     guesses += [Guess(one, starts[one], is_aborted=False) for one in ended[markers_max:]]
     return Loss(gap.offset, gap.next_offset, markers, tuple(guesses))
+
+
+def _doubts(damaged: bytes, producer_id: int) -> tuple[bool, bool]:
+    """Return whether the CRC fails with this producer's id in the header, and whether the bytes lack that id.
+
+    The CRC counts first, because a flipped bit can turn the id of one producer into that of another.
+    """
+    id_bytes = producer_id.to_bytes(8)
+    covered = damaged[ATTRIBUTES_AT:_PRODUCER_ID_AT] + id_bytes + damaged[_PRODUCER_ID_AT + 8 : MARKER_BYTES_MAX]
+    return crc32c(covered).to_bytes(4) != damaged[CRC_AT:ATTRIBUTES_AT], id_bytes not in damaged
 
 
 def loss_of(placeholders: list[RecordBatch]) -> Loss:

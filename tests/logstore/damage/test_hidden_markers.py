@@ -37,15 +37,15 @@ def values(log) -> str:
     return " ".join(value.decode() for value in committed_values(log) if not value.startswith(b"p"))
 
 
-def restarted_with_damage(history: str, stop: str):
+def restarted_with_damage(history: str, stop: str, *, at: int = 10, bit: int = 6):
+    """By default the length is flipped, which hides the batch's size too."""
     storage = SimulatedStorage()
     owner = Owner(storage).open(CONFIG)
     log = owner.log(config=CONFIG)
     damaged = play(log, history)
     send(log, 8, b"p", sequence=0, is_transactional=False)  # a start replays the log up to the last producer's batch
     commit(owner, log)
-    # A flipped length hides the batch's size too.
-    flip(storage, log.segments[0].file.path, log.segments[0].locate(damaged).position + 10, 6)
+    flip(storage, log.segments[0].file.path, log.segments[0].locate(damaged).position + at, bit)
     if stop == "clean stop":
         owner.close()
     storage.kill()
@@ -85,6 +85,12 @@ def test_t1_the_outcome_of_a_transaction_that_is_open_at_a_gap(history, later, v
         assert (visible, log.log_end_offset) == (values(log), log.last_stable_offset)
         owner.close()
         owner, log = reopen(storage)
+
+
+def test_t1_a_marker_whose_id_has_flipped_into_that_of_another_producer_still_aborts_its_own():
+    _, owner, log = restarted_with_damage("2:a 3:b !3:abort 2:commit 3:c 3:commit", "crash", at=50, bit=0)
+    give_up(owner, log)
+    assert "a c" == values(log)
 
 
 @pytest.mark.parametrize(("later", "visible"), [("", "a"), ("1:abort", "a"), ("1:commit", "a b")])
