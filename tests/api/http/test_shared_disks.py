@@ -1,7 +1,11 @@
 """A topic that fills small disks is refused while others continue, and a refused queue drains (S19)."""
 
+from dataclasses import replace
+from unittest.mock import Mock
+
 import pytest
 
+from broker.controller.controller_session import ControllerSession
 from broker.replication.replica import ACKS_ALL
 from logstore.storage import PosixStorage
 from tests.api.http.queues import HttpQueue
@@ -95,6 +99,23 @@ async def test_s19_a_runaway_topic_is_refused_and_named_while_others_continue_un
     replica.log.begin_trim(6, lambda _: replica.announce_start())
     await until(lambda: not any(node.short_disks.outgrown_topic_ids for node in api.cluster.running_nodes))
     assert 200 == (await write(api, "runaway")).status
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_s21_a_runaway_topic_is_not_shortened_by_a_limit_that_may_be_stale(api, monkeypatch):
+    topic = await api.cluster.create("runaway", 1, 1)
+    await fill(api, "runaway")
+    (node,) = api.cluster.running_nodes
+    log, space = node.replica(topic.topic_id, 0).log, node._directories.space
+    with monkeypatch.context() as patch:
+        patch.setattr(ControllerSession, "is_up_to_date", lambda *_: False)
+        log.config = replace(log.config, retention_bytes=1)
+        rounds = Mock(wraps=space._run_retention)
+        patch.setattr(space, "_run_retention", rounds)
+        await until(lambda: rounds.call_count > 2 or log.log_start_offset)
+        assert 0 == log.log_start_offset
+    await until(lambda: log.log_start_offset)
 
 
 @pytest.mark.long

@@ -109,6 +109,17 @@ async def test_s19_a_full_disk_is_freed_after_a_start_and_without_a_controller(o
 
 @in_ci
 @scenario()
+async def test_s19_a_disk_without_inodes_is_freed_without_a_controller(orders):
+    with without_deletions():
+        await orders.run("-y topic config orders -c retention.bytes=1200")
+        isolate(orders.cluster, 1)
+        await orders.cluster.run_for(5.0)
+    with patch.object(orders.cluster.machines[1].disk, "lacks_inodes", return_value=True):
+        await orders.until(lambda: 0 < start_of(orders, 1), "retention without a controller")
+
+
+@in_ci
+@scenario()
 async def test_s18_a_replica_without_its_first_segment_is_copied_again(orders):
     await orders.checkpoint()
     intact = orders.content(1)
