@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from broker.health.conditions import Condition, Finding
 from broker.health.trouble_reasons import name_nodes
 from metadata.image import Image
-from metadata.locations import LOOPBACK, location_of
+from metadata.locations import location_of
 from metadata.remote.topic_rules import CLEANUP_POLICY
 from metadata.topic_names import is_internal
 
@@ -14,15 +14,13 @@ from metadata.topic_names import is_internal
 def shared_address_reasons(image: Image) -> Iterator[Finding]:
     """Yield a reason for each Kafka address that several running nodes advertise.
 
-    A loopback address counts only within one machine, because each machine may have such a listener for its own tools.
+    A loopback address counts too, because containers on one machine publish their ports there.
     """
-    node_ids: defaultdict[tuple[str, int, str], set[int]] = defaultdict(set)
+    node_ids: defaultdict[tuple[str, int], set[int]] = defaultdict(set)
     for broker in image.brokers.values():
         for endpoint in () if broker.fenced else broker.listeners.values():
-            host = location_of(None, endpoint.host).host
-            machine = location_of(None, broker.peer.host).host if host == LOOPBACK else ""
-            node_ids[host, endpoint.port, machine].add(broker.broker_id)
-    for (host, port, _), sharing in sorted(node_ids.items()):
+            node_ids[location_of(None, endpoint.host).host, endpoint.port].add(broker.broker_id)
+    for (host, port), sharing in sorted(node_ids.items()):
         if len(sharing) > 1:
             yield Finding(
                 Condition.ADDRESS_SHARED,

@@ -274,7 +274,7 @@ def test_a_fenced_node_that_loses_large_packets_is_not_said_to_hang_or_to_be_dow
         (("kafka-1", "Kafka-1."), ("10.0.0.1", "10.0.0.2"), True),
         (("127.0.0.1", "localhost"), ("127.0.0.1", "127.0.0.1"), True),
         (("kafka-1", "kafka-2"), ("10.0.0.1", "10.0.0.2"), False),
-        (("localhost", "localhost"), ("10.0.0.1", "10.0.0.2"), False),
+        (("localhost", "localhost"), ("kafka-1", "kafka-2"), True),
     ],
 )
 def test_running_nodes_that_advertise_one_address_are_reported(hosts, peers, is_reported):
