@@ -9,9 +9,10 @@ import click
 from cli.client.concurrent_requests import ask_each
 from cli.client.configs import alter_configs, list_configs
 from cli.client.http_client import HttpClient
-from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of
+from cli.client.setting_losses import confirm_topic_changes
+from cli.kafka_tools.options import bootstrap_options, chosen_servers, client_of, force_option
 from cli.kafka_tools.scram_option import MECHANISMS, parse_scram
-from cli.terminal.invocation import CONTEXT_SETTINGS
+from cli.terminal.invocation import CONTEXT_SETTINGS, Invocation
 from cli.terminal.plain_text import printable
 
 if TYPE_CHECKING:
@@ -41,9 +42,7 @@ Entities = dict[str, str | None]
     is_flag=True,
     help="With --describe of topics or groups, also list the settings that they inherit.",
 )
-@click.option(
-    "--force", is_flag=True, expose_value=False, help="Ignored, because this tool never asks for confirmation."
-)
+@force_option
 @click.argument("naming", metavar="ENTITY", nargs=-1, type=click.UNPROCESSED)
 def kafka_configs(
     *,
@@ -53,6 +52,7 @@ def kafka_configs(
     added: tuple[str, ...],
     deleted: tuple[str, ...],
     with_defaults: bool,
+    force: bool,
     naming: tuple[str, ...],
 ) -> None:
     """Show and change settings of topics and groups, SCRAM credentials of users, and quotas.
@@ -60,6 +60,7 @@ def kafka_configs(
     ENTITY is --entity-type topics|groups|users|clients|ips with --entity-name NAME or --entity-default; or --topic,
     --group, --user, --client or --ip with a name; or --user-defaults, --client-defaults or --ip-defaults.
     """
+    click.get_current_context().obj = Invocation(assume_yes=force)
     entities = _entities(naming)
     changes = _changes(added, deleted)
     if action is None or bool(changes) != (action == "alter"):
@@ -143,6 +144,8 @@ def _alter_own(client: HttpClient, kind: Kind, name: str, changes: Mapping[str, 
         else {"name": key, "operation": "SET", "value": value.removeprefix("[").removesuffix("]")}
         for key, value in changes.items()
     ]
+    if kind == "topic":
+        confirm_topic_changes(client, name, data)
     alter_configs(client, kind, name, data)
 
 

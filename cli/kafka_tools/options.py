@@ -46,6 +46,9 @@ def bootstrap_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return by_broker(by_config(by_zookeeper(function)))
 
 
+force_option = click.option("--force", is_flag=True, help="Do not ask at a terminal before a change deletes data.")
+
+
 def remember_config(context: click.Context, _: click.Parameter, value: str | None) -> None:
     """Save the path of the client properties. This is the callback of all options for it, and the first value wins."""
     context.meta[_COMMAND_CONFIG] = context.meta.get(_COMMAND_CONFIG) or value

@@ -10,6 +10,7 @@ from api.http.settings import HttpSettings
 from cli.kafka_tools.shims import run_shim
 from cli.main import root
 from cli.terminal.failure import Failure
+from cli.terminal.invocation import Invocation
 from metadata.access.scram import is_password
 from tests.clusters import RealCluster
 from tests.ports import free_ports
@@ -45,6 +46,24 @@ async def test_health_checks_answer_at_a_port_without_a_host_and_fail_without_a_
     for line in ("kafka-cluster cluster-id", "kafka-broker-api-versions"):
         with pytest.raises(Failure, match="no broker responds"):
             await run(line, f"127.0.0.1:{free_ports(1)[0]}")
+
+
+async def test_the_tools_ask_at_a_terminal_before_a_loss_unless_forced(node, run, monkeypatch):
+    await node.create("t")
+    monkeypatch.setattr("cli.client.setting_losses._retention_losses", lambda *_: ["5 records go."])
+    monkeypatch.setattr("cli.group_deletion.queue_losses", lambda *_: ["5 jobs run again."])
+    monkeypatch.setattr(Invocation, "may_prompt", True)
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: False)
+    for value, tool in enumerate(("kafka-configs --add-config", "kafka-topics --config"), 30):
+        line = f"{tool} retention.ms={value} --alter --topic t"
+        with pytest.raises(Failure, match="nothing was done"):
+            await run(line)
+        await run(f"{line} --force")
+        assert str(value) == node.running_nodes[0].image.topic("t").configs["retention.ms"]
+    for option, problem in (("", "nothing was done"), ("--force", "'g'")):
+        with pytest.raises(Failure, match=problem):
+            await run(f"kafka-consumer-groups --delete --group g {option}")
 
 
 async def test_settings_of_a_topic(node, run):
