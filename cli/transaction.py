@@ -10,6 +10,7 @@ import click
 from cli.client.cluster_partitions import name_of, parse_partition, without_links
 from cli.client.completion import complete_partitions, complete_transactions
 from cli.client.http_client import HttpClient
+from cli.client.questions import confirm_loss
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
 from cli.terminal.lazy_group import LazyGroup
@@ -197,9 +198,9 @@ def abort(*, name: str | None, partition: str | None, producer_id: int | None) -
 
 
 def _abort_by_id(invocation: Invocation, name: str) -> None:
-    shown = printable(_checked(name))
-    invocation.confirm(f"Abort the transaction of '{shown}'?")
-    found = without_links(HttpClient.of(invocation).api.abort_transaction(name))
+    shown, client = printable(_checked(name)), HttpClient.of(invocation)
+    confirm_loss(client, f"Abort the transaction of '{shown}'?")
+    found = without_links(client.api.abort_transaction(name))
     lines = [f"The transaction of '{shown}' is aborted."]
     if found["state"] == "PrepareAbort":
         partitions = count(found["partitions_count"], "partition")
@@ -209,11 +210,8 @@ def _abort_by_id(invocation: Invocation, name: str) -> None:
 
 def _abort_orphan(invocation: Invocation, topic: str, partition: int, producer_id: int) -> None:
     which = f"transaction of producer {producer_id} in {printable(topic)}-{partition}"
-    invocation.confirm(f"Abort the {which}?")
-    found = (
-        HttpClient.of(invocation)
-        .api.using(retry=False)
-        .abort_hanging_transaction(topic, partition, {"producer_id": producer_id})
-    )
+    client = HttpClient.of(invocation)
+    confirm_loss(client, f"Abort the {which}?")
+    found = client.api.using(retry=False).abort_hanging_transaction(topic, partition, {"producer_id": producer_id})
     line = f"The {which} is aborted, from offset {found['first_offset']} on."
     print_document(invocation, found, [] if invocation.quiet else [line])

@@ -17,6 +17,7 @@ from cli.client.completion import complete_users
 from cli.client.deletion import delete_each
 from cli.client.http_client import HttpClient
 from cli.client.login import read_password_file
+from cli.client.questions import confirm_loss
 from cli.client.schedule_owners import warn_of_orphaned_schedules
 from cli.terminal.failure import ExitCode, Failure
 from cli.terminal.invocation import Invocation, command, current
@@ -133,7 +134,7 @@ def delete(*, names: tuple[str, ...], if_exists: bool) -> None:
     client = HttpClient.of(invocation)
     login = client.server.access.login
     if login is not None and login.user in names:
-        invocation.confirm(f"Delete {login.user}, the user that you are logged in as?")
+        confirm_loss(client, f"Delete {login.user}, the user that you are logged in as?")
     delete_each("user", names, client.api.delete_user, field="user_name", if_exists=if_exists)
     warn_of_orphaned_schedules(client, names)
 

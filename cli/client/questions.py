@@ -39,6 +39,13 @@ def ask_or_warn(client: HttpClient | str, action: str, find_losses: FindLosses) 
         invocation.notice(f"Warning for {cluster}: {' '.join(losses)}")
 
 
+def confirm_loss(client: HttpClient, question: str, find_losses: FindLosses = tuple) -> None:
+    """Ask a question that needs an answer or -y, after the cluster's name and the losses. Raise Failure for a no."""
+    invocation = current()
+    facts = [f"On {name_cluster(client)}:", *count_losses(find_losses)] if invocation.may_ask else []
+    invocation.confirm("\n".join([*facts, question]))
+
+
 def name_cluster(client: HttpClient) -> str:
     """Return the words that name the client's cluster in a question, and keep the client with that cluster.
 

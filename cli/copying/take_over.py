@@ -22,6 +22,7 @@ from cli.client.cluster_partitions import list_topics
 from cli.client.concurrent_requests import ask_each
 from cli.client.configs import opening_changes
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.questions import confirm_loss
 from cli.copying import state_restore
 from cli.copying.checkpoint_texts import NAMED_MAX, lines_text, names_text, note_empty_topics, time_text
 from cli.copying.cluster_state import keep_topics, read_cluster_state
@@ -88,7 +89,7 @@ async def take_over(
         current().notice(lines_text(heading, sorted(line for lines in lost.values() for line in lines)))
     running = await running_groups(client, groups)
     note_revived_schedules(keep_topics(checkpoint, lambda topic: topic.name in own))
-    _confirm(store, checkpoint, damaged, running, is_newest=newest_number == checkpoint.number)
+    _confirm(client, store, checkpoint, damaged, running, is_newest=newest_number == checkpoint.number)
     # Up to here this run has only checked, and has changed nothing.
     problems = await state_restore.restore_access(client, checkpoint.access, present.access)
     problems += await state_restore.restore_settings(client, checkpoint, present, has_store=True)
@@ -131,11 +132,12 @@ def take_back(client: HttpClient, store: Store, checkpoint: Checkpoint) -> list[
     is_owner, unreadable = _validate(client, cast("Adoption", plan))
     if not is_owner:
         _check_abandoned(checkpoint, _mirror_sources(client), ())
-        current().confirm(
+        confirm_loss(
+            client,
             printable(
                 f"{_describe(store, checkpoint, is_newest=True)} Everything that this other owner has written there is "
                 "deleted, and this cluster's topics stay as they are. Reclaim the remote storage?"
-            )
+            ),
         )
         _send(client, CALLS.take_over_store(plan))
     _finish(client, checkpoint)
@@ -319,7 +321,13 @@ def _describe(store: Store, checkpoint: Checkpoint, *, is_newest: bool) -> str:
 
 
 def _confirm(
-    store: Store, checkpoint: Checkpoint, damaged: DamagedTopics, running: list[str], *, is_newest: bool
+    client: HttpClient,
+    store: Store,
+    checkpoint: Checkpoint,
+    damaged: DamagedTopics,
+    running: list[str],
+    *,
+    is_newest: bool,
 ) -> None:
     sentences = [_describe(store, checkpoint, is_newest=is_newest)]
     if not is_newest:
@@ -332,4 +340,4 @@ def _confirm(
     if running:
         names = names_text(running)
         sentences.append(f"These groups have members or workers, so their offsets can't be restored: {names}.")
-    current().confirm(printable(" ".join([*sentences, "Take over the remote storage?"])))
+    confirm_loss(client, printable(" ".join([*sentences, "Take over the remote storage?"])))

@@ -24,6 +24,7 @@ from cli.client.cluster_partitions import (
 from cli.client.completion import complete_partitions
 from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.questions import confirm_loss
 from cli.partitions.partition_move import start_moves
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
@@ -91,7 +92,7 @@ def transfer_leader(
             return
         if not invocation.assume_yes:
             _show_losses(client, request, rows)
-        invocation.confirm(_question(rows))
+        confirm_loss(client, _question(rows))
         request["accept_data_loss"] = True
     else:
         has_topics = preferred and names

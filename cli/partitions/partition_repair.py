@@ -17,6 +17,7 @@ from cli.client.completion import complete_partitions
 from cli.client.concurrent_requests import ask_each
 from cli.client.hidden_replicas import note_hidden_replicas
 from cli.client.http_client import HttpClient, RequestFailure
+from cli.client.questions import confirm_loss
 from cli.terminal.failure import Failure
 from cli.terminal.invocation import command, current
 from cli.terminal.rendering import count, print_document, print_rows
@@ -96,7 +97,7 @@ def repair(*, names: tuple[str, ...], accept_loss: bool, lost_text: str | None) 
     _request_all(client, repairs)
     while accept_loss and (losing := [one for one in repairs if one.loss is not None]):
         click.echo("\n".join(line for one in losing for line in _loss_lines(one)), err=True)
-        invocation.confirm(_question([one.loss for one in losing if one.loss is not None]))
+        confirm_loss(client, _question([one.loss for one in losing if one.loss is not None]))
         _request_all(client, losing)
         for one in losing:
             if one.failure is None and not invocation.is_machine_readable:

@@ -147,6 +147,11 @@ async def test_a_retry_of_everything_says_so_and_asks_only_at_a_terminal(nodes, 
         terminal.setattr(Invocation, "may_prompt", True)
         terminal.setattr("click.confirm", lambda *_, **__: False)
         assert "nothing was done" in (await group("retry", queue.name))[1]
+        asked = []
+        terminal.setattr("click.confirm", lambda question, **_: asked.append(question))
+        await group("retry", queue.name, "--discard")
+        assert asked[0].startswith("On cluster ")
+        assert "\n1 dead letter will be lost.\nDiscard all" in asked[0]
     assert f"retries all dead letters of {queue.name}. Retrying: 1 " in (await group("retry", queue.name))[1]
 
 
