@@ -197,7 +197,7 @@ class TopicRestore:
         Until then the operator must be able to delete the topic of a restore that has failed.
         """
         configs = topic.configs | {MIRROR_SOURCE: topic.source}
-        if not (validate_only and is_protected(configs)):
+        if not validate_only or configs.get(DELETION_PROTECTION, "").lower() == "false":
             configs.pop(DELETION_PROTECTION, None)
         return {
             "topic_name": topic.name,
