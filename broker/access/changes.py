@@ -16,6 +16,7 @@ from broker.access.identity import Identity
 from broker.errors import OutcomeUnknownError
 from broker.event_log import logger
 from metadata.access.acls import ANY_NAME, Acl, PatternType
+from metadata.access.client_quotas import QuotaEntity
 from metadata.broker_settings import DYNAMIC_SETTINGS
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.image import Image
@@ -92,6 +93,8 @@ def change_of(request: AdminRequest, image: Image) -> Fields | None:
     describe = None if request == BARRIER else _CHANGES.get(type(request))
     if describe is None or getattr(request, "validate_only", False) or getattr(request, "internal", False):
         return None
+    if isinstance(request, DeleteTopicRequest) and request.topic_id and (topic := image.topics.get(request.topic_id)):
+        request = structs.replace(request, name=topic.name)  # operators search the log for the name
     return describe(request) | _old_settings(request, image)
 
 
@@ -109,6 +112,17 @@ def _old_settings(request: AdminRequest, image: Image) -> Fields:
     """Return the old values of the settings that the request changes or deletes. None stands for the default."""
     declared: Mapping[str, TopicConfig] = TOPIC_CONFIGS
     match request:
+        case AlterClientQuotasRequest():
+            limits = [
+                (f"{_entity_text(entity)} {key}", image.access.quotas.get(entity, {}).get(key))
+                for entity, changes in request.quotas
+                for key in changes
+            ]
+            return old_fields(limits, len(limits))
+        case SetReplicationThrottleRequest():
+            return old_fields([("bytes_per_s", image.replication_throttle_bytes_per_s)], 1)
+        case SetAccessControlRequest():
+            return old_fields([("control", image.access.control and image.access.control.value)], 1)
         case DeleteTopicRequest():
             topic = image.topics.get(request.topic_id) if request.topic_id else image.topic(request.name or "")
             own = {} if topic is None else topic.configs
@@ -126,6 +140,11 @@ def _old_settings(request: AdminRequest, image: Image) -> Fields:
     )
     old = {name: _shown(declared[name], own.get(name)) for name in named if name in declared}
     return old_fields(old.items(), len(old))
+
+
+def _entity_text(entity: QuotaEntity) -> str:
+    """Return whom a quota limits, such as `user=alice client_id=`. An empty name stands for the default."""
+    return " ".join(f"{field}={name}" for field, name in structs.asdict(entity).items() if name is not None)
 
 
 def _shown(config: TopicConfig, value: str | None) -> str | None:

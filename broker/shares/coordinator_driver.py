@@ -503,5 +503,5 @@ def _start_offsets(
 ) -> Iterator[tuple[TopicPartition, int]]:
     """Yield the group's first unfinished offset in each of these partitions that it has begun, for the audit log."""
     for partition in partitions:
-        if group is not None and (state := group.state_of(partition)) is not None:
+        if group is not None and (state := group.state_of(partition)) is not None and state.start_offset >= 0:
             yield TopicPartition(state.topic_name, partition.partition), state.start_offset

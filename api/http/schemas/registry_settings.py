@@ -17,6 +17,7 @@ from api.http.routing.context import Context, context_of
 from api.http.routing.declared_input import query_of
 from api.http.schemas.bodies import CurrentLevel, CurrentMode, LevelUpdate, ModeUpdate, UpdatedLevel
 from api.http.schemas.registry_requests import ask, audited_change, body_of, config_of, registry_route, subject_in
+from broker.access.changes import old_fields
 from broker.schemas import calls
 from metadata.access.acls import CLUSTER_NAME
 from metadata.image import METADATA_V5
@@ -147,13 +148,24 @@ async def _put_level(request: web.Request) -> UpdatedLevel:
     subject, body, updated = _subject(request), await config_of(request), UpdatedLevel()
     if (text := body.compatibility or body.compatibility_level) or body.normalize is None:
         level = _choice(Level, text, Code.INVALID_LEVEL, "compatibility level")
-        with audited_change("set schema compatibility", subject=subject, compatibility=level.value):
-            await ask(request, calls.SetSubjectLevel(subject, level))
+        await _set_level(request, subject, level)
         updated.compatibility = level
     if body.normalize is not None:
         await _set_normalize(request, subject, normalize=body.normalize)
         updated.normalize = body.normalize
     return updated
+
+
+async def _set_level(request: web.Request, subject: str, level: Level | None) -> None:
+    with audited_change("set schema compatibility", subject=subject, compatibility=level and level.value) as logged:
+        old = (await ask(request, calls.SetSubjectLevel(subject, level))).level
+        logged.update(old_fields([("compatibility", old and old.value)], 1))
+
+
+async def _set_mode(request: web.Request, subject: str, mode: Mode | None, *, force: bool = False) -> None:
+    with audited_change("set schema mode", subject=subject, mode=mode and mode.value) as logged:
+        old = (await ask(request, calls.SetSubjectMode(subject, mode, force))).mode
+        logged.update(old_fields([("mode", old and old.value)], 1))
 
 
 async def _set_normalize(request: web.Request, subject: str, *, normalize: bool | None) -> None:
@@ -188,8 +200,7 @@ async def _put_mode(request: web.Request, query: ModeQuery) -> CurrentMode:
     mode = _choice(Mode, body.mode, Code.INVALID_MODE, "mode")
     if mode is Mode.IMPORT:
         client_rights().require(ALTER_CONFIGS[0], CLUSTER_NAME)
-    with audited_change("set schema mode", subject=subject, mode=mode.value):
-        await ask(request, calls.SetSubjectMode(subject, mode, query.force))
+    await _set_mode(request, subject, mode, force=query.force)
     return CurrentMode(mode=mode)
 
 
@@ -210,8 +221,7 @@ async def _delete_level(request: web.Request) -> CurrentLevel:
     subject = _subject(request)
     own, in_force = await ask(request, calls.GetSubjectSettings(subject))
     if own.level is not None:
-        with audited_change("set schema compatibility", subject=subject, compatibility=None):
-            await ask(request, calls.SetSubjectLevel(subject, None))
+        await _set_level(request, subject, None)
     if own.normalize is not None:
         await _set_normalize(request, subject, normalize=None)
     if own.level is None and own.normalize is None and subject != GLOBAL:
@@ -236,8 +246,7 @@ async def _delete_mode(request: web.Request) -> CurrentMode:
     subject = _subject(request)
     own, in_force = await ask(request, calls.GetSubjectSettings(subject))
     if own.mode is not None:
-        with audited_change("set schema mode", subject=subject, mode=None):
-            await ask(request, calls.SetSubjectMode(subject, None))
+        await _set_mode(request, subject, None)
     elif subject != GLOBAL:
         raise subject_not_found(subject)
     assert in_force.mode is not None

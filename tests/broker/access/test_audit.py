@@ -13,6 +13,7 @@ from broker.access.identity import Identity
 from metadata import requests
 from metadata.access.access_state import AccessControl
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
+from metadata.access.client_quotas import QuotaEntity, QuotaKey
 from metadata.requests import (
     BARRIER,
     AlterAclsRequest,
@@ -181,6 +182,26 @@ def test_the_log_has_old_values_within_a_bound_and_without_secrets():
     assert "hunter2" not in str(old(requests.AlterBrokerConfigsRequest(broker_id=1, changes=command)))
     many = old_fields(((f"{'t' * 249}-{number}", 2**62) for number in range(10_000)), 10_000)
     assert (10_000, True) == (many["old_count"], 15_000 < len(json.dumps(many)) < 16_100)
+
+
+@pytest.mark.usefixtures("_by_alice")
+def test_the_log_has_old_quotas_and_switches_and_the_name_of_a_topic_that_is_deleted_by_id():
+    world = World(brokers=1)
+    world.upgrade()
+    world.create("t", (1,))
+    quota = QuotaEntity(user="bob", client_id=""), {QuotaKey.PRODUCER_BYTE_RATE: 5.0}
+    for request, old in (
+        (
+            requests.AlterClientQuotasRequest(quotas=(quota,)),
+            {"user=bob client_id= producer_byte_rate": 5},
+        ),
+        (requests.SetReplicationThrottleRequest(bytes_per_s=10**6), {"bytes_per_s": 10**6}),
+        (SetAccessControlRequest(control=AccessControl.REPORT), {"control": "report"}),
+    ):
+        world.ask(request)
+        assert old == change(request, image=world.image)[0]["old"]
+    by_id = requests.DeleteTopicRequest(topic_id=world.image.topic_ids["t"])
+    assert "t" == change(by_id, image=world.image)[0]["name"]
 
 
 @pytest.mark.usefixtures("_by_alice")

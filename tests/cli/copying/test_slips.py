@@ -119,6 +119,45 @@ async def test_a_deletion_counts_schedules_and_jobs_and_the_log_has_the_queues_p
     assert [("set offsets", {"t-0": 6}), ("delete group", {"t-0": 7}), ("delete group", {"t-0": 1})] == old
 
 
+async def test_the_log_has_no_old_offset_for_a_partition_that_a_queue_has_not_begun(source, kraft):
+    await source.create("t", 2)
+    await kraft(source, "group", "seek", "q", "--queue", "--to", 0, "-t", "t:0")
+    with capture_logs() as events:
+        await kraft(source, "group", "delete", "q")
+    assert [{"t-0": 0}] == [one["old"] for one in events if "old" in one]
+
+
+async def test_the_log_has_the_old_settings_of_the_registry(source):
+    send, url = source.cluster.client.request, source.cluster.url
+    with capture_logs() as events:
+        for path, field, values in (("config", "compatibility", "FULL NONE"), ("mode", "mode", "READONLY READWRITE")):
+            for value in values.split():
+                await send("PUT", url(f"/{path}/s"), json={field: value})
+            await send("DELETE", url(f"/{path}/s"))
+    old = [value for one in events for value in one.get("old", {}).values()]
+    assert [None, "FULL", "NONE", None, "READONLY", "READWRITE"] == old
+
+
+async def test_other_questions_before_a_loss_name_the_cluster(source, kraft, monkeypatch):
+    await source.cluster.client.post(source.cluster.url("/subjects/s/versions"), json={"schema": '"long"'})
+    await kraft(source, "acl", "grant", "bob", "read", "t")
+    asked = []
+    monkeypatch.setattr(Invocation, "may_prompt", True)
+    monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
+    for line in ("schema delete s", "acl revoke bob", "transaction abort x"):
+        await kraft(source, *line.split(), code=1)
+        assert asked.pop().startswith(f"On cluster {source.cluster.cluster_id} at {source.servers}:\n")
+
+
+async def test_a_restore_does_not_drop_a_protection_that_is_spelled_otherwise(source, kraft, folder):
+    await aged_topic(source)
+    await kraft(source, "backup", folder)
+    restore = ("restore", folder, "--topics", "t", "--prefix", "new.", "-c")
+    assert "deletion.protection" in (await kraft(source, *restore, "deletion.protection=yes", code=1)).err
+    await kraft(source, *restore, "deletion.protection=True")
+    await kraft(source, "topic", "delete", "new.t", code=1)
+
+
 async def test_a_restore_protects_a_topic_only_when_it_opens_it(source, target, kraft, folder, monkeypatch):
     await aged_topic(source, **PROTECTED)
     assert "`kraft topic config -d deletion.protection t`" in (await kraft(source, "topic", "delete", "t", code=1)).err
