@@ -1,18 +1,10 @@
-"""Types for ids, epochs and offsets, named as in Kafka, and the conversion of UUIDs to and from Kafka's text form."""
+"""Kafka's values for a missing id, epoch or offset, and the conversion of UUIDs to and from Kafka's text form."""
 
 import base64
 import uuid
-from typing import Final, NewType
+from typing import Final
 
-BrokerId = NewType("BrokerId", int)
-BrokerEpoch = NewType("BrokerEpoch", int)
-PartitionIndex = NewType("PartitionIndex", int)
-Offset = NewType("Offset", int)
-LeaderEpoch = NewType("LeaderEpoch", int)
-PartitionEpoch = NewType("PartitionEpoch", int)
-TopicId = NewType("TopicId", uuid.UUID)
-
-NO_LEADER: Final = BrokerId(-1)
+NO_LEADER: Final = -1
 NO_OFFSET: Final = -1
 NO_EPOCH: Final = -1
 NO_GENERATION: Final = -1

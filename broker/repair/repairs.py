@@ -244,7 +244,7 @@ class Repairs:
         return [log for log in logs if not log.is_closed and log.damaged_from is not None]
 
     def _needs_donors(self, log: PartitionLog) -> bool:
-        """Return whether the log has a gap for whose sake a reassignment must keep the other replicas.
+        """Return whether the other replicas may be needed to repair this log, so that no reassignment removes them.
 
         No replica can fill the gap that has stopped the log of an unclean leader. The operator ends that damage by
         making this replica the only one, so that reassignment must not wait.

@@ -30,7 +30,7 @@ class ShortDisks:
     def refusing_ids(
         self, topic_id: UUID, in_sync: Collection[int], replicas_count: int, *, is_for_workers: bool = False
     ) -> list[int]:
-        """Return the brokers for whose sake a partition refuses writes, or none if it accepts them.
+        """Return the brokers whose lack of space makes a partition refuse writes, or none if it accepts them.
 
         It accepts them while half of its replicas are in sync and have space for the topic. So one small disk stops no
         topic: its broker hands its partitions over when it is full (S19).

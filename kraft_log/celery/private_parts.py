@@ -13,10 +13,10 @@ from kraft_log.celery.application import warn_once
 
 
 class Refinement(NamedTuple):
-    """Something that the transport can do without."""
+    """An optional feature of the transport, and the private parts of Celery that it needs."""
 
     loss: str
-    """What happens without it."""
+    """What users lose if one of the parts is missing, in the words of the worker's warning."""
     parts: tuple[str, ...]
 
 

@@ -17,8 +17,8 @@ _AT_LIMIT: Final = "has reached its limit of"
 """The limit of schedules has no error code of its own."""
 
 
-def is_passing(status: int | None, code: int | None, message: str) -> bool:
-    """Whether this is a slow upload, a full or failed disk, a topic under restore, or the limit of schedules."""
+def is_temporary(status: int | None, code: int | None, message: str) -> bool:
+    """Whether a refusal may end by itself: a slow upload, a full or failed disk, a restore, or too many schedules."""
     return status in (408, 507) or code == MIRROR_STATE or (status == 400 and _AT_LIMIT in message)
 
 
@@ -34,7 +34,7 @@ class WorkerPause:
             return None
         if refusal.status == 401:
             return self._wait.password_pause_s(self._password, error["message"])
-        if is_passing(refusal.status, error["error_code"], error["message"]):
+        if is_temporary(refusal.status, error["error_code"], error["message"]):
             return self._wait.pause_s(error["message"])
         if refusal.status in (429, 503):  # every client retries these at its own pace, but silently
             self._wait.pause_s(error["message"], quiet_s=QUIET_S)

@@ -1,4 +1,7 @@
-"""Accompanies one of Celery's workers, from the moment at which it is ready until its shutdown begins.
+"""The transport's threads in a running Celery worker.
+
+They keep the worker's routes stored, cancel waiting tasks that have lost their locks, and give the prefetched tasks
+back when the shutdown begins.
 
 Invariant (Q7): a task either goes to the pool or is given back, never both. Whoever removes its tag from the channel's
 `unstarted` decides. Only the pool `threads` can return a task, if its future is cancelled before it runs.

@@ -1,4 +1,4 @@
-"""Records on whose account compaction has removed records from a log, so that a truncation can't lose keys (S25).
+"""Remembers which records have made compaction remove older ones, so that a truncation can't lose keys (S25).
 
 Compaction removes a record because a later record has the same key, or because a later marker has aborted it. These
 later records are the log's *basis*. If a recovery or an unclean election gives them up, the removed records count

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Basis(NamedTuple):
-    """The records on whose account compaction has removed other records from a log (`compaction_basis.py`)."""
+    """The newer values and abort markers that have made compaction remove older records (`compaction_basis.py`)."""
 
     end_offset: int
     """The offset below which these records lie. It is 0 if compaction has removed nothing."""

@@ -1,4 +1,4 @@
-"""A log knows on whose account it was compacted, whenever the power fails and whichever replica compacted (S25)."""
+"""A log knows which records its compaction relied on, after any power failure and whoever compacted it (S25)."""
 
 import contextlib
 import errno

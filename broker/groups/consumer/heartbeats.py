@@ -161,7 +161,7 @@ def renew(group: ConsumerGroup, beat: Heartbeat, now: Now) -> ConsumerGroupHeart
     member = group.members.get(request.member_id)
     if member is None or member.protocols or member.interest.pattern or member.member_id in group.unsent:
         return None
-    has_news = (
+    has_changes = (
         request.topic_partitions is not None
         or request.subscribed_topic_names is not None
         or request.subscribed_topic_regex is not None
@@ -172,7 +172,7 @@ def renew(group: ConsumerGroup, beat: Heartbeat, now: Now) -> ConsumerGroupHeart
         or (beat.client_id, beat.client_host) != (member.client_id, member.client_host)
     )
     has_epoch = request.member_epoch == member.current_assignment.epoch == member.current_assignment.previous_epoch
-    if has_news or not (has_epoch and group.is_settled(member) and group.is_up_to_date()):
+    if has_changes or not (has_epoch and group.is_settled(member) and group.is_up_to_date()):
         return None
     group.restart_session(member, now)
     return _response(group, member, has_assignment=False)
