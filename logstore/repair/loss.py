@@ -71,7 +71,7 @@ def plan_loss(log: PartitionLog, gap: Gap) -> Loss:
     aborts = {one.producer_id: one.marker_offset for one in reversed(find_aborts(log, gap.offset, gap.offset + 1))}
     continued = {one.producer_id for one in log.open_transactions() if one.first_offset < gap.offset}
     continued |= {one for one, marker_offset in aborts.items() if marker_offset >= gap.next_offset}
-    # The gap may have room for only some.
+    # The gap's bytes limit how many markers it can have held, so the likeliest producers come first.
     ended = sorted(starts.keys() - continued, key=lambda one: (one not in aborts, *_doubts(damaged, one), one))
     markers = tuple(
         Marker(
