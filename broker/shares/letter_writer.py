@@ -16,7 +16,7 @@ from broker.groups.share.settings import ShareSettings
 from broker.groups.share.state import RecordState, SharedPartition
 from broker.replication.replica import Replica
 from broker.shares.context import ShareContext
-from broker.shares.dead_letters import Facts, Letter, Origin, letter_of, send_letters
+from broker.shares.dead_letters import Facts, Letter, Origin, letter_of, resent_bytes_max, send_letters
 from broker.shares.http_workers import HttpWorkers
 from broker.shares.job_finder import JobFinder
 from broker.shares.letter_book import LetterBook
@@ -135,6 +135,10 @@ class LetterWriter:
         reads_max = jobs.begin_reads(wall_ms)
         letters: dict[int, Letter] = {}
         size_bytes, now_ms = 0, self._clock.monotonic_ms()
+        bytes_max = resent_bytes_max(
+            message_bytes_max=self._queue.replica.log.config.max_message_bytes,
+            body_bytes_max=self._context.node.config.http_body_max_bytes,
+        )
         for first, end, delivery_count, state in dying:
             for offset in range(max(first, self._queue.replica.earliest_offset), end):
                 is_full = len(letters) >= LETTERS_MAX or size_bytes >= LETTER_BYTES_MAX
@@ -147,7 +151,9 @@ class LetterWriter:
                         reason = self._book.reason(offset)
                         failure = self._last_failure(offset, now_ms, wall_ms)
                         facts = Facts(offset, delivery_count, state, reason, seal, *failure)
-                        letters[offset] = letter_of(record, origin, facts, copies_record=copies_record)
+                        letters[offset] = letter_of(
+                            record, origin, facts, copies_record=copies_record, resent_bytes_max=bytes_max
+                        )
                         size_bytes += len(letters[offset].fields)
                     except RefusedError as unreadable:
                         jobs.drop(offset, offset + 1, unreadable)

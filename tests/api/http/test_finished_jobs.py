@@ -1,6 +1,7 @@
 """`retention.queue` deletes the jobs that a queue has finished, and no job that may still run (Q10)."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 import pytest_asyncio
@@ -13,9 +14,12 @@ from broker.shares.state_writer import StateWriter
 from tests.api.http.queues import HttpQueue, outcome, retry, run_command, values
 from tests.api.http.real_groups import group_cluster
 from tests.waiting import until
+from wire import records
+from wire.compression import Compression
 from wire.errors import ErrorCode, RefusedError
 from wire.markers import Marker
 from wire.record_batch import build_batch
+from wire.records import encode_headers
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -248,3 +252,38 @@ async def test_q10_jobs_that_wait_behind_an_urgent_topic_stay(nodes):
     await queue.acknowledge("accept", await queue.acquire(1, topics=[queue.name, urgent.name], timeout=30_000))
     await leader_of(urgent).shares.leader.finished_jobs.trim_all(is_check=True)
     assert (1, 0) == (replica_of(urgent).earliest_offset, await check(queue))
+
+
+ODD_JOBS = {
+    "larger than its topic allows without compression": (b"x" * 5_000, ()),
+    "too large for an HTTP body": (b"x" * 2_000, ()),
+    "a header name that is not UTF-8": (b"x", [("name?", b"")]),
+    "a header that looks renamed": (b"x", [("__dlq.original.topic", b"")]),
+}
+
+
+@pytest.mark.parametrize("oddity", ODD_JOBS)
+async def test_q10_a_dead_letter_whose_copy_would_be_refused_keeps_its_job(nodes, monkeypatch, oddity):
+    queue, (value, headers) = await trimmed_queue(nodes, topic={"max_message_bytes": "4000"}), ODD_JOBS[oddity]
+    with monkeypatch.context() as patch:
+        patch.setattr(records, "encode_headers", lambda given: encode_headers(given).replace(b"?", b"\xff"))
+        batch = build_batch([(None, value, headers, 1)], compression=Compression.GZIP)
+    await replica_of(queue).append(batch, acks=ACKS_ALL, timeout_ms=60_000)
+    if "HTTP" in oddity:
+        node = leader_of(queue)
+        monkeypatch.setattr(node, "config", replace(node.config, http_body_max_bytes=2_500))
+    await queue.acknowledge("reject", await queue.acquire(1, timeout=30_000))
+    await queue.described(dead_count=1)
+    assert 0 == await check(queue)
+    assert 1 == (await retry(queue, 0))["cleared_count"]
+
+
+async def test_q10_the_largest_job_that_a_dead_letter_frees_is_resent(nodes, capfd):
+    queue = await trimmed_queue(nodes, topic={"max_message_bytes": "4000"})
+    jobs = [(None, b"x" * size, [("é", None)], 1) for size in range(3_920, 3_930)]
+    await replica_of(queue).append(build_batch(jobs, compression=Compression.GZIP), acks=ACKS_ALL, timeout_ms=60_000)
+    await queue.acknowledge("reject", await queue.acquire(timeout=30_000))
+    await queue.described(dead_count=10)
+    assert 0 < await check(queue) < 10
+    assert 0 == (await run_command(nodes, capfd, "group", "retry", queue.name, "--resend", "-y"))[0]
+    assert 10 == len(await queue.acquire(timeout=30_000))
