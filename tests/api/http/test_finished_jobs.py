@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 import pytest_asyncio
 
+from broker.controller.controller_session import ControllerSession
 from broker.replication.replica import ACKS_ALL
 from broker.shares import finished_jobs
 from broker.shares.admin.letter_review import JobReader
@@ -287,3 +288,13 @@ async def test_q10_the_largest_job_that_a_dead_letter_frees_is_resent(nodes, cap
     assert 0 < await check(queue) < 10
     assert 0 == (await run_command(nodes, capfd, "group", "retry", queue.name, "--resend", "-y"))[0]
     assert 10 == len(await queue.acquire(timeout=30_000))
+
+
+async def test_s21_a_leader_whose_metadata_may_be_stale_decides_no_trim(nodes, monkeypatch):
+    queue = await trimmed_queue(nodes, *"ab")
+    await finish(queue, "accept")
+    with monkeypatch.context() as patch:
+        patch.setattr(ControllerSession, "is_up_to_date", lambda *_: False)
+        await leader_of(queue).shares.leader.finished_jobs.trim_all(is_check=True)
+    assert 0 == await check(queue, is_check=False)
+    assert 1 == await check(queue)
