@@ -18,6 +18,8 @@ from metadata.requests import (
     DeleteTopicRequest,
     ElectLeadersRequest,
     PartitionName,
+    PartitionReassignment,
+    ReassignPartitionsRequest,
     SetMetadataVersionRequest,
 )
 from tests.metadata.world import DEFAULT_SETTINGS, SESSION_MS, World, an_id
@@ -378,6 +380,15 @@ def test_l10_new_partitions_are_refused_at_the_limit_of_memory_but_restores_and_
     world.ask(CreateTopicRequest(name="taken-over", topic_id=an_id(77)))
     world.ask(CreateTopicRequest(name="__consumer_offsets", internal=True))
     assert {"a", "restored", "taken-over", "__consumer_offsets"} == world.image.topic_ids.keys()
+
+
+def test_l10_the_move_of_one_partition_does_not_count_for_all_partitions_of_its_topic():
+    world = World(brokers=2, policy=replace(DEFAULT_SETTINGS.topics, replicas_max=4))
+    world.ask(SetMetadataVersionRequest(version=METADATA_V13))
+    world.ask(CreateTopicRequest(name="a", replicas_assignments=((1,),) * 4))
+    world.ask(ReassignPartitionsRequest(assignments=(PartitionReassignment(name="a", partition=0, replicas=(2,)),)))
+    assert 2 == len(world.image.topic("a").partitions[0].replicas)
+    assert 3 == world.ask(CreateTopicRequest(name="b", partitions_count=3, replication_factor=1)).partitions_count
 
 
 def test_l10_partitions_have_no_limit_of_memory_before_metadata_version_13():
