@@ -9,6 +9,7 @@ from msgspec import Struct
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import BrokerCall
 from logstore.damage_repair import Loss
+from metadata.image import Image
 from wire.errors import ErrorCode, RefusedError
 
 Result = TypeVar("Result")
@@ -100,5 +101,13 @@ def silence_text(name: str, broker_ids: Collection[int]) -> str:
     return f"node {min(broker_ids)} does not say which batches of {name} it has: start it, or check its disk"
 
 
-def lost_advice(broker_ids: Collection[int]) -> str:
-    return f". If it is gone for good, add --lost {','.join(map(str, sorted(broker_ids)))}"
+def running_ids(image: Image, broker_ids: Collection[int]) -> set[int]:
+    """Return the nodes that still send heartbeats. None of them counts as lost, because it may only be slow."""
+    return {one for one in broker_ids if one in image.brokers and not image.brokers[one].fenced}
+
+
+def lost_advice(image: Image, broker_ids: Collection[int]) -> str:
+    advice = f". If it is gone for good, add --lost {','.join(map(str, sorted(broker_ids)))}"
+    if running := running_ids(image, broker_ids):
+        return f"{advice}. That applies only to a stopped node, and node {min(running)} is still running"
+    return advice

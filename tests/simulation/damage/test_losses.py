@@ -2,14 +2,16 @@
 
 import contextlib
 import json
+from unittest.mock import patch
 
 import pytest
 
+from broker.reconciler import Reconciler
 from broker.repair.loss_calls import RepairPartition
 from broker.transactions.calls import InitProducer
 from tests.simulation.damage.course import fast_scrub
 from tests.simulation.damage.orders import VALUES, Orders, scenario, set_aside
-from wire.errors import RefusedError
+from wire.errors import ErrorCode, RefusedError
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]
 
@@ -117,6 +119,24 @@ async def test_a_node_that_is_named_as_lost_is_removed_before_its_batch_is_given
     assert 3 in orders.state.replicas
     await orders.run("partition repair orders-0 --lost 3 --accept-loss")
     assert ((1, 2), REST) == (orders.state.replicas, await orders.read())
+
+
+@scenario(4)
+async def test_s18_a_running_node_that_is_named_as_lost_keeps_the_last_copy_of_a_batch(orders):
+    node = orders.cluster.nodes()[3]
+    with (
+        patch.object(node, "replica", side_effect=RefusedError(ErrorCode.REQUEST_TIMED_OUT, "the test")),
+        patch.object(Reconciler, "_may_follow", lambda self, *_: self is not node._reconciler),
+    ):
+        orders.cluster.act_as(3, lambda: node._reconciler.resign([orders.key]))
+        await orders.until(lambda: 3 not in orders.state.in_sync_replicas, "node 3 out of sync", 60)
+        for node_id in (1, 2):
+            orders.damage(node_id, 7)
+        await orders.read(fails=True)
+        refused = await orders.run("partition repair orders-0 --lost 3 --accept-loss", fails=True)
+        assert "node 3 is still running" in refused.stderr
+    await orders.run("partition repair orders-0")
+    assert VALUES == await orders.read()
 
 
 @fast_scrub()

@@ -7,6 +7,7 @@ import pytest
 from broker.repair import lost_ends
 from logstore.files.checkpoints import HIGH_WATERMARK_FILE, RECOVERY_POINT_FILE
 from tests.simulation.damage.orders import VALUES, Orders, scenario, set_aside, truncate
+from wire.errors import ErrorCode, RefusedError
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]
 
@@ -79,6 +80,18 @@ async def test_an_end_is_not_given_up_while_a_replica_is_silent_unless_its_node_
     await orders.restart(3)
     await orders.is_healthy_soon()
     assert (orders.content(2), True) == (orders.content(3), b"newer-4" in set_aside(orders, 3, "cut-tails"))
+
+
+@scenario(settings=NO_REDO_LOG)
+async def test_s18_a_running_node_does_not_count_as_lost_if_it_refuses_or_can_not_read_its_log(orders):
+    await break_ends(orders, {1: 31, 2: 33, 3: 35})
+    log, node = orders.replica(3).log, orders.cluster.nodes()[3]
+    with patch.object(node, "replica", side_effect=RefusedError(ErrorCode.REQUEST_TIMED_OUT, "the test")):
+        assert "node 3 is still running" in (await orders.run(f"{ACCEPT} --lost 3", fails=True)).stderr
+    log.is_only_unreadable = True
+    for command in (ACCEPT, f"{ACCEPT} --lost 3"):
+        assert "the disk of broker 3 has failed a read" in (await orders.run(command, fails=True)).stderr
+    assert (-1, b"") == (orders.state.leader, set_aside(orders, 2))
 
 
 @scenario(settings=NO_REDO_LOG)
