@@ -32,6 +32,8 @@ class Refill(SegmentRewrite):
 
     def __init__(self, log: PartitionLog, gap: Gap) -> None:
         super().__init__(log, gap)
+        if log.may_have_holes:
+            log.allow_holes()  # the segment may be older than the topic's cleanup policy
         self.offset = max(gap.offset, log.log_start_offset)  # trimmed records must not return (E1)
         """The offset from which batches are needed next."""
         self.is_waiting = False
@@ -42,7 +44,9 @@ class Refill(SegmentRewrite):
 
     def supply(self, batches: list[RecordBatch] | None, next_offset: int) -> None:
         """Take the batches from `offset` up to `next_offset`. An empty list is a hole, and None says they are lost."""
-        first = min(self.offset, batches[0].base_offset) if batches else self.offset
+        first = batches[0].base_offset if batches else self.offset
+        if self._segment.may_have_holes:  # in any other log, the offsets of a donor's hole stay a gap
+            first = min(first, self.offset)
         is_usable = batches is not None and first >= self._filled_offset
         self._supplied = (range(first, next_offset), batches or []) if is_usable else None
         self._is_same_version = self._is_same_version and not any(map(is_placeholder, batches or ()))

@@ -180,6 +180,39 @@ def test_a_less_compacted_version_is_cleaned_again():
     assert [1, 2, 3] == [one[0] for one in read_keyed(damaged.log)]
 
 
+def uncleaned_and_cleaned():
+    """Return a log that was never compacted and has lost the offsets 1 to 4, and a donor without offset 2."""
+
+    def fill(log):
+        for key in (b"a", b"b", b"old", b"c", b"d", b"old"):
+            append_keyed(log, [(key, b"value")])
+        log.roll()
+        append_keyed(log, [(b"z", b"z")])
+
+    damaged, donor = Damaged(fill), Damaged(fill, COMPACTED)
+    clean(donor.log)
+    damaged.flip(1, 2, 3, 4)
+    return damaged, donor.log
+
+
+def test_s25_another_version_is_readable_in_a_log_that_has_only_just_become_compacted():
+    damaged, donor = uncleaned_and_cleaned()
+    damaged.log.config = COMPACTED
+    assert not damaged.repair(donor.read(1, max_bytes=1 << 20, upper_offset=4).data)
+    refill(damaged, donor)
+    scrub_log(damaged.log)
+    assert ([0, 1, 3, 4, 5, 6], None) == (records_around_damage(damaged.log), damaged.log.damaged_from)
+    assert damaged.log.basis.end_offset == 7
+
+
+def test_s18_a_hole_of_the_donor_stays_a_gap_in_a_log_without_holes():
+    damaged, donor = uncleaned_and_cleaned()
+    refill(damaged, donor)
+    scrub_log(damaged.log)
+    assert [(2, 3)] == [(gap.offset, gap.next_offset) for gap in damaged.log.gaps]
+    assert [0, 1, 3, 4, 5, 6] == records_around_damage(damaged.log)
+
+
 @pytest.mark.parametrize("kept_bytes", [0, 8 * BATCH_BYTES, 8 * BATCH_BYTES + 30])
 def test_s21_a_log_without_its_end_is_patched_while_stopped_and_takes_appends_once_that_end_is_given_up(kept_bytes):
     damaged = Damaged(twelve)
