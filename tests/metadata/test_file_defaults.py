@@ -164,6 +164,16 @@ def test_an_entry_that_raises_the_minimum_raises_epochs_and_no_other_does():
     assert 1 == world.partition("plain").partition_epoch
 
 
+def test_a_controller_whose_own_minimum_is_not_stored_yet_elects_by_the_minimum_of_the_leaders():
+    """The leader goes on acknowledging alone, so the replica that has left is not complete (S3)."""
+    policy = TopicPolicy(default_partitions_count=1, default_replication_factor=1, broker_defaults={MINIMUM: "2"})
+    world = cluster({}, {}, {}, policy=policy)
+    world.create("plain", (1, 2))
+    world.die(2)
+    restart(world, 3, {MINIMUM: "2"})
+    assert () == world.partition("plain").eligible_leader_replicas
+
+
 def test_the_files_minimum_returns_when_the_dynamic_one_is_deleted():
     world = cluster({}, {}, {MINIMUM: "2"})
     world.create("plain", (1, 2))
