@@ -27,10 +27,11 @@ def next_start(
     if not log.config.is_tiered:
         start_offset = log.log_start_offset if uploaded.has_records else start_offset
     elif is_retention_due and earliest_offset(log, uploaded) >= log.log_start_offset:
-        end_offset = log.high_watermark
-        retained = retained_offset(log, log.config.total_retention, now_ms, upper_offset=end_offset, is_full=is_full)
+        retention, end_offset = log.unless_suspended(log.config.total_retention), log.high_watermark
+        retained = retained_offset(log, retention, now_ms, upper_offset=end_offset, is_full=is_full)
         start_offset = retained if retained > log.log_start_offset else start_offset
-    if log.config.is_tiered and uploaded.has_records and may_free:
+    # S32: a topic can't be compacted any more once some of its records are only in the store.
+    if log.config.is_tiered and uploaded.has_records and may_free and (is_full or not log.lacks_compaction):
         retention, end_offset = log.config.local_retention, uploaded.end_offset
         retained = retained_offset(log, retention, now_ms, upper_offset=end_offset, is_full=is_full)
         if max(uploaded.local_start_offset, uploaded.start_offset) < retained <= end_offset:
