@@ -40,7 +40,7 @@ class UncompactedLogs:
             return "this node has log.cleaner.enable=false: remove that setting, and restart the node"
         if log.compaction.stopped_by is not None:
             return "an error has stopped its compaction, as the node's log explains: restart the node"
-        return None
+        return "its compaction waits at a damaged batch: repair the partition" if log.gaps else None
 
     def _notice(self, cause: str, logs: list[PartitionLog]) -> Finding:
         names = max(logs, key=lambda log: log.size_bytes).name + (f" and {len(logs) - 1} more" if logs[1:] else "")

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from broker.configuration.config_keys import KEYS
+from broker.configuration.units import without_unit
 from cli.client.cluster_partitions import list_brokers
 from cli.client.http_client import HttpClient, RequestFailure
 from cli.terminal.failure import ExitCode, Failure
@@ -46,9 +47,10 @@ def _by_name(settings: Mapping[str, str]) -> dict[str, str]:
     for key, declared in KEYS.items():
         if key in settings and (name := name_of(key)) in FILE_DEFAULTS:
             try:
-                found[name] = str(declared.parse(settings[key])) if declared.topic_key else settings[key].lower()
+                value = without_unit(key, settings[key])
+                found[name] = str(declared.parse(value)) if declared.topic_key else value.lower()
             except ValueError:
-                continue  # the node itself refuses it, or reads a unit or a placeholder in it
+                continue  # the node itself refuses it, or reads a placeholder in it
     return found
 
 

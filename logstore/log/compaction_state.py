@@ -66,7 +66,7 @@ class CompactionState:
     removals_count: int = 0
     """Rises whenever this process's cleaner removes records. A copy from before that may still have those records."""
     is_awaited: bool = False
-    """Whether the log may be larger than compaction would leave it, because no cleaner has seen it yet (S32)."""
+    """Whether the log may be larger than compaction would leave it, because no cleaner could work on it yet (S32)."""
     stopped_by: str | None = None
     """The error that excludes this log from cleaning until a restart."""
     refused_hole: tuple[int, int] = (NO_OFFSET, NO_OFFSET)

@@ -12,11 +12,13 @@ import pytest
 from msgspec import structs
 
 from api.http.settings import HttpSettings
+from broker.disks.log_cleaning import LogCleaning
 from broker.health import uncompacted_logs
 from broker.replication.replica import ACKS_ALL
 from cli.client.bootstrap import Server
 from cli.client.file_defaults import with_defaults_in_force
 from cli.client.http_client import HttpClient
+from logstore.segments.gaps import Gap
 from metadata.applying import apply, broker_entries
 from metadata.commands import StoreFileDefaults
 from metadata.deciding import controller
@@ -113,6 +115,29 @@ async def test_a_log_that_lacks_compaction_has_a_size_limit_only_on_a_full_disk(
         await until(lambda: log.log_start_offset)
 
 
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("obstacle", ["gap", "deletion"])
+async def test_a_log_that_the_cleaner_must_skip_keeps_its_size_limit_waiting(tmp_path, monkeypatch, obstacle):
+    cleaners = set()
+    monkeypatch.setattr(uncompacted_logs, "SEARCH_INTERVAL_MS", 0)
+    monkeypatch.setattr(LogCleaning, "on_image_change", lambda self, *_: cleaners.add(self))
+    async with RealCluster(tmp_path).running(1, "log.cleaner.backoff.ms=86400000") as node:
+        log = await written(await ready(node), "table", cleanup_policy="compact,delete", **TABLE)
+        (cleaner,) = cleaners
+        with monkeypatch.context() as skipped:
+            if obstacle == "gap":
+                log.compaction.is_awaited = False  # as after earlier rounds
+                skipped.setattr(log, "gaps", (Gap(0, 100, 200, 1, 2),))
+            else:
+                skipped.setattr(type(log.disk.deletions), "is_running", lambda *_: True)
+            await cleaner._clean_all()
+            notices = uncompacted_logs.UncompactedLogs(node, lambda: [log]).findings()
+        node.apply_retention()
+        assert (0, obstacle == "gap") == (log.log_start_offset, "damaged batch" in str(notices))
+        await cleaner._clean_all()
+        assert (3000, True) == (log.retention_in_force.size_bytes, log.size_bytes < 3000)
+
+
 async def test_the_size_limit_applies_if_all_nodes_have_the_cleaner_off(tmp_path):
     async with RealCluster(tmp_path).running(1, NO_CLEANER) as node:
         log = await written(await ready(node), "table", cleanup_policy="compact,delete", **TABLE)
@@ -139,6 +164,19 @@ async def test_a_cleaner_that_is_turned_on_compacts_before_the_size_limit_applie
         await until(lambda: replica.log.retention_in_force.size_bytes == 3000)
         node.apply_retention()
         assert (0, True) == (replica.log.log_start_offset, replica.log.size_bytes < 3000)
+
+
+@pytest.mark.parametrize(
+    ("copied", "in_force", "expected"),
+    [
+        ("log.retention.ms=1h", {}, "log.retention.ms=604800000"),
+        ("log.retention.bytes=1GB", {}, "log.retention.bytes=-1"),
+        ("log.retention.ms=30d", {"retention.ms": "2592000000"}, "log.retention.ms=30d"),
+    ],
+)
+def test_a_copied_default_with_a_unit_is_compared_by_its_value(monkeypatch, copied, in_force, expected):
+    monkeypatch.setattr("cli.client.file_defaults.stated_files", lambda _: {1: in_force})
+    assert [expected] == with_defaults_in_force(Mock(), [copied])
 
 
 @pytest.mark.long
