@@ -9,7 +9,6 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from msgspec import structs
 
 from api.http.settings import HttpSettings
 from broker.disks.log_cleaning import LogCleaning
@@ -19,13 +18,12 @@ from cli.client.bootstrap import Server
 from cli.client.file_defaults import with_defaults_in_force
 from cli.client.http_client import HttpClient
 from logstore.segments.gaps import Gap
-from metadata.applying import apply, broker_entries
-from metadata.commands import StoreFileDefaults
 from metadata.deciding import controller
 from metadata.image import METADATA_V12, METADATA_V13
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
 from tests.api.http.queues import run_command
 from tests.broker.nodes import leader_on, ready
+from tests.broker.other_files import state_also
 from tests.clusters import RealCluster, create
 from tests.waiting import until
 from wire.record_batch import build_batch
@@ -54,16 +52,6 @@ async def written(node, name: str, *, time_ms: int | None = None, **configs: str
         batch = build_batch([(key, b"v", (), time_ms or time.time_ns() // 1_000_000)])
         await replica.append(batch, acks=ACKS_ALL, timeout_ms=30_000)
     return replica.log
-
-
-def state_also(monkeypatch, **file: str) -> None:
-    """Let the images have the statement of a node 9 that is down, which is cheaper than to run it."""
-
-    def store(image, index, command):
-        files = {9: {name.replace("_", "."): value for name, value in file.items()}, **image.file_defaults}
-        return broker_entries.store_file_defaults(structs.replace(image, file_defaults=files), index, command)
-
-    monkeypatch.setitem(apply._HANDLERS, StoreFileDefaults, store)
 
 
 async def test_only_deletions_by_a_files_default_wait_for_the_statements(tmp_path, monkeypatch):

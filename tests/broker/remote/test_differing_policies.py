@@ -3,9 +3,9 @@
 import pytest
 
 from broker.health import uncompacted_logs
+from tests.broker.other_files import state_also
 from tests.broker.remote.recipes import write_each
 from tests.broker.remote.sites import tiered_site
-from tests.broker.test_differing_files import state_also
 from tests.waiting import until
 
 
