@@ -152,6 +152,27 @@ async def test_r8_records_that_a_snapshot_of_a_running_node_lacks_stay_in_the_ba
 
 @pytest.mark.long
 @pytest.mark.ci
+@pytest.mark.parametrize("field", ["last_crc", "end_offset"])
+async def test_r8_a_missing_file_does_not_hide_that_the_log_has_lost_other_records(kraft, source, folder, field):
+    await source.create("t")
+    await source.fill(1)
+    await kraft(source, "backup", folder)
+    (first,) = folder.rglob("*.batches")
+    await source.write(records(b"lost"))
+    await kraft(source, "backup", folder)
+    store = FolderStore(str(folder))
+    checkpoint = await read_checkpoint(store, 2)
+    (topic,) = checkpoint.topics
+    other_records = tuple(replace(copy, **{field: getattr(copy, field) ^ 1}) for copy in topic.partitions)
+    checkpoint = replace(checkpoint, topics=(replace(topic, partitions=other_records),))
+    await store.put(checkpoint_key(2), encode_checkpoint(checkpoint))
+    first.unlink()
+    await kraft(source, "backup", folder, "--keep", 1)
+    assert [2, 3] == numbers_in(folder)
+
+
+@pytest.mark.long
+@pytest.mark.ci
 async def test_r8_a_copy_that_backs_up_to_the_same_url_pushes_out_no_last_checkpoint(kraft, source, folder, tmp_path):
     await source.create("t")
     await copy_directories(source, tmp_path / "original")
