@@ -228,7 +228,7 @@ async def test_a_damaged_first_object_stops_neither_backups_nor_uploads(site, fo
     for path in (*backup.rglob("*.batches"), *folder.rglob("*.batches")):
         path.write_bytes(path.read_bytes()[:-1] + b"?")
     await trim(site, 1)
-    assert "copying t-0 again" in (await kraft(site, "backup", backup, "--keep", 1)).err
+    assert "copying t-0 again" in (await kraft(site, "backup", backup, "--keep", 1, "--no-verify")).err
     await check_all(kraft, backup)
     await site.fill(1)
     await site.checkpoint()
