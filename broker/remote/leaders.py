@@ -30,6 +30,8 @@ from runtime.background.tasks import Tasks
 from wire.errors import RefusedError
 
 TICK_S: Final = 1.0
+PAUSE_MIN_S: Final = 365 * 24 * 3600.0
+"""A longer interval between checks of retention is meant as a pause, so it also skips the check after a start."""
 UPLOADS_AT_ONCE: Final = 16
 RETRY_FIRST_S: Final = 0.25
 RETRY_MAX_S: Final = 8.0
@@ -57,7 +59,8 @@ class Leaders:
         Health uses it to notice a store that hangs, because such a store makes no upload fail (H2).
         """
         self._is_due = asyncio.Event()
-        self._retention_due_s = context.now_s + min(TICK_S, context.node.config.log_retention_check_interval_ms / 1000)
+        interval_s = context.node.config.log_retention_check_interval_ms / 1000
+        self._retention_due_s = context.now_s + (interval_s if interval_s > PAUSE_MIN_S else min(TICK_S, interval_s))
         self._moving: asyncio.Task[None] | None = None
         self._freeing: asyncio.Task[None] | None = None
         self._freeing_failure: str | None = None

@@ -9,6 +9,7 @@ from api.identity_damage import check_identity_files
 from broker.configuration.config import load_config
 from broker.configuration.config_values import ConfigError
 from broker.configuration.meta_properties import read_meta_properties
+from broker.remote import leaders
 from tests.broker.remote.recipes import run_advice
 from tests.broker.remote.sites import TIERED, tiered_site
 from tests.cli.copying.queues import acknowledge, acquire
@@ -135,3 +136,23 @@ async def test_s22_older_metadata_is_recovered_and_its_retention_is_corrected_be
         assert written == [await site.read(name) for name in site.topic_names]
         assert 5 == (await site.offsets())["g", "t", 0][0]
         assert [4, 5] == sorted(offset for offset, _ in await acquire(site, timeout=60_000))
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_s22_a_restart_does_not_end_the_pause_of_a_tiered_topics_retention(tmp_path, monkeypatch):
+    paused = "log.retention.check.interval.ms=9000000000000"
+    async with tiered_site(tmp_path / "site", tmp_path / "store", settings=[paused]) as site:
+        await site.create(retention_ms="-1", **TIERED)
+        await site.write(records(b"old", age_ms=3_600_000))
+        await site.free()
+        await site.configure(retention_ms="60000")
+        await site.cluster.members[1].stop()
+        monkeypatch.setattr(leaders, "TICK_S", 1.0)  # so that the node leads before its first check
+        await site.start_again()
+        past_first_check_s = site.node.loop.time() + 2 * leaders.TICK_S
+        await until(lambda: site.node.loop.time() > past_first_check_s)
+        await site.checkpoint()
+        assert 0 == site.uploaded().start_offset
+        site.node.apply_retention()
+        await until(lambda: site.uploaded().start_offset == 1)
