@@ -55,12 +55,18 @@ def check_identity_files(config: NodeConfig, *, may_format: bool) -> None:
             "Either a wrong disk is mounted, or one of these files is damaged. Set cluster.id to the id that this "
             "cluster has had, and start the node again: it then names the wrong file"
         )
-    repair = _repair_command(config, odd, cluster_id)
-    advice = f"The file is damaged, since this node's metadata has its directory id. Repair it: `{repair}`"
     raise ConfigError(
         f"{odd / META_PROPERTIES} {faults[odd]}, but this is node {config.node_id} of cluster {cluster_id} according "
-        f"to {agreeing[0] / META_PROPERTIES}. {advice if repair else _both_possibilities(config, odd, agreeing[0])}"
+        f"to {agreeing[0] / META_PROPERTIES}. {_advice(config, odd, agreeing[0], cluster_id, faults[odd])}"
     )
+
+
+def _advice(config: NodeConfig, directory: Path, intact: Path, cluster_id: str, fault: str) -> str:
+    if (repair := _repair_command(config, directory, cluster_id)) is None:
+        return _both_possibilities(config, directory, intact)
+    if "another release" in fault:  # a new version keeps older releases from files that they would damage
+        return f"If a newer release has run here, start that release instead. Otherwise repair the file: `{repair}`"
+    return f"The file is damaged, since this node's metadata has its directory id. Repair it: `{repair}`"
 
 
 def _repair_command(config: NodeConfig, directory: Path, cluster_id: str) -> str | None:

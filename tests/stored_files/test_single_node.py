@@ -50,6 +50,12 @@ async def test_a_flip_outside_the_directory_id_gets_the_command_that_repairs_the
             assert identity == read_meta_properties(path.parent)
 
 
+async def test_a_later_version_is_not_called_damage_without_a_doubt(stopped):
+    path = stopped / "data/meta.properties"
+    path.write_text(re.sub("version=.", "version=3", path.read_text()))
+    assert re.search("If a newer release has run here, start that .* Otherwise .*printf", refusal_of(stopped))
+
+
 async def test_a_directory_that_the_metadata_does_not_know_gets_no_command_that_would_adopt_it(tmp_path, stopped):
     async with running_site(tmp_path / "other") as other:
         foreign = other.cluster.directories[1] / "data"
