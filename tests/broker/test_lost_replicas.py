@@ -2,8 +2,6 @@
 
 import asyncio
 import errno
-import os
-import re
 import shutil
 import threading
 import time
@@ -11,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from broker.repair.loss_calls import RepairPartition, ask_until_done
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER, Replica
 from logstore.files.disk import storage_refusal
 from logstore.log.damage import mark_damaged
@@ -158,12 +157,13 @@ async def test_l1_an_only_replica_from_a_backup_takes_writes_after_the_step_that
         shutil.rmtree(folder)
         shutil.copytree(tmp_path / "backup", folder)
         await three.start(leader)
-        (path,) = re.findall(
-            r"stop this node, delete (\S+), and start it", " ".join(three.nodes[leader].health().reasons)
-        )
-        await three.stop(leader)
-        os.unlink(path)  # noqa: PTH108 - a moment's work on the test's loop
-        await three.start(leader)
+        node = three.nodes[leader]
+        assert "kraft partition repair pay-0" in " ".join(node.health().reasons)
+        await three.leading(topic_id)
+        survey = await ask_until_done(node.calls, leader, RepairPartition(topic_id, 0))
+        assert ("end", 1) == (survey.kind, survey.loss.offset)
+        accepted = survey.partition_epoch, survey.loss.offset, survey.loss.next_offset
+        await ask_until_done(node.calls, leader, RepairPartition(topic_id, 0, accepted, "end"))
         assert 1 == await three.send(topic_id, b"c")
         assert [b"a", b"c"] == await values(await three.leading(topic_id))
 
