@@ -25,7 +25,8 @@ WIDTH: Final = 88
 MODULES: Final = ("client", "async_client", "records", "errors", "tasks", "testing")
 """The modules that define the public names, in the order of the page."""
 ABOUT_CLASSES: Final = """These are the public names of `kraft_log`, `kraft_log.tasks` and `kraft_log.testing`.
-[The Python client](python-client.md) explains how they behave when something fails."""
+[The Python client](python-client.md) explains how they behave when something fails.
+In the async classes, `(...)` stands for the same arguments as in the blocking class."""
 ABOUT_ROUTES: Final = """`Client.api` has a method for each [route](routes.md) of the HTTP API, and `AsyncClient.api`
 has the same methods as coroutines. [Call any route](python-client.md#call-any-route) has examples.
 
@@ -81,28 +82,58 @@ def _node(one: Any) -> ast.ClassDef | Function:
 
 
 def _class(one: type, public: list[Any]) -> Iterator[str]:
-    """Describe a class, with all that it inherits from classes that have no section of their own."""
+    """Describe a class. An async class links to its blocking twin for what is the same in both."""
     yield from _docstring(_node(one))
-    bases = [base for base in one.__mro__[1:] if base.__module__.startswith("kraft_log.")]
-    yield from (f"It is a [`{base.__name__}`](#{base.__name__.lower()})." for base in bases if base in public)
-    body = [node for owner in (*(base for base in bases if base not in public), one) for node in _node(owner).body]
-    methods = {node.name: node for node in body if isinstance(node, Function)}  # the last of several overloads counts
+    yield from (f"It is a {_link(base.__name__)}." for base in one.__mro__[1:] if base in public)
+    body = _body(one, public)
+    methods = _methods(body)
+    twin = next((other for other in public if one.__name__ == f"Async{other.__name__}"), None)
+    twin_name, twin_methods = (twin.__name__, _methods(_body(twin, public))) if twin else ("", {})
     if constructor := methods.get("__init__"):
         body += constructor.body
         if not (ast.get_docstring(constructor) or "Do not create").startswith("Do not create"):
-            yield from _function(constructor, one, one.__name__)
+            if _has_same_arguments(constructor, twin_methods.get("__init__")):
+                yield f"It takes the arguments of {_link(twin_name)}."
+            else:
+                yield from _function(constructor, one, one.__name__)
     yield _attribute_table("attribute", body)
     for name, method in methods.items():
-        if not name.startswith("_") and not _is_property(method):
-            yield f"### `{one.__name__}.{name}`"
-            yield from _function(method, one, name)
+        if name.startswith("_") or _is_property(method):
+            continue
+        yield f"### `{one.__name__}.{name}`"
+        twin_method = f"{twin_name}.{name}"
+        if method is twin_methods.get(name):
+            yield f"This is the same method as {_link(twin_method)}."
+            continue
+        is_explained = f"`{twin_method}`" in (ast.get_docstring(method) or "")
+        omits_arguments = is_explained and _has_same_arguments(method, twin_methods.get(name))
+        yield fenced("python", _signature(method, one, name, omits_arguments=omits_arguments))
+        yield from (block.replace(f"`{twin_method}`", _link(twin_method)) for block in _docstring(method))
+
+
+def _body(one: type, public: list[Any]) -> list[ast.stmt]:
+    """Return the statements of a class, after all that it inherits from classes that have no section of their own."""
+    bases = [base for base in one.__mro__[1:] if base.__module__.startswith("kraft_log.") and base not in public]
+    return [node for owner in (*bases, one) for node in _node(owner).body]
+
+
+def _methods(body: list[ast.stmt]) -> dict[str, Function]:
+    return {node.name: node for node in body if isinstance(node, Function)}  # the last of several overloads counts
+
+
+def _has_same_arguments(one: Function, other: Function | None) -> bool:
+    return other is not None and ast.dump(one.args) == ast.dump(other.args)
+
+
+def _link(name: str) -> str:
+    return f"[`{name}`](#{name.replace('.', '').lower()})"
 
 
 def _function(node: Function, owner: object, name: str) -> list[str]:
     return [fenced("python", _signature(node, owner, name)), *_docstring(node)]
 
 
-def _signature(node: Function, owner: object, name: str) -> str:
+def _signature(node: Function, owner: object, name: str, *, omits_arguments: bool = False) -> str:
     """Return a signature without `self`. A default that is a constant of the owner's module is shown as its value."""
     constants = vars(sys.modules[owner.__module__])
 
@@ -119,6 +150,8 @@ def _signature(node: Function, owner: object, name: str) -> str:
         parts += [f"*{shown(given.vararg) if given.vararg else ''}", *map(shown, given.kwonlyargs, given.kw_defaults)]
     if given.kwarg:
         parts.append(f"**{shown(given.kwarg)}")
+    if omits_arguments and len(parts) > 1:
+        parts = ["..."]
     start = f"async {name}(" if isinstance(node, ast.AsyncFunctionDef) else f"{name}("
     end = f") -> {ast.unparse(node.returns)}" if node.returns and node.name != "__init__" else ")"
     if len(text := start + ", ".join(parts) + end) > WIDTH:
