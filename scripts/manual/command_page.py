@@ -4,14 +4,16 @@ import inspect
 import re
 import textwrap
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, TypeAlias
 
 import click
 
 from cli.main import COMMANDS, root
 from scripts.manual.markup import fenced, page, prose, table
 
-INTRODUCTION: Final = """This page has the `--help` of every command.
+Options: TypeAlias = list[tuple[str, str]]
+"""The rows of a table: the names of each option, and its meaning."""
+INTRODUCTION: Final = """This page has the `--help` of every command, with a usage line if the command takes arguments.
 All commands share the [rules for authentication, output, exit codes, times and sizes](commands.md)."""
 
 
@@ -26,17 +28,42 @@ def text() -> str:
         "You can put these options before or after the name of the command. Only `--version` stands alone.",
         table(("option", "meaning"), shared),
     ]
+    listed: dict[str, Options] = {}
     for one in _commands_below(context):
-        usage = " ".join([one.command_path, *one.command.collect_usage_pieces(one)])
-        usage = re.sub(r"\[(\[[^]]*])]", r"\1", usage)  # older releases of click double the brackets of a choice
+        options = [row for row in _options(one) if row not in shared]
+        sibling, repeated = _repeated_options(one.command_path, options, listed)
+        listed[one.command_path] = own = [row for row in options if row not in repeated]
         blocks += [
             f"{'#' * len(one.command_path.split())} `{one.command_path}`",
-            fenced("text", f"Usage: {usage}"),
+            _usage(one),
             *_paragraphs(one.command.help),
-            table(("option", "meaning"), [row for row in _options(one) if row not in shared]),
+            table(("option", "meaning"), own),
+            _link_to_options(sibling, repeated) if repeated else "",
             *_paragraphs(one.command.epilog),
         ]
     return page("Commands and options", "the commands in cli/", blocks)
+
+
+def _usage(context: click.Context) -> str:
+    """Return the usage line, or nothing if it would only repeat the command's heading."""
+    arguments = " ".join(context.command.collect_usage_pieces(context))
+    if arguments in ("[OPTIONS]", "[OPTIONS] COMMAND [ARGS]..."):
+        return ""
+    arguments = re.sub(r"\[(\[[^]]*])]", r"\1", arguments)  # older releases of click double the brackets of a choice
+    return fenced("text", f"Usage: {context.command_path} {arguments}")
+
+
+def _repeated_options(path: str, options: Options, listed: dict[str, Options]) -> tuple[str, Options]:
+    """Return an earlier command of the same group whose table has three or more of these options, and those."""
+    for sibling, rows in listed.items():
+        if sibling.split()[1] == path.split()[1] and len(repeated := [row for row in options if row in rows]) > 2:
+            return sibling, repeated
+    return "", []
+
+
+def _link_to_options(path: str, options: Options) -> str:
+    *others, last = (re.sub(r".*?(--[\w-]+).*", r"`\1`", names) for names, _ in options)
+    return f"The options {', '.join(others)} and {last} work as for [`{path}`](#{path.replace(' ', '-')})."
 
 
 def _commands_below(parent: click.Context) -> Iterator[click.Context]:
@@ -48,7 +75,7 @@ def _commands_below(parent: click.Context) -> Iterator[click.Context]:
                 yield from _commands_below(context)
 
 
-def _options(context: click.Context) -> list[tuple[str, str]]:
+def _options(context: click.Context) -> Options:
     records = [one.get_help_record(context) for one in context.command.params if isinstance(one, click.Option)]
     return [(f"`{names}`", prose(meaning)) for names, meaning in filter(None, records)]
 
