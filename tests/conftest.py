@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, settings
 
 from tests import shared_routers
 
-pytest_plugins = ["tests.leftovers", "tests.results", "tests.strict", "tests.suites", "tests.simulation.series"]
+pytest_plugins = ["tests.leftovers", "tests.results", "tests.strict", "tests.suites", "tests.simulation.harness.series"]
 
 # How long an example takes says something of the machine. Under CI=true hypothesis would ignore the seed of
 # scripts/test, unless derandomize is said to be off.
@@ -38,7 +38,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 LONG_TIMEOUT_S = 900
 SLOW_FOLDERS = ("simulation", "packaging", "machines", "faults", "clients", "manual")
-SHARING_FOLDERS = ("browser", "released", "testing")
+SHARING_FOLDERS = ("browser", "released", "pytest_plugin")
 """Their tests share real processes, which only one worker should start."""
 
 

@@ -28,6 +28,7 @@ GENERATED = {Path("kraft_log/api_types.py"), Path("kraft_log/core/protocol/route
 MODULE_LINES_MAX = 500
 FUNCTION_LINES_MAX = 70
 FOLDER_FILES_MAX = 30
+TEST_FOLDER_FILES_MAX = 35
 FORWARDING_FILES_MAX = 20
 
 NAMES_OF_NOTHING = {"common", "helper", "helpers", "manager", "misc", "util", "utils"}
@@ -169,6 +170,14 @@ def test_a_folder_of_the_product_can_be_seen_at_once():
         str(path.parent.relative_to(PROJECT)) for package in PACKAGES for path in (PROJECT / package).rglob("*.py")
     )
     assert {"wire/messages"} == {folder for folder, count in modules.items() if count > FOLDER_FILES_MAX}
+
+
+def test_a_folder_of_tests_can_be_seen_at_once():
+    none_of(
+        f"{folder}: {count} files, at most {TEST_FOLDER_FILES_MAX}: give it the product's subfolders, and `harness/`"
+        for folder, count in Counter(path.parent for path in python_files(only="tests")).items()
+        if count > TEST_FOLDER_FILES_MAX
+    )
 
 
 def test_a_function_fits_on_a_screen():

@@ -11,7 +11,7 @@ from api.http.groups import lag_history
 from api.http.protocol.errors import ApiError
 from api.http.routing.context import CONTEXT
 from metadata.image import Endpoint
-from tests.api.http.real_groups import group_cluster
+from tests.api.http.harness.real_groups import group_cluster
 from tests.waiting import until
 
 

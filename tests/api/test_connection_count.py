@@ -20,8 +20,8 @@ from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from broker.health.conditions import Condition
 from broker.replication.replica import ACKS_ALL
 from metadata.deciding import controller
-from tests.api.kafka.messages import fetch, produce
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.messages import fetch, produce
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.broker.replication.brokers import batch
 from tests.clusters import LOOPBACK, RealCluster
 from tests.waiting import until

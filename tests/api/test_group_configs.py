@@ -9,10 +9,10 @@ from broker.shares import service
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
-from tests.api.http.queues import HttpQueue
-from tests.api.http.real_groups import C, group_cluster
-from tests.api.kafka.raw_client import RawClient
-from tests.api.kafka.rights import CLOSED, allow, connect_as, set_acls
+from tests.api.http.harness.queues import HttpQueue
+from tests.api.http.harness.real_groups import C, group_cluster
+from tests.api.kafka.harness.raw_client import RawClient
+from tests.api.kafka.harness.rights import CLOSED, allow, connect_as, set_acls
 from wire.errors import ErrorCode
 from wire.messages import ApiKey, alter_configs
 from wire.messages.config_resources import GROUP

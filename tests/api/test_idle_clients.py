@@ -8,13 +8,13 @@ from contextlib import AsyncExitStack, closing
 import pytest
 
 from metadata.image import Image
-from tests.api.http.open_transactions import Transactions
-from tests.api.http.queues import HttpQueue
-from tests.api.http.real_groups import C, group_cluster
-from tests.api.kafka.group_requests import commit, coordinator, joining
-from tests.api.kafka.messages import fetch, produce, produced
-from tests.api.kafka.raw_client import RawClient
-from tests.api.kafka.rights import coordinate
+from tests.api.http.harness.open_transactions import Transactions
+from tests.api.http.harness.queues import HttpQueue
+from tests.api.http.harness.real_groups import C, group_cluster
+from tests.api.kafka.harness.group_requests import commit, coordinator, joining
+from tests.api.kafka.harness.messages import fetch, produce, produced
+from tests.api.kafka.harness.raw_client import RawClient
+from tests.api.kafka.harness.rights import coordinate
 from wire.messages import ApiKey
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from wire.messages.metadata import MetadataRequest

@@ -8,9 +8,9 @@ import pytest
 from broker.coordination.effects import LogRecord
 from broker.groups.group import Deadline, Event, Group, GroupMember, GroupState
 from broker.groups.offsets import TopicPartition
-from tests.api.http.real_groups import C, group_cluster
-from tests.api.kafka.group_requests import commit, joining
-from tests.api.kafka.raw_client import RawClient
+from tests.api.http.harness.real_groups import C, group_cluster
+from tests.api.kafka.harness.group_requests import commit, joining
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
@@ -69,7 +69,8 @@ class Queue(Group):
 @pytest.fixture
 async def api(tmp_path, monkeypatch):
     """The queue `g` has read one of three records, beside the classic group `old`."""
-    monkeypatch.setattr("tests.api.http.declared_answers.difference", lambda *_: None)  # GroupType lacks this kind
+    # GroupType lacks this kind.
+    monkeypatch.setattr("tests.api.http.harness.declared_answers.difference", lambda *_: None)
     async with group_cluster(tmp_path, size=1) as made:
         await made.ready("t", 1)
         await made.produce("t", 0, "a", "b", "c")

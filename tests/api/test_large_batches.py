@@ -19,11 +19,11 @@ from broker.fetches.large_batches import LargeBatches, SlowDownloads, Turn, Turn
 from broker.health import node_memory
 from broker.replication.replica import ACKS_ALL
 from runtime.background.work_queue import Flow
-from tests.api.http.queues import HttpQueue
-from tests.api.http.real_groups import C, GroupApi
-from tests.api.kafka.large_records import request_of
-from tests.api.kafka.messages import fetch, fetched, values
-from tests.api.kafka.raw_client import RawClient
+from tests.api.http.harness.queues import HttpQueue
+from tests.api.http.harness.real_groups import C, GroupApi
+from tests.api.kafka.harness.large_records import request_of
+from tests.api.kafka.harness.messages import fetch, fetched, values
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.slow_reader import asking
 from tests.clusters import RealCluster
 from tests.waiting import until

@@ -6,9 +6,9 @@ import pytest
 from structlog.testing import capture_logs
 
 from broker.groups.offset_audit import LINES_MAX
-from tests.api.http.real_groups import C, group_cluster
-from tests.api.kafka.group_requests import commit, coordinator, stable
-from tests.api.kafka.raw_client import RawClient
+from tests.api.http.harness.real_groups import C, group_cluster
+from tests.api.kafka.harness.group_requests import commit, coordinator, stable
+from tests.api.kafka.harness.raw_client import RawClient
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.offset_delete import OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic

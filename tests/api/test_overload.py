@@ -23,10 +23,10 @@ from broker.configuration.config_values import Listener
 from metadata.requests import CreateTopicRequest
 from runtime.background.client_tasks import CLIENT_TASKS
 from runtime.background.work_queue import LATE_S, Flow, QueueUsage
-from tests.api.http.instance_client import Client, instance_of
-from tests.api.http.real_groups import C, group_cluster
-from tests.api.kafka.messages import produce, produced
-from tests.api.kafka.raw_client import RawClient
+from tests.api.http.harness.instance_client import Client, instance_of
+from tests.api.http.harness.real_groups import C, group_cluster
+from tests.api.kafka.harness.messages import produce, produced
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.slow_reader import client_tls, server_tls
 from tests.runtime.held_queue import held
 from tests.waiting import until

@@ -5,7 +5,7 @@ from uuid import uuid4
 import pytest
 
 from api.http.settings import HttpSettings
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.clusters import RealCluster
 from tests.waiting import until
 from wire.errors import ErrorCode

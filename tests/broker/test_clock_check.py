@@ -17,7 +17,7 @@ from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import ClusterTroubles, WrongClock
 from metadata.deciding.clock_comparison import READING_LASTS_MS, ClockComparison
 from tests import clusters
-from tests.api.http.real_groups import group_cluster
+from tests.api.http.harness.real_groups import group_cluster
 from tests.clusters import RealCluster
 from tests.waiting import until
 from wire.record_batch import build_batch

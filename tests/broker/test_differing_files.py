@@ -21,7 +21,7 @@ from logstore.segments.gaps import Gap
 from metadata.deciding import controller
 from metadata.image import METADATA_V12, METADATA_V13
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
-from tests.api.http.queues import run_command
+from tests.api.http.harness.queues import run_command
 from tests.broker.nodes import leader_on, ready
 from tests.broker.other_files import state_also
 from tests.clusters import RealCluster, create

@@ -19,9 +19,9 @@ from broker.transactions.transaction import TransactionPartition
 from metadata.commands import FenceBroker, Proposal
 from metadata.image import METADATA_V5
 from metadata.requests import ConfigChange, CreateTopicRequest
-from tests.api.kafka.group_requests import commit, coordinator, joining
-from tests.api.kafka.messages import batch, fetch, fetched, produce, produced
-from tests.api.kafka.raw_client import OPENED, RawClient
+from tests.api.kafka.harness.group_requests import commit, coordinator, joining
+from tests.api.kafka.harness.messages import batch, fetch, fetched, produce, produced
+from tests.api.kafka.harness.raw_client import OPENED, RawClient
 from tests.broker.stand_in_node import stand_in_node
 from tests.broker.transactions.retries import retried
 from tests.clusters import RealCluster

@@ -12,7 +12,7 @@ from tests.broker.nodes import Three, set_aside, three_nodes
 from tests.broker.replication.brokers import brokers, state_of
 from tests.broker.truncated_replicas import CLEANS_SOON, COMPACTED, elect_the_first, put
 from tests.clusters import create
-from tests.logstore.cleaning_harness import as_map, read_keyed
+from tests.logstore.harness.cleaning_harness import as_map, read_keyed
 from tests.waiting import until
 from wire.errors import RefusedError
 

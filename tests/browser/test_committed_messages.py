@@ -3,7 +3,7 @@
 import pytest
 from playwright.async_api import expect
 
-from tests.api.http.transactional import entry, transaction_cluster
+from tests.api.http.harness.transactional import entry, transaction_cluster
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 

@@ -9,7 +9,7 @@ from playwright.async_api import expect
 
 from tests.browser.controls import ask
 from tests.browser.messages_page import address, create, octets, rows, text, write
-from tests.faults.harness import Cluster
+from tests.faults.harness.cluster import Cluster
 from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")

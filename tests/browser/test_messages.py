@@ -9,7 +9,7 @@ import pytest
 from playwright.async_api import expect
 
 from tests.browser.messages_page import TOPICS, address, create, octets, rows, text, write
-from tests.faults.harness import KRAFT
+from tests.faults.harness.cluster import KRAFT
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 

@@ -8,7 +8,7 @@ import pytest
 from playwright.async_api import expect
 
 from tests.browser.messages_page import address, create, rows, text, write
-from tests.faults.harness import Cluster
+from tests.faults.harness.cluster import Cluster
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 

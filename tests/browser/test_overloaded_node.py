@@ -4,7 +4,7 @@ import pytest
 from playwright.async_api import expect
 
 from tests.browser.messages_page import rows, text, write
-from tests.python.refusing_proxy import RefusingProxy
+from tests.python.harness.refusing_proxy import RefusingProxy
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 

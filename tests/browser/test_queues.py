@@ -8,7 +8,7 @@ from playwright.async_api import expect
 
 from tests.browser.controls import ask, button, figure
 from tests.browser.messages_page import address, create, text, write
-from tests.faults.harness import Cluster
+from tests.faults.harness.cluster import Cluster
 from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")

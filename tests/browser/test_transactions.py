@@ -3,8 +3,8 @@
 import pytest
 from playwright.async_api import expect
 
-from tests.api.http.open_transactions import UNKNOWN_PRODUCER, Transactions, hang_at_once
-from tests.api.http.real_groups import group_cluster
+from tests.api.http.harness.open_transactions import UNKNOWN_PRODUCER, Transactions, hang_at_once
+from tests.api.http.harness.real_groups import group_cluster
 from tests.broker.nodes import LONG_TIMEOUTS
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]

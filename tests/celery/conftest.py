@@ -13,7 +13,7 @@ from celery import Celery
 from kraft_log import Client
 from kraft_log.celery import channel, transport
 from tests.celery.workers import Shop
-from tests.cli.real_cluster import SecureCluster
+from tests.cli.harness.real_cluster import SecureCluster
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ import pytest
 from kraft_log import Refused
 from kraft_log.testing import cluster
 from tests.celery.workers import OLDEST_CELERY, kill, wait_until_finished
-from tests.cli.real_cluster import Cluster
-from tests.python.both_clients import configure
+from tests.cli.harness.real_cluster import Cluster
+from tests.python.harness.both_clients import configure
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long

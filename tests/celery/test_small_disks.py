@@ -11,7 +11,7 @@ from kombu.exceptions import OperationalError
 
 from kraft_log import Client
 from tests.celery.workers import Shop, kill
-from tests.cli.real_cluster import Cluster
+from tests.cli.harness.real_cluster import Cluster
 from tests.programs import skip_without
 from tests.waiting import wait_until
 

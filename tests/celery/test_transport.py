@@ -17,8 +17,8 @@ from kombu.exceptions import ChannelError, OperationalError
 from kraft_log import Client, Refused, Unavailable, tasks
 from kraft_log.celery import private_queues
 from kraft_log.testing import cluster
-from tests.cli.real_cluster import Cluster
-from tests.python.both_clients import configure
+from tests.cli.harness.real_cluster import Cluster
+from tests.python.harness.both_clients import configure
 from tests.waiting import wait_until
 
 CELERY = Queue("celery")

@@ -11,9 +11,9 @@ import pytest
 from cli.local import node_process
 from cli.local.data_directory import read_cluster
 from cli.main import run
-from tests.cli.fake_cluster import FakeCluster
+from tests.cli.harness.fake_cluster import FakeCluster
 
-FAKE_NODE = Path(__file__).with_name("fake_node.py")
+FAKE_NODE = Path(__file__).parent / "harness/fake_node.py"
 
 
 class Ended(NamedTuple):

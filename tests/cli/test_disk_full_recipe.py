@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.real_cluster import KRAFT, PROJECT, Cluster
-from tests.faults.ballast import MIB, occupy
+from tests.cli.harness.real_cluster import KRAFT, PROJECT, Cluster
+from tests.faults.harness.disks.ballast import MIB, occupy
 from tests.programs import skip_without
 from tests.waiting import wait_until
 

@@ -14,7 +14,7 @@ from cli.terminal import installation
 from cli.terminal.installation import Installation
 from kraft_log import Client
 from kraft_log.core.release import VERSION
-from tests.cli.closed_port import closed_port
+from tests.cli.harness.closed_port import closed_port
 
 
 def installed(state):

@@ -13,7 +13,7 @@ from confluent_kafka import Consumer
 from cli.main import run
 from cli.records.consuming.command_member import CommandMember
 from kraft_bundle import testing
-from tests.cli.real_cluster import Cluster
+from tests.cli.harness.real_cluster import Cluster
 from tests.waiting import wait_until
 
 HEADINGS = "GROUP TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG CONSUMER-ID HOST CLIENT-ID"

@@ -7,8 +7,8 @@ import pytest
 import pytest_asyncio
 
 from cli.terminal.invocation import Invocation
-from tests.api.http.queues import HttpQueue, run_command
-from tests.api.http.real_groups import C, group_cluster
+from tests.api.http.harness.queues import HttpQueue, run_command
+from tests.api.http.harness.real_groups import C, group_cluster
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 

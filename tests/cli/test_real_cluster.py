@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from tests.cli.real_cluster import KRAFT, PROJECT, Cluster
+from tests.cli.harness.real_cluster import KRAFT, PROJECT, Cluster
 from wire.record_batch import build_batch
 
 

@@ -17,7 +17,7 @@ from tests.clients.conversation import RealClient
 from tests.clients.features import CLIENTS
 from tests.clients.installation import MissingError, command_of, environment_of, java_applications
 from tests.clients.observer import Observer
-from tests.faults.harness import Cluster, Deadline, Node
+from tests.faults.harness.cluster import Cluster, Deadline, Node
 
 PAGE = "KRAFT_COMPATIBILITY_PAGE"
 """The environment variable with the file for this run's table."""

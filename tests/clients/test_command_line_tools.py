@@ -7,7 +7,7 @@ import pytest
 
 from tests.clients.installation import MissingError, environment_of, java_tools
 from tests.clients.members import TIMEOUT_S, Member, new_group
-from tests.faults.network import setting
+from tests.faults.harness.network.network import setting
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long

@@ -7,8 +7,8 @@ import pytest
 from logstore.log_config import LogConfig
 from logstore.storage import PosixStorage
 from tests.clients.installation import MissingError, environment_of, java_tools
-from tests.logstore.cleaning_harness import clean, commit
-from tests.logstore.owner import Owner
+from tests.logstore.harness.cleaning_harness import clean, commit
+from tests.logstore.harness.owner import Owner
 from wire.record_batch import build_batch, check_batches
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]

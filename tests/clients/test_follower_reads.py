@@ -8,8 +8,8 @@ from confluent_kafka import Producer
 from tests.clients.conftest import Clients
 from tests.clients.observer import TIMEOUT_S, TRANSACTIONS, Observer
 from tests.clients.records import values
-from tests.faults.harness import Cluster
-from tests.faults.racks import SERVED, SERVED_AS_FOLLOWER, assign_racks, rack_of, served_bytes
+from tests.faults.harness.cluster import Cluster
+from tests.faults.harness.racks import SERVED, SERVED_AS_FOLLOWER, assign_racks, rack_of, served_bytes
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.suite("clients"), pytest.mark.timeout(300)]

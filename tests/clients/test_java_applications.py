@@ -11,9 +11,9 @@ from broker.access.listener_security import ListenerSecurity, SaslMechanism
 from metadata.access.acls import Operation, PatternType, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
-from tests.api.kafka.messages import fetch, fetched, produce
-from tests.api.kafka.raw_client import OPENED, RawClient
-from tests.api.kafka.rights import CLOSED, allow, connect_as, set_acls
+from tests.api.kafka.harness.messages import fetch, fetched, produce
+from tests.api.kafka.harness.raw_client import OPENED, RawClient
+from tests.api.kafka.harness.rights import CLOSED, allow, connect_as, set_acls
 from tests.clients.application import CONNECT, CONNECT_TOPICS, FILE_STREAM, Application, connect_settings, put_connector
 from tests.clusters import RealCluster
 from tests.ports import free_ports

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.clients.features import MECHANISMS
 from tests.clients.records import contents, numbered
-from tests.faults.harness import Cluster
+from tests.faults.harness.cluster import Cluster
 
 pytestmark = pytest.mark.long
 PASSWORD = "a=b c"

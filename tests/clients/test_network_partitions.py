@@ -11,10 +11,10 @@ from tests.clients.members import TIMEOUT_S, Member
 from tests.clients.observer import OFFSETS, TRANSACTIONS, Observer
 from tests.clients.records import numbered, values
 from tests.clients.transactions import Series, Setup
-from tests.faults.battlefield import SHORT_REJOIN_WAIT
-from tests.faults.harness import Cluster, Deadline
-from tests.faults.links import Links
-from tests.progress.standstills import PROGRESS_WITHIN_S
+from tests.faults.harness.battlefield import SHORT_REJOIN_WAIT
+from tests.faults.harness.cluster import Cluster, Deadline
+from tests.faults.harness.network.links import Links
+from tests.progress_checks.standstills import PROGRESS_WITHIN_S
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.suite("clients"), pytest.mark.timeout(300)]

@@ -10,8 +10,8 @@ import pytest
 from confluent_kafka import Consumer, Producer
 
 from tests.clients.calls import read
-from tests.faults.ballast import MIB, mounted_disk
-from tests.faults.harness import Cluster
+from tests.faults.harness.cluster import Cluster
+from tests.faults.harness.disks.ballast import MIB, mounted_disk
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from broker.replication.replica import ACKS_ALL
-from tests.api.http.open_transactions import Transactions
+from tests.api.http.harness.open_transactions import Transactions
 from tests.broker.nodes import LONG_TIMEOUTS
 from tests.clients.installation import MissingError, environment_of, java_tools
 from tests.clusters import RealCluster

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.harness import Cluster
-from tests.faults.upgrades import METADATA_VERSIONS, SNAPSHOT_ENTRIES, Release, unpack
+from tests.faults.harness.cluster import Cluster
+from tests.faults.harness.upgrades import METADATA_VERSIONS, SNAPSHOT_ENTRIES, Release, unpack
 
 Form = Callable[..., Cluster]
 CLUSTERS = pytest.StashKey[list[Cluster]]()

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import confluent_kafka
 import pytest
 
-from tests.faults.harness import Cluster, Node
-from tests.faults.namespaces import Namespaces, has_own_network
+from tests.faults.harness.cluster import Cluster, Node
+from tests.faults.harness.network.namespaces import Namespaces, has_own_network
 from tests.faults.operator.manual import quoted
 from tests.waiting import wait_until
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.checker import check
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster, Node
-from tests.faults.history import Operation, Outcome
+from tests.faults.harness.checkers.checker import check
+from tests.faults.harness.checkers.history import Operation, Outcome
+from tests.faults.harness.cluster import Cluster, Node
 from tests.waiting import wait_until
 
 SPARE_DESCRIPTORS = 12

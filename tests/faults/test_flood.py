@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 
 from tests.faults.conftest import Form
-from tests.faults.floods import fences_of, flooding, is_overloaded
-from tests.faults.harness import Cluster, Node
+from tests.faults.harness.clients.floods import fences_of, flooding, is_overloaded
+from tests.faults.harness.cluster import Cluster, Node
 from tests.waiting import wait_until
 
 SLACK_S = 1.5

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.ballast import MIB, mounted_disk, occupy
-from tests.faults.checker import check
-from tests.faults.client import Answer, Client
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster
-from tests.faults.history import Final, Operation, Outcome
+from tests.faults.harness.checkers.checker import check
+from tests.faults.harness.checkers.history import Final, Operation, Outcome
+from tests.faults.harness.clients.client import Answer, Client
+from tests.faults.harness.cluster import Cluster
+from tests.faults.harness.disks.ballast import MIB, mounted_disk, occupy
 from tests.waiting import wait_until
 
 DISK_BYTES = 24 * MIB

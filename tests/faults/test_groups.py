@@ -7,7 +7,7 @@ import pytest
 
 from broker.coordination.host import key_hash
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster
+from tests.faults.harness.cluster import Cluster
 from tests.waiting import wait_until
 
 GROUP = "readers"

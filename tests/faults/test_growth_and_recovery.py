@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from tests.faults.conftest import Form
-from tests.faults.harness import KRAFT, Cluster, Node
-from tests.faults.history import Outcome, Send
-from tests.faults.network import put_settings, setting
-from tests.faults.replicated_topic import PARTITIONS, TOPIC, end, made_topic
-from tests.faults.replicated_workload import ReplicatedWorkload
-from tests.faults.wiped_voters import WITH_LEAVE
+from tests.faults.harness.checkers.history import Outcome, Send
+from tests.faults.harness.clients.replicated_workload import ReplicatedWorkload
+from tests.faults.harness.cluster import KRAFT, Cluster, Node
+from tests.faults.harness.network.network import put_settings, setting
+from tests.faults.harness.replicated_topic import PARTITIONS, TOPIC, end, made_topic
+from tests.faults.harness.wiped_voters import WITH_LEAVE
 from tests.ports import free_ports
 from tests.waiting import wait_until
 

@@ -9,11 +9,11 @@ import time
 
 import pytest
 
-from tests.faults.checker import check, check_topics
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster
-from tests.faults.history import Creation, counts
-from tests.faults.workload import Workload
+from tests.faults.harness.checkers.checker import check, check_topics
+from tests.faults.harness.checkers.history import Creation, counts
+from tests.faults.harness.clients.workload import Workload
+from tests.faults.harness.cluster import Cluster
 from tests.waiting import wait_until
 
 PARTITIONS = 4

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults import power_failure, redo_logs
-from tests.faults.battlefield import Battlefield, battlefield, calls_can_fail
-from tests.faults.harness import HEALED_S, Deadline
+from tests.faults.harness.battlefield import Battlefield, battlefield, calls_can_fail
+from tests.faults.harness.checkers.replica_logs import read_replica, settled_replicas
+from tests.faults.harness.cluster import HEALED_S, Deadline
+from tests.faults.harness.disks import power_failure, redo_logs
 from tests.faults.operator.advice import Operator, reasons_of
-from tests.faults.replica_logs import read_replica, settled_replicas
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(not calls_can_fail(), reason="needs Linux and a C compiler")]

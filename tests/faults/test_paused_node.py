@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.faults.checker import check, check_topics
-from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster, Node
-from tests.faults.history import Creation, Final, Operation, Outcome
+from tests.faults.harness.checkers.checker import check, check_topics
+from tests.faults.harness.checkers.history import Creation, Final, Operation, Outcome
+from tests.faults.harness.clients.client import DoubtfulError, NotSentError
+from tests.faults.harness.cluster import Cluster, Node
 from tests.waiting import wait_until
 
 TIMEOUT_MS = 1500

@@ -15,7 +15,7 @@ import confluent_kafka
 import pytest
 
 from tests.faults.conftest import Form
-from tests.faults.harness import Cluster
+from tests.faults.harness.cluster import Cluster
 from tests.waiting import wait_until
 
 RESTARTS = int(os.environ.get("KRAFT_TEST_RESTARTS", "3"))

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults import redo_logs, removals
-from tests.faults.battlefield import SESSION_TIMEOUT_MS
-from tests.faults.client import DoubtfulError, NotSentError
-from tests.faults.ext4 import Ext4, NoExt4Error, mounted_ext4
-from tests.faults.harness import Cluster, Deadline
-from tests.faults.history import Outcome
+from tests.faults.harness.battlefield import SESSION_TIMEOUT_MS
+from tests.faults.harness.checkers.history import Outcome
+from tests.faults.harness.clients.client import DoubtfulError, NotSentError
+from tests.faults.harness.cluster import Cluster, Deadline
+from tests.faults.harness.disks import redo_logs, removals
+from tests.faults.harness.disks.ext4 import Ext4, NoExt4Error, mounted_ext4
+from tests.faults.harness.replicated_topic import PARTITIONS, TOPIC
 from tests.faults.operator.checker import crashes
-from tests.faults.replicated_topic import PARTITIONS, TOPIC
 from tests.faults.transactions.judgement import wait_until_healed
 from tests.faults.transactions.loaded_cluster import under_load
 from tests.faults.transactions.workload import ENDED_S, SMALL_INTERNAL_TOPICS

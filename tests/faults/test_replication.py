@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.battlefield import SESSION_TIMEOUT_MS, battlefield
 from tests.faults.conftest import Form
-from tests.faults.fault_kinds import KINDS, Strike, draw_victim
-from tests.faults.harness import Cluster
-from tests.faults.replicated_topic import PARTITIONS, TOPIC, end, made_topic
-from tests.faults.replicated_workload import ReplicatedWorkload
+from tests.faults.harness.battlefield import SESSION_TIMEOUT_MS, battlefield
+from tests.faults.harness.clients.replicated_workload import ReplicatedWorkload
+from tests.faults.harness.cluster import Cluster
+from tests.faults.harness.fault_kinds import KINDS, Strike, draw_victim
+from tests.faults.harness.replicated_topic import PARTITIONS, TOPIC, end, made_topic
 from tests.waiting import wait_until
 
 STRIKE_S_MAX = 10.0

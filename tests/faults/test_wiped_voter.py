@@ -7,8 +7,8 @@ import time
 import pytest
 
 from tests.faults.conftest import Form
-from tests.faults.harness import KRAFT, Cluster, Node
-from tests.faults.wiped_voters import WITH_LEAVE, counts_in_quorum
+from tests.faults.harness.cluster import KRAFT, Cluster, Node
+from tests.faults.harness.wiped_voters import WITH_LEAVE, counts_in_quorum
 from tests.waiting import wait_until
 
 NO_ELECTION_S = 3.0

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.faults.upgrades import RELEASE_OF_VERSION_5, unpack
+from tests.faults.harness.upgrades import RELEASE_OF_VERSION_5, unpack
 from tests.kubernetes.control_plane import CHART, PROGRAMS
 from tests.kubernetes.second_day import LAST_RELEASE
 from tests.machines.namespaces import OWN, why_not

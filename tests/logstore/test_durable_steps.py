@@ -19,12 +19,12 @@ from logstore.redo.ring_file import release_space, shrink_ring
 from logstore.segments.segment_swap import finish_swaps, swap_path
 from logstore.storage import read_whole_file, replace_file
 from logstore.unplaced import delete_run, list_runs, store_run
-from tests.logstore.cleaning_harness import COMPACT, append_keyed, begin, clean, commit
-from tests.logstore.fragile_storage import PowerFailureError
-from tests.logstore.owner import TOPIC_ID, Owner, append, batch
+from tests.logstore.harness.cleaning_harness import COMPACT, append_keyed, begin, clean, commit
+from tests.logstore.harness.fragile_storage import PowerFailureError
+from tests.logstore.harness.owner import TOPIC_ID, Owner, append, batch
+from tests.logstore.harness.simulated_storage import SimulatedDirectory, SimulatedStorage
 from tests.logstore.redo.power_failures import using_the_ring, values, write_round
 from tests.logstore.redo.rings import RING, owner_with_ring
-from tests.logstore.simulated_storage import SimulatedDirectory, SimulatedStorage
 
 
 class StrictStorage(SimulatedStorage):

@@ -8,8 +8,8 @@ from logstore.flusher import POST_EVERY_MS, Flusher
 from logstore.log_config import LogConfig
 from logstore.log_directory import LogDirectory
 from logstore.storage import PosixStorage
-from tests.logstore.owner import TOPIC_ID, Owner, append
-from tests.logstore.simulated_storage import SimulatedStorage
+from tests.logstore.harness.owner import TOPIC_ID, Owner, append
+from tests.logstore.harness.simulated_storage import SimulatedStorage
 
 
 def an_owner(**options):

@@ -8,9 +8,9 @@ from logstore.inspection import (
     segment_paths,
 )
 from logstore.log_config import LogConfig
-from tests.logstore.owner import TOPIC_ID, Owner, append
-from tests.logstore.simulated_storage import SimulatedStorage
-from tests.logstore.verification import verify_directory
+from tests.logstore.harness.owner import TOPIC_ID, Owner, append
+from tests.logstore.harness.simulated_storage import SimulatedStorage
+from tests.logstore.harness.verification import verify_directory
 
 CONFIG = LogConfig(segment_bytes=500, index_interval_bytes=100)
 

@@ -17,8 +17,8 @@ from logstore.flusher import Flusher
 from logstore.log_config import LogConfig, TimestampType
 from logstore.log_directory import LogDirectory
 from logstore.storage import PosixStorage
-from tests.logstore.owner import TOPIC_ID, Owner, append, read_all
-from tests.logstore.simulated_storage import SimulatedStorage
+from tests.logstore.harness.owner import TOPIC_ID, Owner, append, read_all
+from tests.logstore.harness.simulated_storage import SimulatedStorage
 from wire.errors import RefusedError
 
 

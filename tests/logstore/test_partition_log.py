@@ -8,8 +8,8 @@ from msgspec.structs import astuple
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.log_config import LogConfig, TimestampType
 from logstore.storage import PosixStorage
-from tests.logstore.owner import Owner, append, batch, expire, read_all
-from tests.logstore.simulated_storage import SimulatedStorage
+from tests.logstore.harness.owner import Owner, append, batch, expire, read_all
+from tests.logstore.harness.simulated_storage import SimulatedStorage
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import Compression, build_batch, check_batches, iterate_batches, stamp
 

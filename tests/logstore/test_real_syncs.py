@@ -11,7 +11,7 @@ import pytest
 from logstore.files.partition_folder import PartitionName
 from logstore.storage import PosixStorage, aligned_buffer, replace_file, write_durably
 from logstore.unplaced import list_runs, set_run_aside, store_run
-from tests.logstore.owner import TOPIC_ID, Owner, append, batch
+from tests.logstore.harness.owner import TOPIC_ID, Owner, append, batch
 from tests.real_syncs import RealSyncs
 
 DESTINATION = "set-aside/today"

@@ -9,9 +9,9 @@ import pytest
 from logstore.inspection import iterate_folder, list_logs
 from logstore.log_config import LogConfig
 from logstore.set_aside import TAILS_KEPT_MS, count_records, list_destinations, permanent_folder, tail_folder
-from tests.logstore.owner import TOPIC_ID, Owner, append, batch, read_all
-from tests.logstore.simulated_storage import SimulatedStorage
-from tests.logstore.transaction_harness import end, send
+from tests.logstore.harness.owner import TOPIC_ID, Owner, append, batch, read_all
+from tests.logstore.harness.simulated_storage import SimulatedStorage
+from tests.logstore.harness.transaction_harness import end, send
 from wire.errors import RefusedError
 
 CONFIG = LogConfig(segment_bytes=3 * len(batch([b"record-00"])), retention_ms=-1)

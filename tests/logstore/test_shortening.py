@@ -9,12 +9,12 @@ import pytest
 from logstore.inspection import Severity
 from logstore.log_config import LogConfig
 from logstore.shortening import Shortening, find_shortening_point
-from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
-from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
-from tests.logstore.owner import Owner, append, expire, read_all
-from tests.logstore.simulated_storage import SimulatedStorage
-from tests.logstore.transaction_harness import end, read_committed, send
-from tests.logstore.verification import verify_directory
+from tests.logstore.harness.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
+from tests.logstore.harness.fragile_storage import FragileStorage, PowerFailureError
+from tests.logstore.harness.owner import Owner, append, expire, read_all
+from tests.logstore.harness.simulated_storage import SimulatedStorage
+from tests.logstore.harness.transaction_harness import end, read_committed, send
+from tests.logstore.harness.verification import verify_directory
 from wire.errors import RefusedError
 
 KEEPS = LogConfig(retention_ms=-1, index_interval_bytes=200)

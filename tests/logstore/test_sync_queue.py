@@ -7,8 +7,8 @@ import pytest
 
 from logstore.log.log_state import SMALL_SYNC_BYTES_MAX
 from logstore.log_config import LogConfig
-from tests.logstore.owner import Owner, append
-from tests.logstore.simulated_storage import SimulatedStorage
+from tests.logstore.harness.owner import Owner, append
+from tests.logstore.harness.simulated_storage import SimulatedStorage
 
 
 class ManualQueue:

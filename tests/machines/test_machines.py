@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.upgrades import RELEASE_OF_VERSION_1, unpack
+from tests.faults.harness.upgrades import RELEASE_OF_VERSION_1, unpack
 from tests.machines.namespaces import OWN, why_not
 from tests.packaging.wheels import build_wheel
 

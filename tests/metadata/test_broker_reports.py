@@ -9,7 +9,7 @@ from metadata.answers import HeartbeatAnswer
 from metadata.broker_reports import CLIENTS_WAIT_MS, BrokerReport, ClusterTroubles
 from metadata.deciding.controller import PAUSE_MS
 from metadata.requests import Envelope, Heartbeat
-from tests.metadata.world import SESSION_MS, World
+from tests.metadata.harness.world import SESSION_MS, World
 
 CONTROLLER = 1
 

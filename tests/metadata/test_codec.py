@@ -24,8 +24,8 @@ from metadata.requests import (
     Envelope,
     Heartbeat,
 )
-from tests.metadata.any_value import values_of
-from tests.metadata.world import World, an_id
+from tests.metadata.harness.any_value import values_of
+from tests.metadata.harness.world import World, an_id
 from wire.errors import ErrorCode, RefusedError
 
 quick = settings(deadline=None)

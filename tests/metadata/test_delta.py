@@ -8,7 +8,7 @@ from metadata.requests import (
     CreateTopicRequest,
     DeleteTopicRequest,
 )
-from tests.metadata.world import World
+from tests.metadata.harness.world import World
 
 
 def test_each_kind_of_change_is_named_in_its_own_field_of_the_delta():

@@ -12,7 +12,7 @@ from metadata.directory_proofs import DirectoryProof, has_passed, judge, positio
 from metadata.directory_trust import DirectoryTrust
 from metadata.image import EPOCH_STEP, TIMELINES_MAX
 from metadata.requests import CreateTopicRequest, ElectLeadersRequest, RegistrationRequest
-from tests.metadata.world import CLUSTER_ID, SESSION_MS, World, an_id
+from tests.metadata.harness.world import CLUSTER_ID, SESSION_MS, World, an_id
 from wire.errors import RefusedError
 
 

@@ -18,7 +18,7 @@ from metadata.requests import (
     SetMetadataVersionRequest,
     UnregisterBrokerRequest,
 )
-from tests.metadata.world import World
+from tests.metadata.harness.world import World
 from wire.errors import ErrorCode
 
 MINIMUM = "min.insync.replicas"

@@ -26,8 +26,8 @@ from metadata.requests import (
     PartitionReassignment,
     ReassignPartitionsRequest,
 )
-from tests.metadata.holders import Holders
-from tests.metadata.world import World
+from tests.metadata.harness.holders import Holders
+from tests.metadata.harness.world import World
 from wire.errors import RefusedError
 
 BROKERS = (1, 2, 3, 4, 5)

@@ -19,7 +19,7 @@ from metadata.requests import (
     PartitionReassignment,
     ReassignPartitionsRequest,
 )
-from tests.metadata.world import World
+from tests.metadata.harness.world import World
 from wire.errors import RefusedError
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))

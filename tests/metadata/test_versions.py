@@ -22,7 +22,7 @@ from metadata.requests import (
     SetTransactionVersionRequest,
 )
 from metadata.versions import FIRST_ERROR_CODES, check_transactions, readable_answer
-from tests.metadata.world import CLUSTER_ID, World, an_id
+from tests.metadata.harness.world import CLUSTER_ID, World, an_id
 from wire.errors import ErrorCode, RefusedError
 
 SECRET = b"sixteen bytes ok"

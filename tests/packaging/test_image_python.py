@@ -22,7 +22,7 @@ TLS_TESTS = (
     "tests/api/kafka/test_tls.py",
     "tests/api/kafka/test_client_certificates.py",
     "tests/kraft/test_peer_tls.py",
-    "tests/cli/test_secure_cluster.py",
+    "tests/cli/local/test_secure_cluster.py",
 )
 NEEDED = re.compile(r"pytest|hypothesis|aiokafka|confluent-kafka|kafka-python|kio")
 

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from tests.api.certificate_kinds import AUTHORITY, NAMES, ROOT, Kind, issue
-from tests.cli.real_cluster import KRAFT, SecureCluster
+from tests.cli.harness.real_cluster import KRAFT, SecureCluster
 from tests.packaging.wheels import PROJECT, pip, run
 from tests.programs import skip_without
 

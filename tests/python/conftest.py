@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.python.both_clients import LossyProxy, clients_of_kind
+from tests.python.harness.both_clients import LossyProxy, clients_of_kind
 
 
 @pytest.fixture(params=["blocking", "async"])

@@ -21,7 +21,7 @@ from kraft_log import AsyncClient, Client, OutcomeUnknown, Unavailable
 from kraft_log.core.protocol.calls import Call
 from kraft_log.core.protocol.retries import Attempts, NoAnswerError
 from kraft_log.core.runtimes.blocking_runtime import BlockingRuntime, JobThreads
-from tests.python.both_clients import values
+from tests.python.harness.both_clients import values
 
 BROKEN = NoAnswerError("b", "broken", is_sent=True)
 FORKING_IN_A_BATCH = """

@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from kraft_log import Client
-from tests.cli.real_cluster import SecureCluster
+from tests.cli.harness.real_cluster import SecureCluster
 from tests.waiting import wait_until
 
 UNDER_GEVENT = """

@@ -18,7 +18,7 @@ from kraft_log.celery.feed import Feed, Pool
 from kraft_log.core.producing.partition_writer import PartitionWriter, PendingWrite
 from kraft_log.core.runtimes.blocking_runtime import run
 from kraft_log.testing import async_cluster
-from tests.python.both_clients import values
+from tests.python.harness.both_clients import values
 
 FORKING = """
 import asyncio, os, sys

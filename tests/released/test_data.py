@@ -27,10 +27,10 @@ from confluent_kafka.admin import AdminClient, ConfigResource
 from kio.schema.produce.v9.request import PartitionProduceData, ProduceRequest, TopicProduceData
 
 import kraft_log
-from tests.api.http.logins import basic
-from tests.faults import record_batches
-from tests.faults.client import Client
-from tests.faults.harness import Node
+from tests.api.http.harness.logins import basic
+from tests.faults.harness.checkers import record_batches
+from tests.faults.harness.clients.client import Client
+from tests.faults.harness.cluster import Node
 from tests.faults.transactions.kafka_requests import KafkaRequests, Leader, StepError
 from tests.ports import free_ports
 from tests.waiting import wait_until

@@ -20,7 +20,7 @@ from broker.configuration.config_keys import KEYS
 from kraft_bundle import pytest_plugin, testing
 from metadata.group_configs import GROUP_CONFIGS
 from metadata.topic_configs import TOPIC_CONFIGS
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.clusters import RealCluster
 from wire.messages import ApiKey
 from wire.messages.metadata import MetadataRequest

@@ -86,7 +86,7 @@ def test_no_other_module_syncs_or_asks_for_the_system_by_itself():
 @pytest.mark.long
 @pytest.mark.regression
 def test_another_project_uses_the_fixtures(tmp_path):
-    shutil.copy(PROJECT / "tests/testing/application_tests.py", tmp_path / "test_application.py")
+    shutil.copy(PROJECT / "tests/pytest_plugin/application_tests.py", tmp_path / "test_application.py")
     for package in ("api", "cli", "metadata"):
         (tmp_path / package).mkdir()
         (tmp_path / package / "__init__.py").write_text("OWNER = 'the other project'\n")

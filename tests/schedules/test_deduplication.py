@@ -17,8 +17,8 @@ from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.image import LATEST_METADATA_VERSION
 from metadata.requests import AlterUserRequest
-from tests.api.http.logins import basic
-from tests.api.kafka.rights import CLOSED, allow, set_acls
+from tests.api.http.harness.logins import basic
+from tests.api.kafka.harness.rights import CLOSED, allow, set_acls
 from tests.schedules.sites import HOUR_S, SchedulingSite, scheduling_site, text
 from tests.waiting import until
 

@@ -10,8 +10,8 @@ from broker.schedules import changes, core, deliveries, host, timetable
 from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
-from tests.api.http.logins import basic
-from tests.api.kafka.rights import CLOSED, allow, set_acls
+from tests.api.http.harness.logins import basic
+from tests.api.kafka.harness.rights import CLOSED, allow, set_acls
 from tests.schedules.sites import HOUR_S, eventually, scheduling_site, text
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError

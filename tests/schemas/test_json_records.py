@@ -10,8 +10,8 @@ import uuid
 import pytest
 
 from schemas.framing import prefix_of
-from tests.api.http.real_groups import C
-from tests.api.kafka.raw_client import RawClient
+from tests.api.http.harness.real_groups import C
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.schemas.examples import ENDLESS_NULLS, ORDER, ORDER_WITH_NOTE, ORDERS, record, text_of
 from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey

@@ -8,7 +8,7 @@ import json
 import pytest
 
 from schemas import decisions
-from tests.api.http.real_groups import C
+from tests.api.http.harness.real_groups import C
 from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, ORDERS, proto, record, text_of
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -20,7 +20,7 @@ from schemas.errors import RegistryError
 from schemas.model import SKIPPED_IDS, Level, SchemaSource
 from schemas.records import decode_entry, encode_change
 from schemas.registry import Registry
-from tests.api.http.real_groups import C
+from tests.api.http.harness.real_groups import C
 from tests.broker.nodes import three_nodes
 from tests.schemas.conftest import registry_cluster
 from tests.schemas.examples import ORDER, ORDER_WITH_NOTE, record

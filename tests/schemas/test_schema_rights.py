@@ -9,8 +9,8 @@ from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
 from schemas.framing import prefix_of
 from schemas.subjects import topic_of
-from tests.api.http.real_groups import C
-from tests.api.kafka.rights import CLOSED, allow, set_acls
+from tests.api.http.harness.real_groups import C
+from tests.api.kafka.harness.rights import CLOSED, allow, set_acls
 from tests.schemas.conftest import registry_cluster
 from tests.schemas.examples import record
 

@@ -17,10 +17,10 @@ import argparse
 import os
 import sys
 
-from tests.simulation.campaign import campaign, command, say, say_transactions, shrink
-from tests.simulation.hunt import MUTANTS, hunt, record_first_seed
-from tests.simulation.kinds import KINDS, REPLICATION
-from tests.simulation.run import RunResult, run
+from tests.simulation.harness.campaign import campaign, command, say, say_transactions, shrink
+from tests.simulation.harness.hunt import MUTANTS, hunt, record_first_seed
+from tests.simulation.harness.kinds import KINDS, REPLICATION
+from tests.simulation.harness.run import RunResult, run
 
 
 def main() -> int:

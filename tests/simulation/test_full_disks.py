@@ -3,7 +3,7 @@
 import pytest
 
 from broker.replication.replica import ACKS_LEADER
-from tests.simulation.one_partition import Partition, scenario
+from tests.simulation.harness.one_partition import Partition, scenario
 from wire.errors import RefusedError
 
 

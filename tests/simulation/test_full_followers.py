@@ -4,7 +4,7 @@ import errno
 
 from broker.replication.replica import ACKS_ALL
 from tests.broker.replication.brokers import batch
-from tests.simulation.cluster import SimulatedCluster, simulated_cluster
+from tests.simulation.harness.machines.cluster import SimulatedCluster, simulated_cluster
 
 
 def test_a_follower_whose_disk_was_full_takes_over_the_log_start_afterwards() -> None:

@@ -14,7 +14,7 @@ from broker.replication.leader import FOLLOWER_AWAY_MS
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER
 from metadata.requests import CreateTopicRequest
 from tests.broker.replication.brokers import batch
-from tests.simulation.cluster import SimulatedCluster, simulated_cluster
+from tests.simulation.harness.machines.cluster import SimulatedCluster, simulated_cluster
 
 PROMPT_S = 0.2
 POLL_S = 0.5

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from logstore.storage import read_whole_file, replace_file, write_fully
-from tests.simulation.machine import Countdown, SimulatedMachine
-from tests.simulation.virtual_loop import OsProcess, virtual_loop
+from tests.simulation.harness.machines.machine import Countdown, SimulatedMachine
+from tests.simulation.harness.machines.virtual_loop import OsProcess, virtual_loop
 
 OLD, NEW = b"what was there", b"what is to be there"
 WRITES_OF_A_REPLACEMENT = 6

@@ -5,8 +5,8 @@ import time
 
 import pytest
 
-from tests.simulation.campaign import checked
-from tests.simulation.kinds import KINDS
+from tests.simulation.harness.campaign import checked
+from tests.simulation.harness.kinds import KINDS
 from tests.simulation.transactions.scenarios import SCENARIOS
 
 RANDOM_KINDS = [kind for kind in KINDS if kind not in SCENARIOS]

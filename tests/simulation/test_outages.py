@@ -8,12 +8,17 @@ import pytest
 
 from broker.replication.replica import ACKS_LEADER
 from metadata.requests import ElectLeadersRequest
-from tests.logstore.owner import batch
-from tests.simulation.campaign import checked
-from tests.simulation.kinds import OUTAGES, SOLE_REPLICAS
-from tests.simulation.one_partition import Partition, scenario
-from tests.simulation.outages import fail_all_disks, fail_power_and_damage, has_no_complete_replica, uses_redo_logs
-from tests.simulation.series import few, many
+from tests.logstore.harness.owner import batch
+from tests.simulation.harness.campaign import checked
+from tests.simulation.harness.faults.outages import (
+    fail_all_disks,
+    fail_power_and_damage,
+    has_no_complete_replica,
+    uses_redo_logs,
+)
+from tests.simulation.harness.kinds import OUTAGES, SOLE_REPLICAS
+from tests.simulation.harness.one_partition import Partition, scenario
+from tests.simulation.harness.series import few, many
 from wire.record_batch import stamp
 
 WRITTEN = 33

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation import hunt as hunting
-from tests.simulation.campaign import shrink
-from tests.simulation.hunt import MUTANTS, Hunt, first_seeds, hunt, record_first_seed
-from tests.simulation.mutant import Mutant
-from tests.simulation.run import Finding, run
-from tests.simulation.series import HUNTED
+from tests.simulation.harness import hunt as hunting
+from tests.simulation.harness.campaign import shrink
+from tests.simulation.harness.hunt import MUTANTS, Hunt, first_seeds, hunt, record_first_seed
+from tests.simulation.harness.mutant import Mutant
+from tests.simulation.harness.run import Finding, run
+from tests.simulation.harness.series import HUNTED
 
 pytestmark = pytest.mark.suite("mutants")
 

@@ -16,9 +16,9 @@ from typing import Any
 
 import pytest
 
-from tests.simulation.campaign import checked
-from tests.simulation.differing_files import EXPIRIES
-from tests.simulation.kinds import (
+from tests.simulation.harness.campaign import checked
+from tests.simulation.harness.faults.differing_files import EXPIRIES
+from tests.simulation.harness.kinds import (
     BACKUPS,
     CLOCKS,
     DIFFERING_FILES,
@@ -49,12 +49,12 @@ from tests.simulation.kinds import (
     TRANSACTIONS,
     TRIMMED_QUEUES,
 )
+from tests.simulation.harness.run import RunResult, run
+from tests.simulation.harness.series import RecordCounts, few, many
 from tests.simulation.progress.course import NETWORK_FAULTS
 from tests.simulation.queues.ordering import KEPT_OPEN, NODE_FULL, PARTITION_FULL, RETRIED, SAME_KEY, SEEKS
 from tests.simulation.queues.trimming import TRIMS
 from tests.simulation.racks.course import FOLLOWER_READS, SENT_BACK
-from tests.simulation.run import RunResult, run
-from tests.simulation.series import RecordCounts, few, many
 from tests.simulation.transactions.one_failure import FAILURES
 from tests.simulation.transactions.scenarios import SCENARIOS
 
@@ -285,7 +285,7 @@ def test_one_seed_is_one_run_in_any_process(kind: str, monkeypatch: pytest.Monke
     """No run may depend on the order of sets, which differs between processes, or on the speed of the machine."""
     seed = 3
     listed = "(ran.trace, ran.events, sorted(ran.outcomes.items()), sorted(ran.faults.items()))"
-    program = f"from tests.simulation.run import run; ran = run({seed}, kind={kind!r}); print({listed})"
+    program = f"from tests.simulation.harness.run import run; ran = run({seed}, kind={kind!r}); print({listed})"
     environment = os.environ | {"PYTHONHASHSEED": "1"}
     command = [sys.executable, "-c", program]
     again = subprocess.run(command, cwd=PROJECT, env=environment, capture_output=True, text=True, check=True)

@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from tests.simulation.network import Network
-from tests.simulation.tls import PlainTls
-from tests.simulation.virtual_loop import OsProcess, virtual_loop
+from tests.simulation.harness.machines.network import Network
+from tests.simulation.harness.machines.tls import PlainTls
+from tests.simulation.harness.machines.virtual_loop import OsProcess, virtual_loop
 
 PORT = 1
 WINDOW_BYTES = 1_000

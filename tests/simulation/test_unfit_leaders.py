@@ -11,9 +11,9 @@ from broker.replication.leader_connection import PROBE_BYTES, LeaderConnection
 from broker.replication.replica import ACKS_ALL
 from metadata.requests import AlterConfigsRequest, ConfigChange
 from tests.broker.replication.brokers import batch
-from tests.simulation.cluster import SimulatedCluster, simulated_cluster
-from tests.simulation.partial_partitions import BlockedLinks, BlockedPort
-from tests.simulation.process import port_of
+from tests.simulation.harness.faults.partial_partitions import BlockedLinks, BlockedPort
+from tests.simulation.harness.machines.cluster import SimulatedCluster, simulated_cluster
+from tests.simulation.harness.machines.process import port_of
 from wire.errors import RefusedError
 
 DEFAULTS = (

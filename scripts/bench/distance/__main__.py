@@ -1,6 +1,6 @@
 """Kraft over links with a delay and a limited rate. It needs root, iproute2 and a C compiler.
 
-Each host is a network namespace with a real TCP stack (`tests/distance/network.py`).
+Each host is a network namespace with a real TCP stack (`tests/slow_network/network.py`).
 
 bulk: the rate of each bulk transfer at 150 ms and 50 Mbit, beside that of confluent-kafka.
 short: the same with a tenth of the data, so that each transfer takes a few seconds.
@@ -20,7 +20,7 @@ from typing import Final
 from scripts.bench.distance import clients, far_replicas, round_trips
 from scripts.bench.nodes import KRAFT
 from scripts.bench.report import parser, show
-from tests.distance.network import why_not
+from tests.slow_network.network import why_not
 
 Part = Callable[[argparse.Namespace], Iterator[tuple[str, Sequence[Mapping[str, object]]]]]
 """Measures with the given options, and yields the title and the rows of each table."""

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from scripts.bench.distance import client_programs
-from tests.distance.network import Network
-from tests.distance.relay import Link
+from tests.slow_network.network import Network
+from tests.slow_network.relay import Link
 
 NODE: Final = "node"
 RUN_S_MAX: Final = 200

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from scripts.bench.distance.client_programs import RECORD_BYTES, values
 from scripts.bench.distance.client_site import ClientSite, Outcome, client_site
 from scripts.bench.report import bound
-from tests.distance.relay import Link
+from tests.slow_network.relay import Link
 
 Tables = Iterator[tuple[str, Sequence[Mapping[str, object]]]]
 

@@ -18,8 +18,8 @@ from typing import Any, Final
 from confluent_kafka import Producer
 
 from cli.security.authority import Authority
-from tests.distance.network import Network
-from tests.distance.relay import Link
+from tests.slow_network.network import Network
+from tests.slow_network.relay import Link
 
 NODE_IDS: Final = (1, 2, 3)
 WAIT_S_MAX: Final = 90

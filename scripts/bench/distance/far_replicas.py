@@ -11,7 +11,7 @@ from typing import Final
 from scripts.bench.distance.far_cluster import NODE_IDS, WAIT_S_MAX, FarCluster, far_cluster, led_by, write_steadily
 from scripts.bench.distance.round_trips import RECORD
 from scripts.bench.report import bound
-from tests.distance.relay import Link
+from tests.slow_network.relay import Link
 
 PROMISED_MS: Final = 150
 PARTITIONS: Final = 8

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from api.http.settings import HttpSettings
-from tests.api.http.declared_answers import check_answers
-from tests.api.http.fake_node import FakeCluster
+from tests.api.http.harness.declared_answers import check_answers
+from tests.api.http.harness.fake_node import FakeCluster
 
 QUICK = HttpSettings(
     leader_wait_s=0.3, header_deadline_s=5.0, linger_s=2.0, drain_kept_s=0.05, unknown_topic_wait_s=0.0

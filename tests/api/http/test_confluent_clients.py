@@ -3,7 +3,7 @@
 import pytest
 
 from tests.api.http.conftest import quick
-from tests.api.http.logins import basic
+from tests.api.http.harness.logins import basic
 
 C = "/v3/clusters/-"
 TOPICS = f"{C}/topics"

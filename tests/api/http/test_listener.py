@@ -13,8 +13,8 @@ from cryptography.x509.oid import NameOID
 from api.http.app import create_app
 from api.http.listener import GuardedConnection, HttpListener
 from tests.api.http.conftest import quick
-from tests.api.http.fake_node import FakeNode
-from tests.api.http.raw_connection import RawConnection
+from tests.api.http.harness.fake_node import FakeNode
+from tests.api.http.harness.raw_connection import RawConnection
 from tests.waiting import until
 
 

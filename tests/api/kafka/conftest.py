@@ -11,7 +11,7 @@ from api.kafka.listener import KafkaListener
 from api.kafka.settings import KafkaSettings
 from broker.configuration.config_values import Listener
 from metadata.deciding.controller import Controller
-from tests.api.kafka.raw_client import OPENED, RawClient
+from tests.api.kafka.harness.raw_client import OPENED, RawClient
 from tests.api.slow_reader import client_tls, server_tls
 from tests.clusters import RealCluster
 

@@ -7,8 +7,8 @@ from msgspec import structs
 
 from broker.node import Node
 from kraft.threaded_quorum import ThreadedQuorum
-from tests.api.kafka.messages import NOW_MS, batch, fetch, fetched, produce, produced, values
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.messages import NOW_MS, batch, fetch, fetched, produce, produced, values
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey

@@ -8,9 +8,9 @@ import pytest
 from api.kafka.listener import KafkaListener
 from api.node_tls import read_node_tls
 from broker.configuration.config import load_config
+from tests.api.kafka.harness.messages import fetch, fetched, produce
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.login.logins import create_user, log_in
-from tests.api.kafka.messages import fetch, fetched, produce
-from tests.api.kafka.raw_client import RawClient
 from tests.api.secure_cluster import Authority
 from wire.messages import ApiKey
 from wire.messages.metadata import MetadataRequest

@@ -11,7 +11,7 @@ import aiokafka
 import confluent_kafka
 import pytest
 
-from tests.api.kafka.blocking_clients import in_thread
+from tests.api.kafka.harness.blocking_clients import in_thread
 from tests.clusters import RealCluster
 
 with warnings.catch_warnings():

@@ -7,8 +7,8 @@ import time
 import pytest
 
 from api.kafka.settings import KafkaSettings
-from tests.api.kafka.messages import batch, fetch, fetched, produce, produced, values
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.messages import batch, fetch, fetched, produce, produced, values
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.clusters import RealCluster
 from tests.waiting import until
 from wire.errors import ErrorCode

@@ -6,8 +6,8 @@ import struct
 
 import pytest
 
-from tests.api.kafka.messages import batch, fetch, fetched, produce, produced, values
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.messages import batch, fetch, fetched, produce, produced, values
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.waiting import until
 from wire.connection import ClientConnection
 from wire.errors import ErrorCode

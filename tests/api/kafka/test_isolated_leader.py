@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from broker.controller.controller_session import ControllerSession
-from tests.api.kafka.messages import fetch, fetched, produce, produced, values
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.messages import fetch, fetched, produce, produced, values
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.clusters import RealCluster, RealNode
 from wire.errors import ErrorCode
 from wire.messages import ApiKey

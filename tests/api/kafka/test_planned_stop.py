@@ -14,9 +14,9 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.handovers import leadership_handover
 from broker.transactions.transaction import State, TransactionPartition
 from metadata.requests import ElectLeadersRequest, Heartbeat, PartitionName
-from tests.api.kafka.group_requests import joining, stable
-from tests.api.kafka.messages import batch, produce
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.group_requests import joining, stable
+from tests.api.kafka.harness.messages import batch, produce
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.transactions.steps import Steps
 from tests.clusters import RealCluster, RealNode
 from tests.waiting import until

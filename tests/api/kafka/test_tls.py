@@ -14,9 +14,9 @@ from broker.configuration.config import load_config
 from broker.configuration.config_values import Listener
 from broker.replication.leader_connection import open_connection
 from metadata.image import Endpoint
+from tests.api.kafka.harness.messages import fetch
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.login.logins import create_user, log_in
-from tests.api.kafka.messages import fetch
-from tests.api.kafka.raw_client import RawClient
 from tests.api.secure_cluster import Authority
 from tests.waiting import until
 from wire.errors import ErrorCode

@@ -24,7 +24,7 @@ from metadata.requests import (
     PartitionName,
     SetAccessControlRequest,
 )
-from tests.metadata.world import World
+from tests.metadata.harness.world import World
 from wire.errors import ErrorCode, RefusedError
 
 ALICE, BOB = Identity("User:alice", "10.0.0.1"), Identity("User:bob", "10.0.0.2")

@@ -10,7 +10,7 @@ from metadata.access.access_state import NO_ACCESS_STATE, AccessControl, AccessS
 from metadata.access.acl_set import AclSet
 from metadata.access.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType
 from metadata.requests import SetAccessControlRequest, SetMetadataVersionRequest
-from tests.metadata.world import World
+from tests.metadata.harness.world import World
 
 ALICE, BOB = Identity("User:alice", "10.0.0.1"), Identity("User:bob", "10.0.0.1")
 ORDERS = ResourcePattern(ResourceType.TOPIC, PatternType.LITERAL, "orders")

@@ -8,7 +8,7 @@ import pytest
 from broker.calls.broker_calls import BrokerCalls
 from broker.calls.messages import CALLS_MECHANISM, BrokerCall, Relay
 from broker.errors import OutcomeUnknownError
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.clusters import RealCluster
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError

@@ -7,10 +7,10 @@ import pytest
 
 from broker.comparing.digests import Digest, OffsetRange, digest_of
 from logstore.partition_log import PartitionLog
-from tests.logstore.cleaning_harness import COMPACT, append_keyed, as_map, clean, commit
-from tests.logstore.owner import Owner
-from tests.logstore.simulated_storage import SimulatedStorage
-from tests.logstore.transaction_harness import end, read_committed, send
+from tests.logstore.harness.cleaning_harness import COMPACT, append_keyed, as_map, clean, commit
+from tests.logstore.harness.owner import Owner
+from tests.logstore.harness.simulated_storage import SimulatedStorage
+from tests.logstore.harness.transaction_harness import end, read_committed, send
 
 
 def digest(log: PartitionLog, *, start_offset: int = 0, is_compacted: bool = True) -> Digest:

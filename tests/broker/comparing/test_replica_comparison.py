@@ -12,7 +12,7 @@ from runtime.background.tasks import Tasks
 from tests.broker.nodes import LONG_TIMEOUTS, three_nodes
 from tests.broker.truncated_replicas import CLEANS_SOON, COMPACTED, elect_the_first, put
 from tests.clusters import create
-from tests.logstore.cleaning_harness import read_keyed
+from tests.logstore.harness.cleaning_harness import read_keyed
 from tests.waiting import until
 
 

@@ -14,7 +14,7 @@ from metadata.broker_settings import CLUSTER_WIDE
 from metadata.integers import MAX_INT64
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
 from tests.broker import kafka_settings
-from tests.metadata.world import World
+from tests.metadata.harness.world import World
 from wire.errors import RefusedError
 
 PROVIDER = "org.apache.kafka.common.config.provider."

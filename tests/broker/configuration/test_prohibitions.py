@@ -13,8 +13,8 @@ from cli.diagnosis.node_file import file_findings
 from runtime.tls.contexts import CIPHERS, client_context, server_context
 from tests.api.certificate_kinds import NAMES, ROOT, Kind, issue
 from tests.api.handshakes import node_tls, refusal
-from tests.api.http.real_groups import C, group_cluster
-from tests.api.kafka.raw_client import RawClient
+from tests.api.http.harness.real_groups import C, group_cluster
+from tests.api.kafka.harness.raw_client import RawClient
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState

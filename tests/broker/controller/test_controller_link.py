@@ -29,7 +29,7 @@ from metadata.requests import (
     SetMetadataVersionRequest,
 )
 from tests.broker.stand_in_node import stand_in_node
-from tests.metadata.world import World
+from tests.metadata.harness.world import World
 from wire.errors import ErrorCode, RefusedError
 
 REQUEST = DeleteTopicRequest(name="pay")

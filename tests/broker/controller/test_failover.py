@@ -10,7 +10,7 @@ from broker.groups.host import OFFSETS_TOPIC
 from kraft.peers import transport as peer_transport
 from metadata.delta import Delta
 from metadata.image import METADATA_V5
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.broker.stand_in_node import stand_in_node
 from tests.clusters import RealCluster
 from tests.waiting import until

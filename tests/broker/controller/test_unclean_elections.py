@@ -16,10 +16,10 @@ from kraft.errors import PeerUnavailable
 from metadata.deciding.controller import Controller
 from metadata.deciding.recovery_plan import LogEnd, log_rank
 from metadata.requests import AlterConfigsRequest, ConfigChange, CreateTopicRequest, PartitionName
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.broker.nodes import Three, leader_on, ready, send, three_nodes, values
 from tests.clusters import RealCluster, create
-from tests.metadata.world import SESSION_MS, World
+from tests.metadata.harness.world import SESSION_MS, World
 from tests.waiting import until
 from wire.messages import ApiKey
 from wire.messages.elect_leaders import UNCLEAN, ElectLeadersRequest, TopicPartitions

@@ -8,7 +8,7 @@ from broker.disks.growth import Growth
 from broker.health.conditions import Condition
 from broker.replication.short_disks import ShortDisks
 from metadata.broker_reports import ClusterTroubles, ShortSpace
-from tests.metadata.world import an_id
+from tests.metadata.harness.world import an_id
 
 
 class Disk:

@@ -10,7 +10,7 @@ import pytest
 from broker.disks import log_cleaning
 from broker.replication.replica import ACKS_ALL
 from logstore.log_directory import LogDirectory
-from tests.api.http.real_groups import C, group_cluster
+from tests.api.http.harness.real_groups import C, group_cluster
 from tests.broker.nodes import leader_on, ready
 from tests.cli.copying.sites import running_site
 from tests.clusters import RealCluster, create

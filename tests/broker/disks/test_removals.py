@@ -19,7 +19,7 @@ from logstore.log_directory import LogDirectory
 from logstore.storage import PosixStorage
 from runtime.system import IS_LINUX
 from tests import clusters
-from tests.logstore.owner import TOPIC_ID, append
+from tests.logstore.harness.owner import TOPIC_ID, append
 from tests.waiting import until
 
 pytestmark = pytest.mark.skipif(not IS_LINUX, reason="only Linux has leases")

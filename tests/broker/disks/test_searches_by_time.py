@@ -12,7 +12,7 @@ from logstore.log_answers import NotCachedError
 from logstore.segments.segment import Segment
 from tests.broker.nodes import leader_on, ready
 from tests.clusters import RealCluster, create
-from tests.logstore.cold_files import ColdFiles
+from tests.logstore.harness.cold_files import ColdFiles
 from wire.record_batch import build_batch
 
 SEGMENTS = 40

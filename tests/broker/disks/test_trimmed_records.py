@@ -11,9 +11,9 @@ from broker.disks.disk_space import ERASING_RETRY_MS, DiskSpace
 from broker.machine import Machine
 from logstore.compaction.cleaner import find_cleanable
 from logstore.log_config import DAY_MS
-from tests.logstore.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
-from tests.logstore.owner import Owner, append
-from tests.logstore.simulated_storage import SimulatedStorage
+from tests.logstore.harness.cleaning_harness import COMPACT, append_keyed, clean, commit, read_keyed
+from tests.logstore.harness.owner import Owner, append
+from tests.logstore.harness.simulated_storage import SimulatedStorage
 from tests.waiting import until
 
 

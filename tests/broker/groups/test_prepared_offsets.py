@@ -8,7 +8,7 @@ import pytest
 from broker.groups import offset_store
 from broker.groups.offsets import CommittedOffset, OffsetsToCommit, TopicPartition
 from broker.groups.prepared_offsets import prepare
-from tests.api.http.real_groups import group_cluster
+from tests.api.http.harness.real_groups import group_cluster
 from tests.broker.groups.conversation import Conversation
 
 T0, T1 = TopicPartition("t", 0), TopicPartition("t", 1)

@@ -7,8 +7,8 @@ import pytest
 from broker.groups import retention_watch
 from broker.groups.retention_watch import LogStart, NoteLogStarts
 from metadata.image import LATEST_METADATA_VERSION
-from tests.api.http.real_groups import group_cluster
-from tests.api.http.scrapes import Scraped
+from tests.api.http.harness.real_groups import group_cluster
+from tests.api.http.harness.scrapes import Scraped
 from tests.waiting import until
 from wire.errors import RefusedError
 

@@ -12,7 +12,7 @@ from broker.handovers.port_probes import PortProbes
 from metadata.broker_reports import NO_TROUBLES, ClusterTroubles
 from metadata.image import METADATA_V6, METADATA_V7, Broker, Endpoint
 from tests.broker.stand_in_node import stand_in_node
-from tests.simulation.virtual_loop import virtual_loop
+from tests.simulation.harness.machines.virtual_loop import virtual_loop
 
 AT = Endpoint("leader.test", 9092)
 LEADER = Broker(

@@ -25,7 +25,7 @@ from metadata.requests import (
 )
 from tests import clusters
 from tests.clusters import RealCluster
-from tests.metadata.world import World, outcome
+from tests.metadata.harness.world import World, outcome
 from tests.waiting import until
 from wire.errors import ErrorCode
 

@@ -9,7 +9,7 @@ from metadata.broker_reports import ClusterTroubles, UnreachedPort
 from metadata.deciding.disk_speeds import NO_SLOW_DISKS
 from metadata.deciding.fitness import Impairment
 from tests.broker.stand_in_node import stand_in_node
-from tests.metadata.world import World
+from tests.metadata.harness.world import World
 
 PORTS = tuple(UnreachedPort(broker_id=by, owner_id=1, address="h:9092", error="no answer") for by in (2, 3))
 

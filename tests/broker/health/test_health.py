@@ -16,7 +16,7 @@ from metadata.broker_reports import (
 )
 from metadata.image import Endpoint
 from metadata.requests import ConfigChange, CreateTopicRequest
-from tests.metadata.world import SESSION_MS, World
+from tests.metadata.harness.world import SESSION_MS, World
 
 SILENT_3 = "node 3 does not answer: start it if it has stopped, or else check its network"
 

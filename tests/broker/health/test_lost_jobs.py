@@ -7,7 +7,7 @@ from broker.health.trouble_reasons import expiry_notices
 from metadata.broker_reports import NO_TROUBLES, DamageReport, QueueTrouble
 from metadata.image import Loss
 from metadata.requests import CreateTopicRequest
-from tests.metadata.world import World
+from tests.metadata.harness.world import World
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,8 @@ from broker.health.peer_links import LASTING_MS, PeerLinks
 from broker.health.trouble_reasons import NodeView, worded_findings
 from broker.reporter import FINDINGS_OF_A_KIND_MAX
 from metadata.broker_reports import ClusterTroubles, FullDisk, ReportedFinding
-from tests.api.http.real_groups import group_cluster
-from tests.api.http.scrapes import Scraped
+from tests.api.http.harness.real_groups import group_cluster
+from tests.api.http.harness.scrapes import Scraped
 from tests.waiting import until
 
 

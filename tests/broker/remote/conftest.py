@@ -4,7 +4,7 @@ import pytest
 
 from broker.clock import SystemClock
 from broker.remote import checkpoints, commits, leaders, ownership, reads, repairs
-from tests.api.kafka.raw_client import OPENED
+from tests.api.kafka.harness.raw_client import OPENED
 from tests.archive.stores import seaweed, store_url
 from tests.broker.remote.sites import tiered_site
 from tests.cli.copying.conftest import kraft, small_objects

@@ -2,8 +2,8 @@
 
 import contextlib
 
-from tests.api.kafka.messages import fetch, fetched
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.messages import fetch, fetched
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.cli.copying.sites import Site, running_site
 from tests.waiting import until
 from wire.messages import ApiKey

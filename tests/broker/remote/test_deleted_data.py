@@ -22,11 +22,11 @@ from cli.copying.earlier_backups import UNFINISHED
 from logstore.files.partition_folder import folder_name
 from logstore.log_config import DAY_MS
 from logstore.set_aside import tail_folder
-from tests.api.kafka.messages import produce
+from tests.api.kafka.harness.messages import produce
 from tests.broker.remote.sites import TIERED, tiered_site
 from tests.cli.copying.kept_checkpoints import check_all, numbers_in
 from tests.cli.copying.sites import records
-from tests.logstore.cleaning_harness import as_map, read_keyed
+from tests.logstore.harness.cleaning_harness import as_map, read_keyed
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError
 from wire.messages import ApiKey

@@ -11,10 +11,10 @@ from broker.clock_check import NOTHING_IS_OLD_MS
 from broker.remote import chunks, leaders
 from broker.remote.uploads import Uploads
 from broker.replication import replica, unserved_clients
-from tests.api.kafka.messages import fetch
+from tests.api.kafka.harness.messages import fetch
 from tests.broker.remote.sites import TIERED, tiered_site
 from tests.cli.copying.sites import records
-from tests.logstore.cold_files import ColdFiles
+from tests.logstore.harness.cold_files import ColdFiles
 from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey

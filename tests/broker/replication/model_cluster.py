@@ -21,7 +21,7 @@ from metadata.image import Endpoint, Image
 from metadata.requests import AlterPartitionRequest, Heartbeat, RegistrationRequest
 from tests.broker.replication.model_broker import Cores, ModelBroker, Waiting
 from tests.broker.replication.model_checkers import Checkers, ViolationError
-from tests.metadata.world import DEFAULT_SETTINGS
+from tests.metadata.harness.world import DEFAULT_SETTINGS
 from wire.errors import ErrorCode, RefusedError
 
 CONTROLLER = 0

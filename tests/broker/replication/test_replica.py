@@ -25,7 +25,7 @@ from logstore.log_directory import LogDirectory
 from logstore.storage import PosixStorage
 from metadata.image import Image
 from metadata.image import Partition as PartitionState
-from tests.logstore.transaction_harness import end, send
+from tests.logstore.harness.transaction_harness import end, send
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import build_batch, iterate_batches
 

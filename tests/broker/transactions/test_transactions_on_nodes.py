@@ -14,7 +14,7 @@ from broker.transactions.calls import (
 from broker.transactions.transaction import State
 from broker.transactions.verification import check_verified
 from metadata.requests import DeleteTopicRequest
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.broker.transactions.retries import retried
 from tests.broker.transactions.writer import Writer, produce
 from tests.clusters import RealCluster

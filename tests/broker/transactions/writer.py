@@ -11,7 +11,7 @@ from broker.transactions.calls import (
     InitProducer,
 )
 from broker.transactions.transaction import TransactionPartition
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.broker.transactions.retries import retried
 from tests.waiting import until
 from wire.errors import ErrorCode, RefusedError

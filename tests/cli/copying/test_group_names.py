@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from archive.checkpoints import GROUP_SETTINGS, checkpoint_key, decode_checkpoint, encode_checkpoint
 from broker.groups.all_offsets import collect_all_offsets
 from metadata.requests import AlterGroupConfigsRequest, ConfigChange
-from tests.api.kafka.raw_client import OPENED, RawClient
+from tests.api.kafka.harness.raw_client import OPENED, RawClient
 from tests.cli.copying.sites import running_site
 from wire.messages import ApiKey
 from wire.messages.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic

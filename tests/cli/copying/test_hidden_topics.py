@@ -6,7 +6,7 @@ import json
 import pytest
 
 from kraft_log import Client, Refused
-from tests.cli.real_cluster import KRAFT
+from tests.cli.harness.real_cluster import KRAFT
 
 PASSWORD = "the team's password"
 

@@ -16,11 +16,11 @@ from broker.shares import leader as share_leader
 from broker.shares.calls import Acquisition
 from broker.shares.leader import ShareLeader
 from cli.jobs.worker_pool import ECHO_S
-from tests.api.http.queues import HttpQueue, deliveries
-from tests.api.http.real_groups import group_cluster
+from tests.api.http.harness.queues import HttpQueue, deliveries
+from tests.api.http.harness.real_groups import group_cluster
 from tests.cli.jobs.workers import KINDS, PASSWORD, ended, lines, reasons, said, work, worker_of
-from tests.faults.harness import Cluster
-from tests.faults.rolling_restarts import ask
+from tests.faults.harness.cluster import Cluster
+from tests.faults.harness.rolling_restarts import ask
 from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

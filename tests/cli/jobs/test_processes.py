@@ -7,8 +7,8 @@ import signal
 import pytest
 import pytest_asyncio
 
-from tests.api.http.queues import HttpQueue, deliveries
-from tests.api.http.real_groups import group_cluster
+from tests.api.http.harness.queues import HttpQueue, deliveries
+from tests.api.http.harness.real_groups import group_cluster
 from tests.cli.jobs.workers import ended, is_running, lines, reasons, said, worker_of
 from tests.waiting import until
 

@@ -10,7 +10,7 @@ import threading
 import pytest
 
 from tests.cli.jobs.workers import KRAFT
-from tests.python.refusing_proxy import RefusingProxy
+from tests.python.harness.refusing_proxy import RefusingProxy
 from tests.waiting import wait_until
 
 APPLICATION = """

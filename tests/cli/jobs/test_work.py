@@ -17,8 +17,8 @@ from cli.jobs.worker_sessions import WorkerSession, access_of
 from kraft_log.core.access.addresses import parse_server
 from kraft_log.core.requests.session import CALLS
 from kraft_log.core.runtimes.blocking_runtime import run
-from tests.api.http.queues import HttpQueue, deliveries
-from tests.api.http.real_groups import group_cluster
+from tests.api.http.harness.queues import HttpQueue, deliveries
+from tests.api.http.harness.real_groups import group_cluster
 from tests.cli.jobs.workers import KINDS, KRAFT, ended, is_running, lines, said, worker_of
 from tests.waiting import until
 from wire.record_batch import build_batch

@@ -21,7 +21,7 @@ from tests.cli.mirroring.kafka_settings import GROUP_KEYS_4_3, TOPIC_KEYS_4_3
 from tests.clients.application import Application
 from tests.clients.conversation import RealClient
 from tests.clients.installation import MissingError, command_of, environment_of, kafka_servers
-from tests.faults.harness import KRAFT, Cluster
+from tests.faults.harness.cluster import KRAFT, Cluster
 from tests.waiting import wait_until
 from wire.messages import ApiKey
 from wire.messages.alter_share_group_offsets import AlterShareGroupOffsetsRequest, RequestPartition, RequestTopic

@@ -22,7 +22,7 @@ from metadata.access.acls import Operation, ResourceType
 from metadata.access.scram import credentials_of
 from metadata.requests import AlterUserRequest
 from runtime.tls.contexts import server_context
-from tests.api.kafka.rights import CLOSED, allow, set_acls
+from tests.api.kafka.harness.rights import CLOSED, allow, set_acls
 from tests.cli.copying.raw_batches import write_malformed_between
 from tests.cli.copying.sites import records, running_site
 from tests.waiting import until

@@ -11,7 +11,7 @@ from cli.mirroring.group_settings import GroupSettingsFollower
 from metadata.deciding import controller
 from metadata.group_configs import SHARE_DECLARED, SHARE_RATE_LIMIT
 from metadata.image import METADATA_V9
-from tests.api.http.real_groups import group_cluster
+from tests.api.http.harness.real_groups import group_cluster
 from wire.messages.describe_configs import DescribeConfigsResourceResult
 
 OF_GROUP = 8

@@ -8,7 +8,7 @@ from cli.mirroring.source_connection import Address, _DistantConnection
 from kraft_log.core.protocol.calls import Answer
 from kraft_log.core.requests.requester import Requester
 from tests.cli.copying.sites import records
-from tests.distance.slow_proxy import SlowProxy
+from tests.slow_network.slow_proxy import SlowProxy
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]
 

@@ -14,11 +14,11 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.everything import commands
 from tests.faults.everything.commands import Interruption, Result
 from tests.faults.everything.evidence import Evidence, Step, UselessAdvice, Wait
-from tests.faults.harness import Cluster, Node
+from tests.faults.harness.clients.client import DoubtfulError, NotSentError
+from tests.faults.harness.cluster import Cluster, Node
 from tests.faults.operator.advice import ADVICE_DELAY_S, MOVES_METADATA, Operator, reasons_of
 from tests.faults.operator.backups import stop
 

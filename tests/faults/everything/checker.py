@@ -12,10 +12,10 @@ from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.faults.checker import Violation
 from tests.faults.everything.evidence import QUEUE, STATE, Due, Evidence, Logs, Survey, key_of, load, texts_of
-from tests.faults.history import Outcome
-from tests.faults.queue_workers import check_jobs
+from tests.faults.harness.checkers.checker import Violation
+from tests.faults.harness.checkers.history import Outcome
+from tests.faults.harness.clients.queue_workers import check_jobs
 
 SILENCE_MAX_S = 75.0
 """The minute of H2, and the time that a node's report needs to reach the others."""

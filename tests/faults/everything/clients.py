@@ -18,8 +18,6 @@ from typing import Any
 import confluent_kafka
 
 import kraft_log
-from tests.faults.client import Client, DoubtfulError, NotSentError
-from tests.faults.client_threads import ClientThreads
 from tests.faults.everything import records
 from tests.faults.everything.evidence import (
     EVENTS,
@@ -32,10 +30,12 @@ from tests.faults.everything.evidence import (
     HeldPosition,
     Registration,
 )
-from tests.faults.harness import Node, kafka_servers
-from tests.faults.history import Outcome, Send
-from tests.faults.queue_workers import Job, QueueWorkers
-from tests.faults.record_batches import NO_PRODUCER, Producer
+from tests.faults.harness.checkers.history import Outcome, Send
+from tests.faults.harness.checkers.record_batches import NO_PRODUCER, Producer
+from tests.faults.harness.clients.client import Client, DoubtfulError, NotSentError
+from tests.faults.harness.clients.client_threads import ClientThreads
+from tests.faults.harness.clients.queue_workers import Job, QueueWorkers
+from tests.faults.harness.cluster import Node, kafka_servers
 from tests.faults.transactions.application import Application, WriterContext
 from tests.faults.transactions.checker import MAY_BE_VISIBLE
 from tests.faults.transactions.history import Ending, Progress, Transaction

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.faults.harness import KRAFT
+from tests.faults.harness.cluster import KRAFT
 from tests.waiting import wait_until
 
 COMMAND_S = 180.0

@@ -14,7 +14,7 @@ from tests.faults.everything.advisor import RUNS_MAX, Advisor
 from tests.faults.everything.commands import Result
 from tests.faults.everything.evidence import TOPICS, Copy, Evidence, Logs
 from tests.faults.everything.records import LogReader
-from tests.faults.harness import KRAFT, Cluster
+from tests.faults.harness.cluster import KRAFT, Cluster
 from tests.waiting import wait_until
 
 PATTERN = "|".join(TOPICS)

@@ -4,9 +4,9 @@ import contextlib
 from collections import defaultdict
 from pathlib import Path
 
-from tests.faults.bit_rot import batch_spans, choose_bits
 from tests.faults.everything.replicas import COMPACTED
 from tests.faults.everything.world import World
+from tests.faults.harness.disks.bit_rot import batch_spans, choose_bits
 from tests.waiting import wait_until
 
 REPAIRED_WITHIN_S = 240

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import msgspec
 
-from tests.faults.history import Send
-from tests.faults.queue_workers import Job
+from tests.faults.harness.checkers.history import Send
+from tests.faults.harness.clients.queue_workers import Job
 
 EVENTS, STATE = TOPICS = ("events", "state")
 """Both have remote storage and validate their schema. The disks keep nothing of `events`; `state` is compacted."""

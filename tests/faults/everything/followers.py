@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.everything.clients import RACK_GROUPS
 from tests.faults.everything.evidence import Watermark
 from tests.faults.everything.records import PARTITION_NAMES
 from tests.faults.everything.world import World
-from tests.faults.harness import Node
-from tests.faults.racks import rack_of
+from tests.faults.harness.clients.client import DoubtfulError, NotSentError
+from tests.faults.harness.cluster import Node
+from tests.faults.harness.racks import rack_of
 
 FROZEN_S = 3.0
 """Longer than a reader needs for a record, and shorter than a broker's session, so the frozen node stays in sync."""

@@ -18,7 +18,7 @@ from tests.faults.everything.clients import (
     produce,
 )
 from tests.faults.everything.evidence import PARTITIONS
-from tests.faults.history import Outcome, Send
+from tests.faults.harness.checkers.history import Outcome, Send
 
 CALL_TIMEOUT_S = 8 * DELIVERY_TIMEOUT_S
 

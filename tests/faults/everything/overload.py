@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from tests.faults.everything.world import World
-from tests.faults.floods import fences_of, flooding, is_overloaded
+from tests.faults.harness.clients.floods import fences_of, flooding, is_overloaded
 
 KILL_SHARE = 0.3
 

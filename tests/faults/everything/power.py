@@ -6,12 +6,12 @@ import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from tests.faults import redo_logs
-from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything.world import AHEAD, World
-from tests.faults.harness import Node
-from tests.faults.power_failure import undo_unsynced
-from tests.faults.preload import FailingCalls
+from tests.faults.harness.battlefield import calls_can_fail
+from tests.faults.harness.cluster import Node
+from tests.faults.harness.disks import redo_logs
+from tests.faults.harness.disks.power_failure import undo_unsynced
+from tests.faults.harness.disks.preload import FailingCalls
 
 START_S = 2.0
 """A power failure within this time after a start often hits the replay or the recovery of the logs."""

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from kraft_log import Client
 from tests.faults.everything.clients import PYTHON_GROUPS
 from tests.faults.everything.world import AHEAD, WRITERS, World
-from tests.faults.network import put_settings
+from tests.faults.harness.network.network import put_settings
 from tests.faults.proxies.faulty_proxy import BROKEN_LINK, FaultyProxy, Plan, at_random
 from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
 

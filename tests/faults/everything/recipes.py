@@ -13,8 +13,6 @@ from collections.abc import Callable, Iterator
 from uuid import uuid4
 
 from kraft_log import Client, Unavailable
-from tests.faults import slow_disks
-from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything import commands
 from tests.faults.everything.advisor import REFUSED
 from tests.faults.everything.clients import OPEN, QUEUE, Group
@@ -28,12 +26,14 @@ from tests.faults.everything.proxies import faulty_proxy
 from tests.faults.everything.replicas import compacted_election, compacted_recovery
 from tests.faults.everything.slow_links import slow_link
 from tests.faults.everything.world import AHEAD, AWAKE, GROUPS, PROTOCOLS, World
-from tests.faults.harness import Cluster, Node
-from tests.faults.history import Outcome, Send
-from tests.faults.links import Links
+from tests.faults.harness.battlefield import calls_can_fail
+from tests.faults.harness.checkers.history import Outcome, Send
+from tests.faults.harness.cluster import Cluster, Node
+from tests.faults.harness.disks import slow_disks
+from tests.faults.harness.disks.preload import DATA, METADATA, FailingCalls
+from tests.faults.harness.disks.store import store_down
+from tests.faults.harness.network.links import Links
 from tests.faults.operator import backups
-from tests.faults.preload import DATA, METADATA, FailingCalls
-from tests.faults.store import store_down
 from tests.faults.transactions.history import Write
 from tests.faults.transactions.kafka_requests import KafkaRequests, StepError
 from tests.faults.transactions.producers import LibrdkafkaProducer, ProducerContext

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any
 
 from archive.objects import decode_object
-from tests.faults import client as http
-from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.everything.evidence import PARTITIONS, TOPICS, Logs, key_of
-from tests.faults.harness import Node
-from tests.faults.record_batches import CONTROL, parse
-from tests.faults.replica_logs import whole_batches
+from tests.faults.harness.checkers.record_batches import CONTROL, parse
+from tests.faults.harness.checkers.replica_logs import whole_batches
+from tests.faults.harness.clients import client as http
+from tests.faults.harness.clients.client import DoubtfulError, NotSentError
+from tests.faults.harness.cluster import Node
 
 PARTITION_NAMES = tuple(f"{topic}-{partition}" for topic in TOPICS for partition in range(PARTITIONS))
 FRAME_BYTES = 5

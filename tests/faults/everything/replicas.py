@@ -7,9 +7,9 @@ from pathlib import Path
 
 from tests.faults.everything.evidence import STATE
 from tests.faults.everything.world import World
-from tests.faults.harness import Node
-from tests.faults.replica_agreement import differences
-from tests.faults.replica_logs import Segment, replica_folders
+from tests.faults.harness.checkers.replica_agreement import differences
+from tests.faults.harness.checkers.replica_logs import Segment, replica_folders
+from tests.faults.harness.cluster import Node
 
 PRICES = "prices"
 """The prefix of compacted topics whose keys are written seldom. The applications' writes would hide a lost key."""

@@ -12,14 +12,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.faults import redo_logs
-from tests.faults.checker import Violation
 from tests.faults.everything import checker
 from tests.faults.everything.evidence import Evidence
 from tests.faults.everything.recipes import RECIPES
 from tests.faults.everything.replicas import lasting_differences
 from tests.faults.everything.world import AHEAD, BEHIND, World
-from tests.faults.history import Outcome
+from tests.faults.harness.checkers.checker import Violation
+from tests.faults.harness.checkers.history import Outcome
+from tests.faults.harness.disks import redo_logs
 from tests.faults.operator.checker import crashes
 
 SUMMARIES = {name: (recipe.__doc__ or "").partition("\n")[0] for name, recipe in RECIPES.items()}

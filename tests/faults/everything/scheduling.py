@@ -6,11 +6,11 @@ import random
 import time
 
 import kraft_log
-from tests.faults.client_threads import ClientThreads
 from tests.faults.everything.clients import DELIVERY_TIMEOUT_S, THINK_S, Shared, http_servers
 from tests.faults.everything.evidence import EVENTS, Scheduled
-from tests.faults.harness import Node
-from tests.faults.history import Outcome, Send
+from tests.faults.harness.checkers.history import Outcome, Send
+from tests.faults.harness.clients.client_threads import ClientThreads
+from tests.faults.harness.cluster import Node
 
 DELAYS_S = (0.0, 0.3, 0.5, 0.5, 2.0, 6.0)
 """Those near `THINK_S` make a cancel meet the delivery, and the long ones are pending when a recipe begins."""

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from unittest.mock import patch
 
-from tests.distance.relay import TUN, Link, Relay, open_device
 from tests.faults.everything.clients import Queue
 from tests.faults.everything.world import AHEAD, NODES, World
-from tests.faults.namespaces import NoNamespacesError, refuse_a_shared_network, run_tool, tool
+from tests.faults.harness.network.namespaces import NoNamespacesError, refuse_a_shared_network, run_tool, tool
+from tests.slow_network.relay import TUN, Link, Relay, open_device
 
 LISTENERS = 1
 """The relay's number for 127.0.0.1."""

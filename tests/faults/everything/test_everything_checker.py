@@ -22,8 +22,8 @@ from tests.faults.everything.evidence import (
     key_of,
     load,
 )
-from tests.faults.history import Outcome, Send
-from tests.faults.queue_workers import Job
+from tests.faults.harness.checkers.history import Outcome, Send
+from tests.faults.harness.clients.queue_workers import Job
 
 TEXTS = [f"text/{number}" for number in range(200)]
 KEPT, OLD, NEW, ABORTED, OWN_KEY, *_ = (text for text in TEXTS if key_of(text) == text)

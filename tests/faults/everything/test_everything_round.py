@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 
 from broker.replication import replica
-from tests.faults.battlefield import calls_can_fail
 from tests.faults.everything.recipes import RECIPES
 from tests.faults.everything.rounds import EverythingCampaign
 from tests.faults.everything.world import FOLLOWER_BYTES
-from tests.faults.redo_logs import ROOMY_BYTES
+from tests.faults.harness.battlefield import calls_can_fail
+from tests.faults.harness.disks.redo_logs import ROOMY_BYTES
 
 BEYOND_THE_HIGH_WATERMARK = """
 import sys

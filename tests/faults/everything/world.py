@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from tests.faults.client import DoubtfulError, NotSentError
 from tests.faults.everything import records
 from tests.faults.everything.advisor import Advisor
 from tests.faults.everything.checker import unread
@@ -38,11 +37,12 @@ from tests.faults.everything.evidence import (
 )
 from tests.faults.everything.records import PARTITION_NAMES, LogReader
 from tests.faults.everything.scheduling import Scheduler, has_delivered
-from tests.faults.harness import Cluster, Node
-from tests.faults.history import Outcome
+from tests.faults.harness.checkers.history import Outcome
+from tests.faults.harness.clients.client import DoubtfulError, NotSentError
+from tests.faults.harness.cluster import Cluster, Node
+from tests.faults.harness.disks.store import STORE, make_switchable
+from tests.faults.harness.racks import SERVED_AS_FOLLOWER, assign_racks, rack_of, served_bytes
 from tests.faults.operator import backups
-from tests.faults.racks import SERVED_AS_FOLLOWER, assign_racks, rack_of, served_bytes
-from tests.faults.store import STORE, make_switchable
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
 
 NODES = 3

@@ -11,8 +11,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from tests.faults.client import DoubtfulError, NotSentError
-from tests.faults.harness import KRAFT, OPERATION_S, Cluster, Node
+from tests.faults.harness.clients.client import DoubtfulError, NotSentError
+from tests.faults.harness.cluster import KRAFT, OPERATION_S, Cluster, Node
 from tests.faults.operator.backups import stop
 
 WELL_S = 120.0

@@ -4,7 +4,7 @@ import shutil
 import signal
 from pathlib import Path
 
-from tests.faults.harness import Node
+from tests.faults.harness.cluster import Node
 from tests.waiting import wait_until
 
 PARTS = {"data": ("data",), "metadata": ("metadata",), "both": ("data", "metadata")}

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.faults.checker import Violation
-from tests.faults.client import DoubtfulError, NotSentError
-from tests.faults.harness import KRAFT, Cluster, Node
-from tests.faults.record_batches import decode
-from tests.faults.replica_logs import whole_batches
+from tests.faults.harness.checkers.checker import Violation
+from tests.faults.harness.checkers.record_batches import decode
+from tests.faults.harness.checkers.replica_logs import whole_batches
+from tests.faults.harness.clients.client import DoubtfulError, NotSentError
+from tests.faults.harness.cluster import KRAFT, Cluster, Node
 from tests.waiting import wait_until
 
 Disks = Mapping[int, set[str]]

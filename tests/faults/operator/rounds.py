@@ -12,9 +12,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.faults import redo_logs
-from tests.faults.checker import Violation
-from tests.faults.harness import Cluster, Node
+from tests.faults.harness.checkers.checker import Violation
+from tests.faults.harness.cluster import Cluster, Node
+from tests.faults.harness.disks import redo_logs
 from tests.faults.operator import backups, checker
 from tests.faults.operator.story import PARTITIONS, SETTINGS, Story
 

@@ -6,12 +6,12 @@ import threading
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from tests.faults.checker import Violation
-from tests.faults.harness import Cluster, Node
-from tests.faults.history import Outcome
+from tests.faults.harness.checkers.checker import Violation
+from tests.faults.harness.checkers.history import Outcome
+from tests.faults.harness.checkers.record_batches import NO_PRODUCER
+from tests.faults.harness.cluster import Cluster, Node
 from tests.faults.operator import backups, checker
 from tests.faults.operator.advice import Operator
-from tests.faults.record_batches import NO_PRODUCER
 from tests.waiting import wait_until
 
 SETTINGS = ("log.segment.bytes=4096", "log.flush.offset.checkpoint.interval.ms=500")

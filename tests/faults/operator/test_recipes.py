@@ -14,11 +14,11 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
-from tests.faults.client import Client
-from tests.faults.harness import KRAFT
+from tests.faults.harness.clients.client import Client
+from tests.faults.harness.cluster import KRAFT
+from tests.faults.harness.disks.preload import DATA, METADATA, FailingCalls
 from tests.faults.operator.manual import quoted, recipe, recipes
-from tests.faults.preload import DATA, METADATA, FailingCalls
-from tests.logstore.owner import copied
+from tests.logstore.harness.owner import copied
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.regression, pytest.mark.timeout(400)]

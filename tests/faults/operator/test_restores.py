@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.harness import Cluster, Node
+from tests.faults.harness.cluster import Cluster, Node
+from tests.faults.harness.upgrades import RELEASE_OF_VERSION_3, unpack
 from tests.faults.operator import advice, backups, checker
 from tests.faults.operator.rounds import OperatorCampaign
 from tests.faults.operator.story import SETTINGS, Story
-from tests.faults.upgrades import RELEASE_OF_VERSION_3, unpack
 from tests.ports import free_ports
 from tests.waiting import wait_until
 

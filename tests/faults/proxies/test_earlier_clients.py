@@ -7,10 +7,10 @@ import sys
 import pytest
 
 from kraft_log import Client, Reject
-from tests.faults.harness import KRAFT
+from tests.faults.harness.cluster import KRAFT
+from tests.faults.harness.upgrades import RELEASE_OF_VERSION_6, unpack
 from tests.faults.proxies import ledger
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS
-from tests.faults.upgrades import RELEASE_OF_VERSION_6, unpack
 
 
 def reject(_job):

@@ -10,7 +10,7 @@ from kraft_log.core.producing.write_rules import Sequencer
 from kraft_log.core.requests import requester
 from tests.faults.proxies.faulty_proxy import Fault, FaultyProxy, at_random
 from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
-from tests.python.both_clients import clients_of_kind
+from tests.python.harness.both_clients import clients_of_kind
 
 
 def ports_of(cluster):

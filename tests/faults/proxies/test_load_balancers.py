@@ -13,7 +13,7 @@ import pytest
 
 from kraft_log import Client
 from tests.api.secure_cluster import Authority
-from tests.faults.harness import KRAFT
+from tests.faults.harness.cluster import KRAFT
 from tests.faults.proxies.ledger import TIMEOUT_S, Ledger
 from tests.faults.proxies.tls_port import check_forgotten_scheme
 from tests.faults.transactions.workload import SMALL_INTERNAL_TOPICS

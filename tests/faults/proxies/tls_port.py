@@ -8,8 +8,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from kraft_log import Client, KraftError
-from tests.faults.harness import KRAFT, OPERATION_S
-from tests.python.both_clients import LossyProxy
+from tests.faults.harness.cluster import KRAFT, OPERATION_S
+from tests.python.harness.both_clients import LossyProxy
 
 
 def check_forgotten_scheme(url):

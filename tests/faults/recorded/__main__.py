@@ -14,11 +14,11 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.faults import redo_logs
-from tests.faults.battlefield import SESSION_TIMEOUT_MS
-from tests.faults.client import DoubtfulError
-from tests.faults.ext4 import run
-from tests.faults.harness import HEALED_S, Cluster, Deadline
+from tests.faults.harness.battlefield import SESSION_TIMEOUT_MS
+from tests.faults.harness.clients.client import DoubtfulError
+from tests.faults.harness.cluster import HEALED_S, Cluster, Deadline
+from tests.faults.harness.disks import redo_logs
+from tests.faults.harness.disks.ext4 import run
 from tests.faults.recorded.disk import MKFS, RecordingDisk
 from tests.faults.recorded.writers import PARTITIONS, TOPIC, Acknowledged, write_records
 from tests.waiting import wait_until

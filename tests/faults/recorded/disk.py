@@ -17,8 +17,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.faults.ext4 import SIZE_BYTES, run
-from tests.faults.own_namespace import bring_loopback_up
+from tests.faults.harness.disks.ext4 import SIZE_BYTES, run
+from tests.faults.harness.network.own_namespace import bring_loopback_up
 from tests.faults.recorded import device
 from tests.faults.recorded.device import BLOCK_BYTES, EVENT, FILLER
 

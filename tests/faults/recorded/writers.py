@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from confluent_kafka import Producer
 
-from tests.faults.harness import OPERATION_S, Cluster
+from tests.faults.harness.cluster import OPERATION_S, Cluster
 from tests.faults.recorded.device import FILLER
 
 TOPIC = "orders"

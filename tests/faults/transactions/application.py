@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from random import Random
 
-from tests.faults.harness import Node, kafka_servers
-from tests.faults.record_batches import Serializer, without_key
+from tests.faults.harness.checkers.record_batches import Serializer, without_key
+from tests.faults.harness.cluster import Node, kafka_servers
 from tests.faults.transactions.history import Ending, Event, Position, Progress, Transaction, Write
 from tests.faults.transactions.kafka_requests import RETRY_S, KafkaRequests, StepError
 from tests.faults.transactions.producers import LibrdkafkaProducer, ProducerContext, RawProducer

@@ -7,7 +7,7 @@ import time
 from random import Random
 from typing import Any
 
-from tests.faults.client import Answer, DoubtfulError, NotSentError
+from tests.faults.harness.clients.client import Answer, DoubtfulError, NotSentError
 from tests.faults.transactions.application import INPUT_RECORDS_MAX, THINK_S_MAX, WriterContext
 from tests.faults.transactions.history import Ending, Progress, Transaction
 from tests.faults.transactions.kafka_requests import RETRY_S

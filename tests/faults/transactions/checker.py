@@ -12,7 +12,7 @@ from itertools import accumulate, pairwise
 from math import inf
 from pathlib import Path
 
-from tests.faults.checker import Violation
+from tests.faults.harness.checkers.checker import Violation
 from tests.faults.transactions.history import Due, End, Ending, Event, Position, Read, Transaction, load
 
 MAY_BE_VISIBLE = {Ending.COMMITTED, Ending.UNKNOWN}

@@ -6,9 +6,9 @@ The checker runs in every case. Each replica's disk counts as one more reader, w
 import contextlib
 import time
 
-from tests.faults.client import TOPICS
-from tests.faults.harness import HEALED_S, Cluster, Deadline
-from tests.faults.judgement import REPLICAS, Judgement
+from tests.faults.harness.checkers.judgement import REPLICAS, Judgement
+from tests.faults.harness.clients.client import TOPICS
+from tests.faults.harness.cluster import HEALED_S, Cluster, Deadline
 from tests.faults.transactions.checker import check
 from tests.faults.transactions.history import End, Read
 from tests.faults.transactions.kafka_requests import KafkaRequests

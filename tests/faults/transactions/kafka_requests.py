@@ -15,7 +15,7 @@ from kio.schema.metadata.v9.request import MetadataRequest, MetadataRequestTopic
 from kio.schema.offset_fetch.v7.request import OffsetFetchRequest, OffsetFetchRequestTopic
 from kio.serial import entity_reader, entity_writer
 
-from tests.faults.harness import Node
+from tests.faults.harness.cluster import Node
 
 ANSWER_S = 3.0
 STEP_TIMEOUT_S = 12.0

@@ -5,11 +5,11 @@ import random
 import time
 from collections.abc import Iterator
 
-from tests.faults.harness import Cluster
-from tests.faults.judgement import Judgement
-from tests.faults.replicated_topic import TOPIC, end, made_topic
-from tests.faults.replicated_workload import ReplicatedWorkload
-from tests.faults.tally import transaction_table
+from tests.faults.harness.checkers.judgement import Judgement
+from tests.faults.harness.clients.replicated_workload import ReplicatedWorkload
+from tests.faults.harness.cluster import Cluster
+from tests.faults.harness.replicated_topic import TOPIC, end, made_topic
+from tests.faults.harness.tally import transaction_table
 from tests.faults.transactions.history import count_endings, save
 from tests.faults.transactions.judgement import judge_transactions, wait_until_healed
 from tests.faults.transactions.workload import TransactionWorkload

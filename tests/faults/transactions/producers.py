@@ -25,7 +25,7 @@ from kio.schema.txn_offset_commit.v5.request import (
     TxnOffsetCommitRequestTopic,
 )
 
-from tests.faults.record_batches import TRANSACTIONAL, Producer, Serializer, encode, without_key
+from tests.faults.harness.checkers.record_batches import TRANSACTIONAL, Producer, Serializer, encode, without_key
 from tests.faults.transactions.history import Progress, Write
 from tests.faults.transactions.kafka_requests import (
     ANSWER_S,

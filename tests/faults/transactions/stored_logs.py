@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import combinations
 
-from tests.faults.checker import Violation
-from tests.faults.harness import Deadline, Node
-from tests.faults.record_batches import CONTROL, TRANSACTIONAL, Batch, Record, parse
-from tests.faults.replica_logs import replica_folders, segments_of, whole_batches
+from tests.faults.harness.checkers.checker import Violation
+from tests.faults.harness.checkers.record_batches import CONTROL, TRANSACTIONAL, Batch, Record, parse
+from tests.faults.harness.checkers.replica_logs import replica_folders, segments_of, whole_batches
+from tests.faults.harness.cluster import Deadline, Node
 
 INTERNAL_TOPICS = ("__transaction_state", "__consumer_offsets")
 COMMIT_KEY = b"\0\0\0\1"

@@ -16,8 +16,8 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from cli.local.node_process import process_identity
-from tests.cli.real_cluster import SecureCluster
-from tests.faults.harness import OPERATION_S
+from tests.cli.harness.real_cluster import SecureCluster
+from tests.faults.harness.cluster import OPERATION_S
 from tests.programs import skip_without
 from tests.waiting import wait_until
 

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.harness import Deadline
-from tests.faults.record_batches import CONTROL, TRANSACTIONAL, Batch, Producer, Record, encode
+from tests.faults.harness.checkers.record_batches import CONTROL, TRANSACTIONAL, Batch, Producer, Record, encode
+from tests.faults.harness.checkers.written_logs import batch, broken, write
+from tests.faults.harness.cluster import Deadline
 from tests.faults.transactions.stored_logs import COMMIT_KEY, StoredLog, compare, settled_logs
-from tests.faults.written_logs import batch, broken, write
 
 
 def stored(text: str) -> StoredLog:

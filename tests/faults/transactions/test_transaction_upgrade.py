@@ -11,13 +11,13 @@ import confluent_kafka
 import pytest
 
 from tests.faults.conftest import Form
-from tests.faults.harness import HEALED_S, Cluster, Deadline, Node, kafka_servers
-from tests.faults.rolling_restarts import ask
+from tests.faults.harness.cluster import HEALED_S, Cluster, Deadline, Node, kafka_servers
+from tests.faults.harness.rolling_restarts import ask
+from tests.faults.harness.upgrades import RELEASE_OF_VERSION_1, Upgrade, unpack
 from tests.faults.transactions.judgement import wait_until_healed
 from tests.faults.transactions.loaded_cluster import under_load
 from tests.faults.transactions.stored_logs import read_logs
 from tests.faults.transactions.workload import ENDED_S, SMALL_INTERNAL_TOPICS, TransactionWorkload
-from tests.faults.upgrades import RELEASE_OF_VERSION_1, Upgrade, unpack
 
 ADVICE = "run `kraft cluster upgrade`"
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.battlefield import battlefield, calls_can_fail
-from tests.faults.harness import HEALED_S, Deadline
-from tests.faults.preload import DATA
+from tests.faults.harness.battlefield import battlefield, calls_can_fail
+from tests.faults.harness.cluster import HEALED_S, Deadline
+from tests.faults.harness.disks.preload import DATA
 from tests.faults.transactions.judgement import wait_until_healed
 from tests.faults.transactions.loaded_cluster import under_load
 from tests.faults.transactions.workload import ENDED_S, SMALL_INTERNAL_TOPICS, TransactionWorkload

@@ -13,9 +13,9 @@ from collections.abc import Sequence
 
 import confluent_kafka
 
-from tests.faults.client import TOPICS, Client, DoubtfulError, NotSentError
-from tests.faults.client_threads import ClientThreads
-from tests.faults.harness import HEALED_S, Deadline, Node, kafka_servers
+from tests.faults.harness.clients.client import TOPICS, Client, DoubtfulError, NotSentError
+from tests.faults.harness.clients.client_threads import ClientThreads
+from tests.faults.harness.cluster import HEALED_S, Deadline, Node, kafka_servers
 from tests.faults.transactions.application import LONG_TIMEOUT_S, Application, WriterContext
 from tests.faults.transactions.atomic_batches import AtomicBatches
 from tests.faults.transactions.history import Due, Event, Read, Transaction

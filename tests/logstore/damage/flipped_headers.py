@@ -18,10 +18,10 @@ from logstore.compaction.cleaner import complete, note_damage_found, replace_seg
 from logstore.compaction.cleaning import DamagedSegmentError
 from logstore.log_config import DAY_MS, LogConfig, Retention
 from logstore.shortening import find_expired_point
-from tests.logstore.cleaning_harness import begin, clean, commit
 from tests.logstore.damage.repairs import give_up, patch_gaps, scrub_log
-from tests.logstore.owner import TOPIC_ID, Owner
-from tests.logstore.simulated_storage import SimulatedStorage
+from tests.logstore.harness.cleaning_harness import begin, clean, commit
+from tests.logstore.harness.owner import TOPIC_ID, Owner
+from tests.logstore.harness.simulated_storage import SimulatedStorage
 from wire.errors import RefusedError
 from wire.markers import Marker
 from wire.record_batch import HEADER_BYTES, RecordBatch, build_batch, check_batches, iterate_batches

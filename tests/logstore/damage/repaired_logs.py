@@ -3,11 +3,11 @@
 from random import Random
 
 from logstore.repair.patch import fit, read_cached
-from tests.logstore.cleaning_harness import commit
 from tests.logstore.damage.repairs import give_up, scrub_log
-from tests.logstore.damaged_logs import CONFIG, flip, reopen
-from tests.logstore.fragile_storage import FragileStorage
-from tests.logstore.owner import Owner, append
+from tests.logstore.harness.cleaning_harness import commit
+from tests.logstore.harness.damaged_logs import CONFIG, flip, reopen
+from tests.logstore.harness.fragile_storage import FragileStorage
+from tests.logstore.harness.owner import Owner, append
 
 
 class Damaged:

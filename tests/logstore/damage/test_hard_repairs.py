@@ -9,13 +9,13 @@ from logstore.damage_repair import Refill, VersionCheck, own_batches, truncate_d
 from logstore.log_answers import DamagedRangeError
 from logstore.log_config import LogConfig
 from logstore.repair import rewrite
-from tests.logstore.cleaning_harness import append_keyed, clean, commit, read_keyed
 from tests.logstore.damage.repaired_logs import Damaged, twelve
 from tests.logstore.damage.repairs import scrub_log
-from tests.logstore.damaged_logs import BATCH_BYTES, flip, records_around_damage, truncate_file
-from tests.logstore.fragile_storage import PowerFailureError
-from tests.logstore.owner import append, copied
-from tests.logstore.transaction_harness import committed_values, end, send
+from tests.logstore.harness.cleaning_harness import append_keyed, clean, commit, read_keyed
+from tests.logstore.harness.damaged_logs import BATCH_BYTES, flip, records_around_damage, truncate_file
+from tests.logstore.harness.fragile_storage import PowerFailureError
+from tests.logstore.harness.owner import append, copied
+from tests.logstore.harness.transaction_harness import committed_values, end, send
 from wire.errors import RefusedError
 
 COMPACTED = LogConfig.from_topic_configs({"cleanup.policy": "compact", "delete.retention.ms": "0"})

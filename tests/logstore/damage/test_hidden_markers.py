@@ -6,12 +6,12 @@ from hypothesis import strategies as st
 
 from logstore.log_config import LogConfig
 from logstore.producers.log_producers import REPLAY_STEP_BYTES
-from tests.logstore.cleaning_harness import COMPACT, commit
 from tests.logstore.damage.repairs import give_up, patch_gaps
-from tests.logstore.damaged_logs import CONFIG, flip, reopen
-from tests.logstore.owner import Owner, append
-from tests.logstore.simulated_storage import SimulatedStorage
-from tests.logstore.transaction_harness import committed_values, end, send
+from tests.logstore.harness.cleaning_harness import COMPACT, commit
+from tests.logstore.harness.damaged_logs import CONFIG, flip, reopen
+from tests.logstore.harness.owner import Owner, append
+from tests.logstore.harness.simulated_storage import SimulatedStorage
+from tests.logstore.harness.transaction_harness import committed_values, end, send
 
 INDEXED = "9:x 9:abort "
 """A log gets abort indexes with its first abort."""

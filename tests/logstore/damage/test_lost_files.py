@@ -8,12 +8,12 @@ import pytest
 from logstore.log.truncation import truncate_damaged_end
 from logstore.log_answers import AwaitedRepairError, DamagedRangeError
 from logstore.log_config import LogConfig
-from tests.logstore.cleaning_harness import append_keyed, clean, commit, read_keyed
 from tests.logstore.damage.repairs import give_up, scrub_log
-from tests.logstore.damaged_logs import flip, records_around_damage, reopen, truncate_file
-from tests.logstore.owner import Owner, copied
-from tests.logstore.simulated_storage import SimulatedStorage
-from tests.logstore.transaction_harness import committed_values, end, send
+from tests.logstore.harness.cleaning_harness import append_keyed, clean, commit, read_keyed
+from tests.logstore.harness.damaged_logs import flip, records_around_damage, reopen, truncate_file
+from tests.logstore.harness.owner import Owner, copied
+from tests.logstore.harness.simulated_storage import SimulatedStorage
+from tests.logstore.harness.transaction_harness import committed_values, end, send
 from wire.errors import RefusedError
 
 RETENTION_MS = 100_000

@@ -20,9 +20,9 @@ from logstore.redo.ring_reader import read_ring
 from logstore.set_aside import permanent_folder
 from logstore.storage import write_fully
 from logstore.unplaced import delete_run, list_runs
-from tests.logstore.cleaning_harness import append_keyed, clean
-from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
-from tests.logstore.owner import TOPIC_ID, Owner
+from tests.logstore.harness.cleaning_harness import append_keyed, clean
+from tests.logstore.harness.fragile_storage import FragileStorage, PowerFailureError
+from tests.logstore.harness.owner import TOPIC_ID, Owner
 from tests.logstore.redo.rings import RING, flip_bit, needed_frames, owner_with_ring
 from wire.errors import RefusedError
 from wire.record_batch import iterate_batches

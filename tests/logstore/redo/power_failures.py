@@ -3,9 +3,9 @@
 from random import Random
 
 from logstore.redo.frames import BLOCK_BYTES, FRAME_HEAD_BYTES, RING_START
-from tests.logstore.owner import TOPIC_ID, append, read_all
+from tests.logstore.harness.owner import TOPIC_ID, append, read_all
+from tests.logstore.harness.simulated_storage import SimulatedStorage
 from tests.logstore.redo.rings import RING, flip_bit, needed_frames, owner_with_ring, tick
-from tests.logstore.simulated_storage import SimulatedStorage
 
 
 def using_the_ring(count=3, storage=None, **options):

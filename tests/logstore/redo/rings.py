@@ -7,7 +7,7 @@ from random import Random
 from logstore.redo.ring_reader import read_ring
 from logstore.redo_keeper import FILE_NAME, IDENTITY_FILE, RedoSettings
 from logstore.storage import replace_file
-from tests.logstore.owner import Owner
+from tests.logstore.harness.owner import Owner
 
 RING = f"data/{FILE_NAME}"
 IDENTITY = b"# Identity\nversion=1\nnode.id=1\n"

@@ -12,8 +12,8 @@ from logstore.redo.frames import BLOCK_BYTES, FRAME_HEAD_BYTES, RING_START
 from logstore.redo.ring_reader import read_ring
 from logstore.redone_storage import RedoneStorage
 from logstore.storage import PosixStorage
-from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
-from tests.logstore.owner import append
+from tests.logstore.harness.fragile_storage import FragileStorage, PowerFailureError
+from tests.logstore.harness.owner import append
 from tests.logstore.redo.power_failures import (
     HARMS,
     after_a_power_failure,

@@ -19,8 +19,9 @@ from logstore.redo.ring_reader import read_ring
 from logstore.redo_keeper import AUTOMATIC, AUTOMATIC_AFTER_APPENDS, RETRY_AFTER_TICKS, is_marked
 from logstore.redone_storage import RedoneStorage
 from logstore.storage import PosixStorage, read_whole_file
-from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
-from tests.logstore.owner import TOPIC_ID, append
+from tests.logstore.harness.fragile_storage import FragileStorage, PowerFailureError
+from tests.logstore.harness.owner import TOPIC_ID, append
+from tests.logstore.harness.simulated_storage import SimulatedStorage
 from tests.logstore.redo.power_failures import (
     HARMS,
     after_a_power_failure,
@@ -31,7 +32,6 @@ from tests.logstore.redo.power_failures import (
     write_round,
 )
 from tests.logstore.redo.rings import IDENTITY, RING, SMALL_RING_BYTES, flip_bit, needed_frames, owner_with_ring, tick
-from tests.logstore.simulated_storage import SimulatedStorage
 from wire.errors import RefusedError
 
 MIB = 1 << 20

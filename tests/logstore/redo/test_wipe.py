@@ -10,8 +10,8 @@ from logstore.redo.frames import BLOCK_BYTES, FRAME_HEAD_BYTES, RING_START
 from logstore.redo.redo_log import RedoLog
 from logstore.redo.ring_reader import read_ring
 from logstore.redo_keeper import FIRST_WIPE_MS, WIPE_INTERVAL_MS
-from tests.logstore.fragile_storage import FragileStorage, PowerFailureError
-from tests.logstore.owner import append
+from tests.logstore.harness.fragile_storage import FragileStorage, PowerFailureError
+from tests.logstore.harness.owner import append
 from tests.logstore.redo.histories import History
 from tests.logstore.redo.power_failures import HARMS, damaged, using_the_ring, values, write_round
 from tests.logstore.redo.rings import RING, flip_bit, needed_frames, owner_with_ring, tick

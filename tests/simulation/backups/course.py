@@ -27,16 +27,16 @@ from metadata.requests import AdminRequest, AlterConfigsRequest, ConfigChange, C
 from metadata.topic_configs import MIRROR_SOURCE
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.backups.requests import SimulatedRoutes
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.course import HEALED_WITHIN_S
-from tests.simulation.nemesis import Nemesis
-from tests.simulation.shadow import BROKERS_VALUE_MAX, values_of
+from tests.simulation.harness.checkers.shadow import BROKERS_VALUE_MAX, values_of
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.course import HEALED_WITHIN_S
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.tiering.store import SimulatedStore
 from tests.simulation.transactions.course import MixedFaultsCourse
 from tests.simulation.transactions.faults import TransactionNemesis
 from tests.simulation.transactions.topics import data_partitions, key_of
-from tests.simulation.watch import Key
 from wire.record_batch import NO_PRODUCER_ID, iterate_batches
 
 SMALL_SIZES: Final = (

@@ -6,8 +6,8 @@ from unittest.mock import patch
 
 from broker.copying import next_object
 from broker.replication.replica import Replica
-from tests.simulation.kinds import BACKUPS
-from tests.simulation.mutant import Mutants
+from tests.simulation.harness.kinds import BACKUPS
+from tests.simulation.harness.mutant import Mutants
 
 MUTANTS = Mutants()
 mutant = MUTANTS.add

@@ -14,7 +14,7 @@ from broker.record_deletion import delete_records
 from broker.replication.replica import Replica
 from cli.terminal.failure import Failure
 from logstore.log_answers import OffsetOutOfRangeError
-from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from wire.errors import RefusedError
 
 T = TypeVar("T")

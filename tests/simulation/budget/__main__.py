@@ -19,10 +19,10 @@ from broker import event_log
 from tests.simulation.budget.counter import CLIENT, Calls, counting
 from tests.simulation.budget.main_requests import REQUESTS, Clients, Send, produce
 from tests.simulation.budget.recording import RECORDED, RECORDED_PYTHON, as_table
-from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.everything.system import simulated_system
-from tests.simulation.process import SimulatedProcess, http_port_of
-from tests.simulation.virtual_loop import OsProcess, virtual_loop
+from tests.simulation.harness.machines.cluster import SimulatedCluster
+from tests.simulation.harness.machines.process import SimulatedProcess, http_port_of
+from tests.simulation.harness.machines.virtual_loop import OsProcess, virtual_loop
 
 SETTINGS: Final = (
     "min.insync.replicas=1",

@@ -13,7 +13,7 @@ from pathlib import Path
 from types import CodeType, FrameType
 from typing import Final, NamedTuple
 
-from tests.simulation.virtual_loop import CURRENT_PROCESS
+from tests.simulation.harness.machines.virtual_loop import CURRENT_PROCESS
 
 PROJECT: Final = Path(__file__).resolve().parents[3]
 PACKAGES: Final = ("api", "archive", "broker", "kraft", "logstore", "metadata", "runtime", "schemas", "wire")

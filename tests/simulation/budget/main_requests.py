@@ -15,11 +15,11 @@ from broker.groups.host import OFFSETS_TOPIC
 from metadata.group_configs import SHARE_START
 from metadata.image import Topic
 from metadata.requests import AlterGroupConfigsRequest, ConfigChange, CreateTopicRequest
-from tests.api.kafka.messages import fetch, fetched, values
-from tests.simulation.client_connection import connect
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.process import http_port_of, port_of
-from tests.simulation.virtual_loop import MACHINE_EPOCH_MS
+from tests.api.kafka.harness.messages import fetch, fetched, values
+from tests.simulation.harness.clients.client_connection import connect
+from tests.simulation.harness.machines.cluster import SimulatedCluster
+from tests.simulation.harness.machines.process import http_port_of, port_of
+from tests.simulation.harness.machines.virtual_loop import MACHINE_EPOCH_MS
 from wire.messages import ApiKey
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic

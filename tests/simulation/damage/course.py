@@ -13,11 +13,11 @@ from broker.repair import scrubber
 from broker.replication.replica import ACKS_LEADER
 from logstore.partition_log import PartitionLog
 from tests.broker.replication.model_checkers import ViolationError
-from tests.faults.bit_rot import HEADER_BYTES, MAGIC_AT, batch_spans, choose_bits
-from tests.simulation.course import Course
+from tests.faults.harness.disks.bit_rot import HEADER_BYTES, MAGIC_AT, batch_spans, choose_bits
 from tests.simulation.damage.orders import VALUES, Orders
 from tests.simulation.everything.course import EverythingCourse
 from tests.simulation.everything.ledger import TIERED
+from tests.simulation.harness.course import Course
 
 ROUNDS = 2
 REPAIRED_WITHIN_S = 60.0

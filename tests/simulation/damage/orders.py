@@ -3,9 +3,9 @@
 from collections.abc import Awaitable, Callable
 
 from broker.replication.replica import ACKS_ALL, Replica
-from tests.faults.bit_rot import batch_spans
-from tests.simulation.cluster import simulated_cluster
+from tests.faults.harness.disks.bit_rot import batch_spans
 from tests.simulation.everything.cluster import ONE_REPLICA, Finished, WholeCluster
+from tests.simulation.harness.machines.cluster import simulated_cluster
 from wire.record_batch import build_batch
 
 VALUES = [f"order-{number:02d}" for number in range(30)]

@@ -6,11 +6,11 @@ from unittest.mock import patch
 import pytest
 
 from broker.schedules.deliveries import Deliveries
-from tests.simulation.campaign import checked
 from tests.simulation.damage.course import fast_scrub
 from tests.simulation.damage.orders import VALUES, scenario, truncate
-from tests.simulation.kinds import DAMAGE, DIVERGED_DONOR
-from tests.simulation.series import few, many
+from tests.simulation.harness.campaign import checked
+from tests.simulation.harness.kinds import DAMAGE, DIVERGED_DONOR
+from tests.simulation.harness.series import few, many
 
 COMPACTED = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0.01"
 

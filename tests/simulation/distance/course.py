@@ -4,7 +4,7 @@ from itertools import combinations
 from random import Random
 from typing import Final
 
-from tests.simulation.course import ReplicationCourse
+from tests.simulation.harness.course import ReplicationCourse
 
 ROUND_TRIPS_S: Final = (0.002, 0.03, 0.03, 0.15)
 RATES_BYTES_PER_S: Final = (100e3, 2.5e6, 125e6)

@@ -8,9 +8,9 @@ from itertools import combinations
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER
 from metadata.requests import CreateTopicRequest, PartitionReassignment, ReassignPartitionsRequest
 from tests.broker.replication.brokers import batch
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster, simulated_cluster
-from tests.simulation.run import EventLog
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.machines.cluster import SimulatedCluster, simulated_cluster
+from tests.simulation.harness.run import EventLog
 
 LEADER, NEAR, FAR = 1, 2, 3
 PROMISED_S = 0.15

@@ -17,8 +17,8 @@ from broker.transactions.calls import AddPartitions
 from tests.simulation.distance import far_nodes
 from tests.simulation.distance.far_nodes import FAR, LEADER, NEAR, PROMISED_S
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.partial_partitions import BlockedLinks
-from tests.simulation.process import http_port_of
+from tests.simulation.harness.faults.partial_partitions import BlockedLinks
+from tests.simulation.harness.machines.process import http_port_of
 from wire.errors import ErrorCode, RefusedError
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]

@@ -8,17 +8,17 @@ from typing import Final
 
 from broker.groups.host import OFFSETS_TOPIC
 from broker.transactions.host import TRANSACTIONS_TOPIC
-from tests.simulation.clients import Client
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.ledger import TIERED
 from tests.simulation.everything.readers import ClassicReader, ConsumerReader, GroupReader, Historian, Jobs
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.clients.clients import Client
 from tests.simulation.operator.clients import IdempotentProducer
 from tests.simulation.queues.workers import HttpWorker, Member
 from tests.simulation.transactions.application import Application
 from tests.simulation.transactions.history import Attempt
 from tests.simulation.transactions.producer import TransactionalProducer
 from tests.simulation.transactions.topics import data_partitions, key_of
-from tests.simulation.watch import Key
 from wire.errors import RefusedError
 from wire.messages import ApiKey
 from wire.messages.find_coordinator import GROUP, TRANSACTION, FindCoordinatorRequest

@@ -22,12 +22,12 @@ from tests.simulation.everything.process import WholeProcess
 from tests.simulation.everything.programs import Program
 from tests.simulation.everything.system import simulated_system
 from tests.simulation.everything.watch import LeaderWatch
-from tests.simulation.machine import SimulatedMachine
+from tests.simulation.harness.machines.machine import SimulatedMachine
+from tests.simulation.harness.machines.process import SHORT_TIMES, config_of, http_port_of
+from tests.simulation.harness.machines.virtual_loop import OsProcess, StuckError, VirtualLoop
 from tests.simulation.operator.cluster import OperatedCluster
-from tests.simulation.process import SHORT_TIMES, config_of, http_port_of
 from tests.simulation.tiering.cluster import SMALL_SIZES
 from tests.simulation.tiering.store import SimulatedStore
-from tests.simulation.virtual_loop import OsProcess, StuckError, VirtualLoop
 
 STORE: Final = "/simulated/store"
 REHEARSAL: Final = 9

@@ -5,7 +5,6 @@ from collections.abc import Coroutine
 from typing import Any, Final
 
 from broker.health.conditions import Condition
-from tests.simulation.course import Course
 from tests.simulation.everything.advice import Advice
 from tests.simulation.everything.backups import Backups
 from tests.simulation.everything.clients import BURST, GROUPS, Clients
@@ -15,6 +14,7 @@ from tests.simulation.everything.ledger import COMPACTED, TIERED, TOPICS, Record
 from tests.simulation.everything.readers import POLL_S
 from tests.simulation.everything.recipes import Plan, Recipes
 from tests.simulation.everything.replicas import Replicas
+from tests.simulation.harness.course import Course
 from tests.simulation.queues.course import DEAD_LETTERS
 from tests.simulation.queues.course import SETTINGS as QUEUE_SETTINGS
 from tests.simulation.queues.workers import GROUP as QUEUE

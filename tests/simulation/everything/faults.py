@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.partial_partitions import PORTS
+from tests.simulation.harness.faults.partial_partitions import PORTS
 from tests.simulation.tiering.faults import TieredNemesis
 
 FAULTS: Final = (

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logstore import inspection
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.machine import SimulatedMachine
+from tests.simulation.harness.checkers.watch import TOPIC, Key
+from tests.simulation.harness.machines.machine import SimulatedMachine
 from tests.simulation.operator import listings
 from tests.simulation.transactions.history import Attempt, History, Instance, Witness
 from tests.simulation.transactions.topics import LASTING_TOPIC
-from tests.simulation.watch import TOPIC, Key
 
 if TYPE_CHECKING:
     from uuid import UUID

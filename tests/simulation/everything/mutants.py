@@ -9,8 +9,8 @@ from broker.remote.remote_storage import RemoteStorage
 from broker.replication import tiered_records
 from logstore.log.compaction_state import NO_BASIS
 from logstore.partition_log import PartitionLog
-from tests.simulation.kinds import DIVERGED_DONOR, EVERYTHING
-from tests.simulation.mutant import Mutants
+from tests.simulation.harness.kinds import DIVERGED_DONOR, EVERYTHING
+from tests.simulation.harness.mutant import Mutants
 
 MUTANTS = Mutants()
 mutant = MUTANTS.add

@@ -19,7 +19,7 @@ from broker.node import Node
 from broker.quorum_membership import quorum_for
 from kraft.errors import OlderCopyError
 from tests.simulation.everything.programs import Program
-from tests.simulation.process import SimulatedProcess, http_port_of
+from tests.simulation.harness.machines.process import SimulatedProcess, http_port_of
 
 if TYPE_CHECKING:
     from tests.simulation.everything.cluster import WholeCluster

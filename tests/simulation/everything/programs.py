@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from tests.simulation.virtual_loop import LATE_S, ProcessDeath, StuckError, VirtualLoop
+from tests.simulation.harness.machines.virtual_loop import LATE_S, ProcessDeath, StuckError, VirtualLoop
 
 RUNNING: list["Program"] = []
 """A run must kill these before it ends, since their threads would wait for ever."""

@@ -12,17 +12,17 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.groups.share.state import Verdict
 from broker.shares.dead_letters import HEADER_PREFIX
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.clients import Client
-from tests.simulation.consumer import FETCH_VERSION
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.ledger import TIERED, TOPICS, Ledger, Record
 from tests.simulation.groups.members import Member, SimulatedClassicMember, SimulatedConsumerMember
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.clients.consumer import FETCH_VERSION
 from tests.simulation.queues.ledger import Delivery
 from tests.simulation.queues.workers import GROUP as QUEUE
 from tests.simulation.racks.route import Route
 from tests.simulation.transactions.reader import READ_COMMITTED, batches_with_outcomes
 from tests.simulation.transactions.topics import data_partitions, key_of
-from tests.simulation.watch import Key
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic

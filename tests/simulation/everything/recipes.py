@@ -18,7 +18,7 @@ from tests.simulation.everything.clients import BURST, Clients
 from tests.simulation.everything.cluster import REHEARSAL, STORE, WholeCluster
 from tests.simulation.everything.ledger import TIERED, Record
 from tests.simulation.everything.replicas import Replicas
-from tests.simulation.nemesis import TOO_LITTLE_BYTES
+from tests.simulation.harness.faults.nemesis import TOO_LITTLE_BYTES
 from tests.simulation.operator.backups import Backup, move_data_away
 
 FALLS_BEHIND_S: Final = 4.0

@@ -10,8 +10,8 @@ from logstore import inspection
 from logstore.storage import read_whole_file
 from metadata.requests import ConfigChange, CreateTopicRequest
 from tests.broker.replication.model_checkers import ViolationError
-from tests.faults.replica_agreement import differences
-from tests.faults.replica_logs import Segment
+from tests.faults.harness.checkers.replica_agreement import differences
+from tests.faults.harness.checkers.replica_logs import Segment
 from tests.simulation.everything.advice import Advice
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.operator.listings import reader_of

@@ -30,7 +30,7 @@ from kraft.threaded_quorum import ThreadedQuorum, settle
 from kraft_log.core.requests import requester
 from kraft_log.core.runtimes import async_runtime, blocking_runtime
 from tests.simulation.everything.programs import RUNNING, ProgramSocket, current_program
-from tests.simulation.virtual_loop import MACHINE_EPOCH_MS, VirtualLoop, current_process
+from tests.simulation.harness.machines.virtual_loop import MACHINE_EPOCH_MS, VirtualLoop, current_process
 
 _TCP_OPTIONS = ("ssl", "resolver", "use_dns_cache")
 

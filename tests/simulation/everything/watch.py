@@ -4,8 +4,8 @@ import contextlib
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
+from tests.simulation.harness.checkers.watch import Key, Watch
 from tests.simulation.operator.listings import Record
-from tests.simulation.watch import Key, Watch
 
 if TYPE_CHECKING:
     from tests.simulation.everything.cluster import WholeCluster

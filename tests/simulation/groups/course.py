@@ -9,9 +9,6 @@ from unittest.mock import patch
 
 from broker.groups.host import OFFSETS_TOPIC
 from metadata.requests import CreatePartitionsRequest, CreateTopicRequest
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.course import HEALED_WITHIN_S, Course
 from tests.simulation.groups.members import (
     GROUP,
     INTERVAL_MS,
@@ -21,7 +18,10 @@ from tests.simulation.groups.members import (
     SimulatedConsumerMember,
 )
 from tests.simulation.groups.owners import Owners
-from tests.simulation.nemesis import POINTS, Nemesis
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.course import HEALED_WITHIN_S, Course
+from tests.simulation.harness.faults.nemesis import POINTS, Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.transactions.topics import LASTING_TOPIC, leader_of
 from wire.messages import ApiKey
 from wire.messages.find_coordinator import FindCoordinatorRequest

@@ -10,11 +10,11 @@ from broker.groups.assigning.subscriptions import Partition, by_topic
 from broker.groups.classic.assignors import assign_sticky
 from broker.groups.group import CONSUMER
 from broker.groups.host import OFFSETS_TOPIC
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.groups.owners import Owners
+from tests.simulation.harness.checkers.watch import TOPIC
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.transactions.topics import LASTING_TOPIC
-from tests.simulation.watch import TOPIC
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey
 from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, TopicPartitions

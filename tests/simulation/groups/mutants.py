@@ -8,8 +8,8 @@ from broker.groups.consumer import conversion, current_assignment, records
 from broker.groups.consumer.facts import ConsumerFacts
 from broker.groups.consumer.group import ConsumerGroup
 from broker.groups.journal import Journal
-from tests.simulation.kinds import GROUPS
-from tests.simulation.mutant import Mutants
+from tests.simulation.harness.kinds import GROUPS
+from tests.simulation.harness.mutant import Mutants
 from wire.errors import ErrorCode
 
 MUTANTS = Mutants()

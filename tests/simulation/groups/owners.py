@@ -16,8 +16,8 @@ from broker.groups.consumer.group import ConsumerGroup
 from broker.groups.journal import Journal
 from broker.groups.offset_store import OffsetStore
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.virtual_loop import current_process
+from tests.simulation.harness.machines.cluster import SimulatedCluster
+from tests.simulation.harness.machines.virtual_loop import current_process
 
 
 class Owners:

@@ -29,10 +29,10 @@ from metadata.topic_configs import MIRROR_SOURCE
 from tests.broker.replication.model_checkers import ViolationError
 from tests.simulation.backups.course import BackupCourse
 from tests.simulation.backups.requests import SimulatedRoutes
-from tests.simulation.machine import MACHINE_EPOCH_MS
-from tests.simulation.process import port_of
-from tests.simulation.shadow import BROKERS_VALUE_MAX, values_of
-from tests.simulation.watch import Key
+from tests.simulation.harness.checkers.shadow import BROKERS_VALUE_MAX, values_of
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.machines.machine import MACHINE_EPOCH_MS
+from tests.simulation.harness.machines.process import port_of
 from wire.record_batch import NO_PRODUCER_ID, build_batch, iterate_batches
 
 SHORT_TIMES: Final = ((fetcher, "FETCH_BYTES", 400), (fetcher, "ROUND_S", 0.05), (fetcher, "ANSWER_S", 1.5))

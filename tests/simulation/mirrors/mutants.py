@@ -8,8 +8,8 @@ from unittest.mock import patch
 from broker.copying import copied_batches
 from broker.replication.replica import Replica
 from cli.mirroring import fetcher, partition_mirror
-from tests.simulation.kinds import MIRRORS
-from tests.simulation.mutant import Mutants
+from tests.simulation.harness.kinds import MIRRORS
+from tests.simulation.harness.mutant import Mutants
 
 MUTANTS = Mutants()
 mutant = MUTANTS.add

@@ -9,7 +9,7 @@ from broker.node import Node
 from broker.repair.loss_calls import RepairPartition, ask_until_done
 from logstore.files.checkpoints import RECOVERY_POINT_FILE
 from metadata.requests import ElectLeadersRequest
-from tests.simulation.machine import DISK
+from tests.simulation.harness.machines.machine import DISK
 from tests.simulation.operator.backups import move_data_away
 from tests.simulation.operator.mistakes import Mistakes
 from wire.errors import RefusedError

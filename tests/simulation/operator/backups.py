@@ -4,13 +4,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from uuid import UUID
 
-from tests.logstore.simulated_storage import SimulatedDirectory, SimulatedFile
-from tests.simulation.journal import Journal
-from tests.simulation.machine import DISK
+from tests.logstore.harness.simulated_storage import SimulatedDirectory, SimulatedFile
+from tests.simulation.harness.machines.journal import Journal
+from tests.simulation.harness.machines.machine import DISK
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster import SimulatedCluster
-    from tests.simulation.machine import SimulatedMachine
+    from tests.simulation.harness.machines.cluster import SimulatedCluster
+    from tests.simulation.harness.machines.machine import SimulatedMachine
 
 
 @dataclass(frozen=True, slots=True)

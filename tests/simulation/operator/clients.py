@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from tests.simulation.clients import PRODUCE_TIMEOUT_S, PRODUCE_VERSION, Client
-from tests.simulation.consumer import FETCH_VERSION
+from tests.simulation.harness.checkers.shadow import values_of
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.clients.clients import PRODUCE_TIMEOUT_S, PRODUCE_VERSION, Client
+from tests.simulation.harness.clients.consumer import FETCH_VERSION
+from tests.simulation.harness.machines.virtual_loop import MACHINE_EPOCH_MS
 from tests.simulation.operator.listings import Record
 from tests.simulation.operator.watch import partitions_of
-from tests.simulation.shadow import values_of
-from tests.simulation.virtual_loop import MACHINE_EPOCH_MS
-from tests.simulation.watch import Key
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic

@@ -4,10 +4,10 @@ from typing import Final
 
 from broker.node import Node
 from metadata.requests import AdminRequest
-from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.harness.machines.cluster import SimulatedCluster
+from tests.simulation.harness.machines.virtual_loop import VirtualLoop
 from tests.simulation.operator.ledger import Ledger
 from tests.simulation.operator.watch import HistoryWatch, partitions_of
-from tests.simulation.virtual_loop import VirtualLoop
 
 SETTINGS: Final = ("log.segment.bytes=1024", "replica.fetch.wait.max.ms=500")
 """Few records fill several segments, and idle followers cost little."""

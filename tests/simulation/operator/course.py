@@ -6,7 +6,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.course import HEALED_WITHIN_S, Course
+from tests.simulation.harness.course import HEALED_WITHIN_S, Course
 from tests.simulation.operator.advice import Advice
 from tests.simulation.operator.clients import IdempotentProducer, Reader
 from tests.simulation.operator.cluster import OperatedCluster

@@ -9,9 +9,9 @@ from collections.abc import Collection, Mapping
 from uuid import UUID
 
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.machine import SimulatedMachine
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.machines.machine import SimulatedMachine
 from tests.simulation.operator.listings import Record, all_records, log_records
-from tests.simulation.watch import Key
 
 
 class Ledger:

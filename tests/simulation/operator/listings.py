@@ -6,10 +6,10 @@ from typing import NamedTuple
 from logstore import inspection
 from logstore.redone_storage import RedoneStorage
 from logstore.set_aside import list_destinations
-from tests.logstore.simulated_storage import SimulatedStorage
-from tests.simulation.machine import DISK, Disk
-from tests.simulation.shadow import values_of
-from tests.simulation.watch import Key
+from tests.logstore.harness.simulated_storage import SimulatedStorage
+from tests.simulation.harness.checkers.shadow import values_of
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.machines.machine import DISK, Disk
 
 
 class Record(NamedTuple):

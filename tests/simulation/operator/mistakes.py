@@ -15,8 +15,8 @@ from metadata.requests import (
     PartitionReassignment,
     ReassignPartitionsRequest,
 )
-from tests.simulation.journal import Journal
-from tests.simulation.nemesis import Nemesis
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.machines.journal import Journal
 from tests.simulation.operator.backups import Backup
 from tests.simulation.operator.cluster import OperatedCluster
 from tests.simulation.operator.watch import partitions_of

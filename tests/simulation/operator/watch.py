@@ -1,7 +1,7 @@
 """Follows the metadata through all its histories, and checks that an old directory counts for nothing (S22).
 
-The checkers of `tests/simulation/watch.py` know one history and disks that never go back, so they do not run here.
-Whether a directory is old follows from the ids that its processes drew, not from what a node reports.
+The checkers of `tests/simulation/harness/checkers/watch.py` know one history and disks that never go back, so they do
+not run here. Whether a directory is old follows from the ids that its processes drew, not from what a node reports.
 """
 
 import contextlib
@@ -14,7 +14,7 @@ from metadata.commands import ChangePartitions, Proposal, Recover
 from metadata.directory_proofs import RECOVERED_INCARNATION
 from metadata.image import Image, Partition
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.watch import Key, Watch
+from tests.simulation.harness.checkers.watch import Key, Watch
 
 if TYPE_CHECKING:
     from uuid import UUID

@@ -11,14 +11,20 @@ from typing import Any, Final
 
 from broker.transactions.transaction import TransactionPartition
 from tests.broker.replication.model_checkers import ViolationError
-from tests.progress.http_clients import HttpClients, Topics
-from tests.progress.standstills import PROGRESS_WITHIN_S, Standstills
-from tests.simulation.clients import Client
-from tests.simulation.course import Course
+from tests.progress_checks.http_clients import HttpClients, Topics
+from tests.progress_checks.standstills import PROGRESS_WITHIN_S, Standstills
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.nemesis import Nemesis
-from tests.simulation.partial_partitions import PORTS, BlockedLinks, BlockedPort, OnlyQuorum, PartialPartition
-from tests.simulation.process import http_port_of
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.course import Course
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.faults.partial_partitions import (
+    PORTS,
+    BlockedLinks,
+    BlockedPort,
+    OnlyQuorum,
+    PartialPartition,
+)
+from tests.simulation.harness.machines.process import http_port_of
 from tests.simulation.progress.kafka_clients import FETCH_WAIT_MS, KafkaClient
 
 SETTINGS: Final = (

@@ -17,13 +17,13 @@ from typing import Any, Final
 
 from broker.producer import Producer
 from broker.transactions.transaction import TransactionPartition
-from tests.progress.http_clients import WRITE_PAUSE_S
-from tests.progress.standstills import Step
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster
+from tests.progress_checks.http_clients import WRITE_PAUSE_S
+from tests.progress_checks.standstills import Step
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.machines.cluster import SimulatedCluster
+from tests.simulation.harness.machines.virtual_loop import MACHINE_EPOCH_MS
 from tests.simulation.transactions.producer import RETRIABLE
 from tests.simulation.transactions.requests import Request, Requests
-from tests.simulation.virtual_loop import MACHINE_EPOCH_MS
 from wire.answer_errors import error_codes
 from wire.errors import ErrorCode
 from wire.messages import ApiKey

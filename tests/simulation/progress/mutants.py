@@ -7,8 +7,8 @@ from api.kafka.records import produced_transaction
 from broker.coordinators import Coordinators
 from broker.handovers.port_probes import PortProbes
 from broker.replication.replica import Replica
-from tests.simulation.kinds import PROGRESS
-from tests.simulation.mutant import Mutants
+from tests.simulation.harness.kinds import PROGRESS
+from tests.simulation.harness.mutant import Mutants
 from wire.errors import ErrorCode, RefusedError
 
 MUTANTS = Mutants()

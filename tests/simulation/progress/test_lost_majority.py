@@ -11,12 +11,12 @@ import pytest
 from broker.transactions.transaction import TransactionPartition
 from kraft_log import AsyncClient, Message, Unavailable
 from metadata.requests import CreateTopicRequest
-from tests.simulation.cluster import simulated_cluster
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.process import http_port_of
+from tests.simulation.harness.machines.cluster import simulated_cluster
+from tests.simulation.harness.machines.process import http_port_of
+from tests.simulation.harness.run import EventLog
 from tests.simulation.progress.course import SETTINGS
 from tests.simulation.progress.kafka_clients import KafkaClient
-from tests.simulation.run import EventLog
 
 COUNTS = Counter({0: 2, 1: 40, 2: 0})
 """The records of each partition. Readers are at the end of two while the third still has several pages."""

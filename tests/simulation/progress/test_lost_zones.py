@@ -7,12 +7,12 @@ import pytest
 
 from kraft_log import AsyncClient, Message
 from metadata.requests import CreateTopicRequest
-from tests.simulation.cluster import simulated_cluster
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.process import http_port_of
+from tests.simulation.harness.machines.cluster import simulated_cluster
+from tests.simulation.harness.machines.process import http_port_of
+from tests.simulation.harness.run import EventLog
 from tests.simulation.progress.course import SETTINGS
 from tests.simulation.progress.kafka_clients import KafkaClient
-from tests.simulation.run import EventLog
 
 ZONES = dict(zip(range(1, 7), "abcabc", strict=True))
 LOST_AFTER_S = 20

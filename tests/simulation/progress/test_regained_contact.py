@@ -5,12 +5,12 @@ from contextlib import suppress
 
 from kraft_log import AsyncClient, KraftError
 from metadata.requests import CreateTopicRequest
-from tests.simulation.cluster import simulated_cluster
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.process import http_port_of
+from tests.simulation.harness.machines.cluster import simulated_cluster
+from tests.simulation.harness.machines.process import http_port_of
+from tests.simulation.harness.run import EventLog
 from tests.simulation.progress.course import SETTINGS
 from tests.simulation.progress.kafka_clients import KafkaClient
-from tests.simulation.run import EventLog
 
 DELAY_S = 10
 IDS = [f"id-{number}" for number in range(12)]

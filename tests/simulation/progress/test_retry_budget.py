@@ -9,13 +9,13 @@ from api.http.routes import routes
 from api.http.routing.path_templates import PATH_PARTS
 from kraft_log import AsyncClient
 from metadata.requests import CreateTopicRequest
-from tests.api.http.route_requests import Names, name_of, path_of
-from tests.simulation.cluster import simulated_cluster
+from tests.api.http.harness.route_requests import Names, name_of, path_of
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.process import http_port_of
+from tests.simulation.harness.machines.cluster import simulated_cluster
+from tests.simulation.harness.machines.process import http_port_of
+from tests.simulation.harness.run import EventLog
 from tests.simulation.progress.course import SETTINGS
 from tests.simulation.progress.kafka_clients import KafkaClient
-from tests.simulation.run import EventLog
 
 SURVIVOR = f"http://127.0.0.1:{http_port_of(1)}"
 NAMES = Names(PATH_PARTS["topic"].example, PATH_PARTS["group"].example)

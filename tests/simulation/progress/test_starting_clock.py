@@ -8,13 +8,13 @@ import pytest
 
 from broker.disks.log_directories import LogDirectories
 from metadata.requests import CreateTopicRequest
-from tests.simulation.clock_faults import DAY_MS
-from tests.simulation.cluster import simulated_cluster
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.process import http_port_of
+from tests.simulation.harness.faults.clock_faults import DAY_MS
+from tests.simulation.harness.machines.cluster import simulated_cluster
+from tests.simulation.harness.machines.process import http_port_of
+from tests.simulation.harness.run import EventLog
 from tests.simulation.progress.course import SETTINGS
 from tests.simulation.progress.kafka_clients import KafkaClient
-from tests.simulation.run import EventLog
 from wire.record_batch import iterate_batches
 
 

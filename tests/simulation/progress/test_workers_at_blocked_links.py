@@ -13,15 +13,15 @@ from broker.shares.leader import ShareLeader
 from broker.shares.state_writer import BLOCKED_LINKS_WAIT_S
 from kraft_log import AsyncClient
 from metadata.requests import CreateTopicRequest
-from tests.progress.http_clients import CLUSTER, LONG_POLL_MS
-from tests.progress.standstills import PROGRESS_WITHIN_S
-from tests.simulation.clients import Client
-from tests.simulation.cluster import simulated_cluster
+from tests.progress_checks.http_clients import CLUSTER, LONG_POLL_MS
+from tests.progress_checks.standstills import PROGRESS_WITHIN_S
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.partial_partitions import BlockedPort
-from tests.simulation.process import http_port_of, port_of
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.faults.partial_partitions import BlockedPort
+from tests.simulation.harness.machines.cluster import simulated_cluster
+from tests.simulation.harness.machines.process import http_port_of, port_of
+from tests.simulation.harness.run import EventLog
 from tests.simulation.progress.course import SETTINGS
-from tests.simulation.run import EventLog
 
 COORDINATOR_ID, OTHER_ID, VICTIM_ID = 1, 2, 3
 BUSY_S = 4

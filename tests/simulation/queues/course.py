@@ -11,9 +11,9 @@ from broker.shares.dead_letters import HEADER_PREFIX
 from metadata import group_configs as keys
 from metadata.requests import AlterGroupConfigsRequest, ConfigChange, CreateTopicRequest
 from metadata.topic_configs import TAKES_DEAD_LETTERS
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.course import HEALED_WITHIN_S
-from tests.simulation.nemesis import Nemesis
+from tests.simulation.harness.course import HEALED_WITHIN_S
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.queues.ledger import DELAY_MS, DELIVERIES_MAX, Ledger
 from tests.simulation.queues.workers import GROUP, LOCK_MS, HttpWorker, Member, RenewingWorker
 from tests.simulation.transactions.course import MixedFaultsCourse

@@ -6,9 +6,9 @@ from typing import Final, NamedTuple
 
 from broker.groups.share.state import Verdict
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.transactions.history import History
-from tests.simulation.watch import Key
 
 DELIVERIES_MAX: Final = 4
 DELAY_MS: Final = 600

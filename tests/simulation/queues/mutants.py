@@ -15,8 +15,8 @@ from broker.shares.key_order import KeyOrder
 from broker.shares.partition import Form, SharePartition
 from broker.shares.rate_limit import PermitBucket
 from broker.shares.state_writer import StateWriter
-from tests.simulation.kinds import ORDERED_QUEUES, QUEUES, THROTTLED_QUEUES, TRIMMED_QUEUES
-from tests.simulation.mutant import Mutants
+from tests.simulation.harness.kinds import ORDERED_QUEUES, QUEUES, THROTTLED_QUEUES, TRIMMED_QUEUES
+from tests.simulation.harness.mutant import Mutants
 from wire.errors import RefusedError
 
 MUTANTS = Mutants()

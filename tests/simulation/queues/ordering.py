@@ -20,21 +20,21 @@ from broker.shares import calls, limits
 from broker.shares.partition import SharePartition
 from metadata import group_configs as keys
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.course import HEALED_WITHIN_S
 from tests.simulation.everything.course import EverythingCourse
 from tests.simulation.everything.ledger import Ledger as EverythingLedger
 from tests.simulation.everything.readers import Jobs
-from tests.simulation.nemesis import Nemesis
+from tests.simulation.harness.checkers.shadow import CLIENT_KEY
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.course import HEALED_WITHIN_S
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.queues.course import DEAD_LETTERS, WORKERS, QueueCourse, QueueNemesis
 from tests.simulation.queues.ledger import NEVER_S, Delivery, Ledger
 from tests.simulation.queues.workers import GROUP, HttpWorker
 from tests.simulation.racks.course import RackedTieredCluster, RackTieringCourse
-from tests.simulation.shadow import CLIENT_KEY
 from tests.simulation.tiering.faults import TieredTransactionNemesis
 from tests.simulation.transactions.history import History
 from tests.simulation.transactions.topics import data_partitions, key_of
-from tests.simulation.watch import Key
 from wire.errors import RefusedError
 
 KEYS: Final = 4

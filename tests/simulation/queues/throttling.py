@@ -9,10 +9,10 @@ from broker.groups.host import OFFSETS_TOPIC
 from metadata import group_configs as keys
 from metadata.requests import AlterGroupConfigsRequest, ConfigChange
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.course import HEALED_WITHIN_S
-from tests.simulation.nemesis import Nemesis
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.course import HEALED_WITHIN_S
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.queues.course import QueueCourse
 from tests.simulation.queues.ledger import NEVER_S, Delivery, Ledger
 from tests.simulation.queues.workers import GROUP

@@ -10,12 +10,12 @@ from broker.shares.coordinator_driver import ShareCoordinatorDriver
 from metadata.group_configs import DEAD_LETTER_COPY
 from metadata.requests import AlterConfigsRequest, ConfigChange
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.nemesis import Nemesis
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.queues.course import QueueCourse
 from tests.simulation.queues.workers import GROUP
 from tests.simulation.transactions.topics import data_partitions, key_of
-from tests.simulation.watch import Key
 
 TRIMS: Final = "trims of finished jobs"
 

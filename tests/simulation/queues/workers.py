@@ -11,8 +11,8 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.groups.share.state import SharedPartition, Verdict
 from broker.shares.calls import AcquiredJobs, AcquireJobs, AwaitJobs, SettleJobs, Settlement
 from broker.transactions.transaction import TransactionPartition
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.queues.ledger import Delivery, Ledger
 from tests.simulation.transactions.topics import data_partitions, key_of
 from wire.errors import RefusedError

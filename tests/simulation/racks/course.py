@@ -14,18 +14,18 @@ from broker.fetches.fetch_values import FetchResult
 from broker.fetches.partition_fetches import PartitionFetches
 from metadata.image import Image
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.course import Course, ReplicationCourse
 from tests.simulation.everything.cluster import WholeCluster
 from tests.simulation.everything.course import EverythingCourse
-from tests.simulation.nemesis import Nemesis
+from tests.simulation.harness.course import Course, ReplicationCourse
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
+from tests.simulation.harness.machines.virtual_loop import current_process
 from tests.simulation.racks.reader import ReaderInRack
 from tests.simulation.tiering.cluster import TieredCluster
 from tests.simulation.tiering.course import TieredTransactionsCourse
 from tests.simulation.transactions.course import MixedFaultsCourse
 from tests.simulation.transactions.history import History
 from tests.simulation.transactions.topics import data_partitions
-from tests.simulation.virtual_loop import current_process
 from wire.errors import ErrorCode
 
 RETURN_MS: Final = 500

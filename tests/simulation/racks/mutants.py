@@ -8,8 +8,8 @@ from unittest.mock import patch
 from broker.fetches.fetch_values import FetchResult
 from broker.fetches.rack_reader import RackReader
 from broker.replication.replica import Fetched, Replica
-from tests.simulation.kinds import RACK_TRANSACTIONS
-from tests.simulation.mutant import Mutants
+from tests.simulation.harness.kinds import RACK_TRANSACTIONS
+from tests.simulation.harness.mutant import Mutants
 
 MUTANTS = Mutants()
 mutant = MUTANTS.add

@@ -4,13 +4,13 @@ from typing import Any, Final
 
 from broker.transactions.transaction import TransactionPartition
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.consumer import FETCH_VERSION, Consumer
+from tests.simulation.harness.checkers.shadow import values_of
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.clients.consumer import FETCH_VERSION, Consumer
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.racks.route import Route
-from tests.simulation.shadow import values_of
 from tests.simulation.transactions.history import History
 from tests.simulation.transactions.reader import batches_with_outcomes
-from tests.simulation.watch import Key
 from wire.errors import ErrorCode
 from wire.identifiers import NO_EPOCH
 from wire.messages import ApiKey

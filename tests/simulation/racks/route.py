@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from tests.simulation.clients import Client
-from tests.simulation.watch import Key
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.clients.clients import Client
 
 
 class Route:

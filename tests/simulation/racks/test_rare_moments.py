@@ -4,8 +4,8 @@ import pytest
 
 from broker.replication.replica import ACKS_LEADER
 from metadata.requests import CreateTopicRequest
+from tests.simulation.harness.machines.virtual_loop import MACHINE_EPOCH_MS
 from tests.simulation.racks.zones import FAR, LEADER, NEAR, WRITTEN, Consumer, election_of, scenario
-from tests.simulation.virtual_loop import MACHINE_EPOCH_MS
 from wire.markers import Marker
 from wire.record_batch import build_batch, iterate_batches
 

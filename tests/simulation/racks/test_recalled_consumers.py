@@ -8,10 +8,10 @@ import pytest
 from broker.fetches import rack_reader
 from broker.replication.replica import ACKS_ALL, ACKS_LEADER
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange
-from tests.simulation.process import http_port_of
+from tests.simulation.harness.checkers.watch import TOPIC
+from tests.simulation.harness.machines.process import http_port_of
+from tests.simulation.harness.machines.virtual_loop import MACHINE_EPOCH_MS
 from tests.simulation.racks.zones import FAR, LEADER, NEAR, WRITTEN, Consumer, WholeInRacks, election_of, scenario
-from tests.simulation.virtual_loop import MACHINE_EPOCH_MS
-from tests.simulation.watch import TOPIC
 from wire.errors import RefusedError
 from wire.markers import Marker
 from wire.record_batch import build_batch

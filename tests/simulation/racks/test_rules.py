@@ -13,7 +13,7 @@ from metadata.broker_settings import CLUSTER_WIDE, FOLLOWER_READS
 from metadata.deciding import controller
 from metadata.image import METADATA_V8
 from metadata.requests import AlterBrokerConfigsRequest, ConfigChange, SetMetadataVersionRequest
-from tests.simulation.process import port_of
+from tests.simulation.harness.machines.process import port_of
 from tests.simulation.racks.zones import (
     FAR,
     LEADER,

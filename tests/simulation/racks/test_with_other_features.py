@@ -17,8 +17,9 @@ from metadata.requests import (
     SetAccessControlRequest,
 )
 from tests.simulation.everything.cluster import STORE
-from tests.simulation.nemesis import TOO_LITTLE_BYTES
-from tests.simulation.process import http_port_of, port_of
+from tests.simulation.harness.checkers.watch import TOPIC
+from tests.simulation.harness.faults.nemesis import TOO_LITTLE_BYTES
+from tests.simulation.harness.machines.process import http_port_of, port_of
 from tests.simulation.racks.zones import (
     FAR,
     LEADER,
@@ -31,7 +32,6 @@ from tests.simulation.racks.zones import (
     election_of,
     scenario,
 )
-from tests.simulation.watch import TOPIC
 from wire.markers import Marker
 
 END = len(WRITTEN)

@@ -14,12 +14,12 @@ from broker.replication.fetched import Fetched, visible_batches
 from broker.replication.replica import ACKS_ALL, Replica
 from logstore.log_answers import LogSlice
 from metadata.requests import AdminRequest, ConfigChange, CreateTopicRequest, ElectLeadersRequest, PartitionName
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster, simulated_cluster
 from tests.simulation.everything.cluster import WholeCluster
-from tests.simulation.run import EventLog
-from tests.simulation.virtual_loop import MACHINE_EPOCH_MS
-from tests.simulation.watch import TOPIC
+from tests.simulation.harness.checkers.watch import TOPIC
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.machines.cluster import SimulatedCluster, simulated_cluster
+from tests.simulation.harness.machines.virtual_loop import MACHINE_EPOCH_MS
+from tests.simulation.harness.run import EventLog
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData

@@ -26,14 +26,14 @@ from metadata.image import Topic
 from metadata.requests import CreateTopicRequest
 from metadata.topic_names import SCHEDULE_SHARDS, SCHEDULES_TOPIC
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.course import HEALED_WITHIN_S, Course
-from tests.simulation.nemesis import POINTS, Nemesis
+from tests.simulation.harness.checkers.watch import TOPIC
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.course import HEALED_WITHIN_S, Course
+from tests.simulation.harness.faults.nemesis import POINTS, Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
+from tests.simulation.harness.machines.virtual_loop import MACHINE_EPOCH_MS, current_process
 from tests.simulation.schedules.ledger import ROUNDING_MS, Ledger, Version
 from tests.simulation.transactions.topics import leader_of
-from tests.simulation.virtual_loop import MACHINE_EPOCH_MS, current_process
-from tests.simulation.watch import TOPIC
 from wire.errors import ErrorCode, RefusedError
 from wire.record_batch import Record, iterate_batches
 

@@ -10,8 +10,8 @@ from broker.schedules.calls import TicketUse
 from broker.schedules.core import ScheduleCore
 from broker.schedules.deliveries import Deliveries
 from broker.schedules.records import RECEIPTS
-from tests.simulation.kinds import SCHEDULES
-from tests.simulation.mutant import Mutants
+from tests.simulation.harness.kinds import SCHEDULES
+from tests.simulation.harness.mutant import Mutants
 
 MUTANTS = Mutants()
 mutant = MUTANTS.add

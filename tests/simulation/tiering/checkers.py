@@ -20,14 +20,14 @@ from metadata.image import Image
 from metadata.remote.remote_state import UploadedPartition
 from metadata.remote.topic_rules import has_remote_storage
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.shadow import values_of
+from tests.simulation.harness.checkers.shadow import values_of
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.machines.virtual_loop import current_process
 from tests.simulation.tiering.store import RemoteFiles
-from tests.simulation.virtual_loop import current_process
-from tests.simulation.watch import Key
 from wire.record_batch import iterate_batches
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster import SimulatedCluster
+    from tests.simulation.harness.machines.cluster import SimulatedCluster
 
 Result = TypeVar("Result")
 

@@ -9,7 +9,7 @@ from unittest.mock import patch
 from archive import manifests, objects
 from broker.remote import chunks, sweep
 from metadata.requests import ConfigChange
-from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.tiering.checkers import StoreCheckers
 from tests.simulation.tiering.store import SimulatedStore
 

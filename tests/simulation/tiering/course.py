@@ -4,8 +4,8 @@ from collections import Counter
 from typing import Final
 
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.consumer import Consumer
-from tests.simulation.course import HEALED_WITHIN_S, ReplicationCourse
+from tests.simulation.harness.clients.consumer import Consumer
+from tests.simulation.harness.course import HEALED_WITHIN_S, ReplicationCourse
 from tests.simulation.tiering.cluster import TieredCluster
 from tests.simulation.transactions.course import MixedFaultsCourse
 

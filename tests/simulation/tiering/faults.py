@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from broker.errors import OutcomeUnknownError
 from broker.record_deletion import delete_records
-from tests.simulation.nemesis import Nemesis
+from tests.simulation.harness.faults.nemesis import Nemesis
 from tests.simulation.tiering.cluster import TieredCluster
 from tests.simulation.transactions.faults import TransactionNemesis
 from wire.errors import RefusedError

@@ -14,8 +14,8 @@ from broker.remote.sweep import Sweep
 from logstore.log_answers import OffsetOutOfRangeError
 from logstore.partition_log import PartitionLog
 from metadata.remote.remote_state import NOTHING_UPLOADED
-from tests.simulation.kinds import TIERED_TRANSACTIONS, TIERING
-from tests.simulation.mutant import Mutants
+from tests.simulation.harness.kinds import TIERED_TRANSACTIONS, TIERING
+from tests.simulation.harness.mutant import Mutants
 
 MUTANTS = Mutants()
 mutant = MUTANTS.add

@@ -8,7 +8,7 @@ from random import Random
 from typing import Final
 
 from archive.store import StoreError, missing_file, truncated_file
-from tests.simulation.virtual_loop import VirtualLoop
+from tests.simulation.harness.machines.virtual_loop import VirtualLoop
 
 QUICK_S: Final = (0.001, 0.02)
 LATE_S: Final = (0.5, 4.0)

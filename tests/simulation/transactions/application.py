@@ -8,7 +8,7 @@ from random import Random
 from typing import Final
 
 from broker.transactions.transaction import TransactionPartition
-from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.transactions.history import Attempt, History
 from tests.simulation.transactions.producer import TransactionalProducer
 from tests.simulation.transactions.reader import CommittedReader

@@ -9,10 +9,10 @@ from typing import Any, Final, TypeVar
 from broker.groups.host import OFFSETS_TOPIC
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from metadata.requests import CreateTopicRequest
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.course import HEALED_WITHIN_S, Course
-from tests.simulation.nemesis import Nemesis
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.course import HEALED_WITHIN_S, Course
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.transactions.application import TIMEOUTS_MS, Application
 from tests.simulation.transactions.faults import moments_of_doubt, old_producers
 from tests.simulation.transactions.history import Attempt, History

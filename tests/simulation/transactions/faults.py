@@ -17,11 +17,11 @@ from broker.transactions.coordinator import TransactionCoordinator
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from broker.transactions.transaction import ENDING, Transaction
 from broker.transactions.transitions import LAST_EPOCH
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.nemesis import POINTS, Nemesis
+from tests.simulation.harness.faults.nemesis import POINTS, Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
+from tests.simulation.harness.machines.transport import Transport
+from tests.simulation.harness.machines.virtual_loop import current_process
 from tests.simulation.transactions.topics import COORDINATORS, leader_of
-from tests.simulation.transport import Transport
-from tests.simulation.virtual_loop import current_process
 
 SHARES: Final = {**dict.fromkeys(POINTS, 0.05), "syncs": 0.002, "decides": 0.7, "marks": 0.3, "verifies": 0.2}
 """`decides`: a decision is appended. `marks`: markers leave. `verifies`: a leader asks the coordinator."""

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.watch import Key
+from tests.simulation.harness.checkers.watch import Key
 from wire.identifiers import NO_OFFSET
 
 

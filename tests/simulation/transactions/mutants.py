@@ -18,8 +18,8 @@ from broker.transactions.transaction import ENDING, Transaction
 from logstore.partition_log import PartitionLog
 from logstore.producers.producer_state import ProducerState
 from logstore.producers.transactions import Transactions
-from tests.simulation.kinds import TRANSACTIONS
-from tests.simulation.mutant import Mutants
+from tests.simulation.harness.kinds import TRANSACTIONS
+from tests.simulation.harness.mutant import Mutants
 from wire.errors import ErrorCode
 from wire.markers import Marker
 

@@ -11,8 +11,8 @@ from itertools import pairwise
 from typing import Final
 
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.nemesis import Nemesis
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.transactions.course import TransactionCourse
 from tests.simulation.transactions.producer import TransactionalProducer
 from tests.simulation.transactions.topics import TOPIC_SETTINGS

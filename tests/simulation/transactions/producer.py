@@ -14,10 +14,10 @@ from typing import Any, Final
 from broker.producer import Producer
 from broker.transactions.transaction import TransactionPartition
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.client_connection import connect
-from tests.simulation.clients import Client
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.process import port_of
+from tests.simulation.harness.clients.client_connection import connect
+from tests.simulation.harness.clients.clients import Client
+from tests.simulation.harness.machines.cluster import SimulatedCluster
+from tests.simulation.harness.machines.process import port_of
 from tests.simulation.transactions.history import Attempt, History, Witness
 from tests.simulation.transactions.requests import NO_PRODUCER, Request, Requests
 from tests.simulation.transactions.topics import key_of

@@ -7,12 +7,12 @@ from typing import Any, Final
 
 from broker.groups.host import OFFSETS_TOPIC
 from broker.transactions.transaction import TransactionPartition
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.consumer import FETCH_VERSION, Consumer
-from tests.simulation.shadow import values_of
+from tests.simulation.harness.checkers.shadow import values_of
+from tests.simulation.harness.checkers.watch import Key
+from tests.simulation.harness.clients.consumer import FETCH_VERSION, Consumer
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 from tests.simulation.transactions.history import History
 from tests.simulation.transactions.topics import LASTING_TOPIC, data_partitions, key_of
-from tests.simulation.watch import Key
 from wire.errors import ErrorCode
 from wire.identifiers import NO_OFFSET
 from wire.markers import read_marker

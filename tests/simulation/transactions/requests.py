@@ -7,8 +7,8 @@ from broker.groups.host import OFFSETS_TOPIC
 from broker.producer import Producer
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from broker.transactions.transaction import TransactionPartition
+from tests.simulation.harness.machines.virtual_loop import MACHINE_EPOCH_MS
 from tests.simulation.transactions.topics import LASTING_TOPIC, state_partition
-from tests.simulation.virtual_loop import MACHINE_EPOCH_MS
 from wire.messages import ApiKey
 from wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from wire.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic

@@ -17,9 +17,10 @@ from logstore.files.partition_folder import folder_name
 from logstore.set_aside import SET_ASIDE
 from metadata.requests import ElectLeadersRequest, PartitionReassignment, ReassignPartitionsRequest
 from tests.broker.replication.model_checkers import ViolationError
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.nemesis import Nemesis
-from tests.simulation.process import FETCH_WAIT_MS, SESSION_TIMEOUT_MS
+from tests.simulation.harness.faults.nemesis import Nemesis
+from tests.simulation.harness.machines.cluster import SimulatedCluster
+from tests.simulation.harness.machines.process import FETCH_WAIT_MS, SESSION_TIMEOUT_MS
+from tests.simulation.harness.machines.transport import Transport
 from tests.simulation.transactions.course import TransactionCourse
 from tests.simulation.transactions.faults import calling_end, hold
 from tests.simulation.transactions.history import Attempt
@@ -32,7 +33,6 @@ from tests.simulation.transactions.topics import (
     leader_of,
     state_partition,
 )
-from tests.simulation.transport import Transport
 from wire.errors import RefusedError
 
 NAME: Final = "id"

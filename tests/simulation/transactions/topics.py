@@ -5,8 +5,8 @@ from typing import Final
 from broker.coordination.host import key_hash
 from broker.transactions.host import TRANSACTIONS_TOPIC
 from broker.transactions.transaction import TransactionPartition
-from tests.simulation.cluster import SimulatedCluster
-from tests.simulation.watch import TOPIC, Key
+from tests.simulation.harness.checkers.watch import TOPIC, Key
+from tests.simulation.harness.machines.cluster import SimulatedCluster
 
 LASTING_TOPIC: Final = "audit"
 """Never deleted, so a part of a transaction outlives `TOPIC`. Groups commit offsets for its one partition."""

@@ -7,8 +7,8 @@ import pytest
 
 from api.kafka.settings import KafkaSettings
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.login.logins import create_user
-from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster
 
 

@@ -6,7 +6,7 @@ from broker.node import Node
 from metadata.access.credentials import ScramMechanism
 from metadata.access.scram import ScramClient, credentials_of
 from metadata.requests import AlterUserRequest
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.raw_client import RawClient
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.sasl_authenticate import SaslAuthenticateRequest

@@ -12,9 +12,9 @@ from metadata.access.access_state import AccessControl
 from metadata.deciding import controller
 from metadata.image import Endpoint
 from metadata.requests import SetAccessControlRequest, SetMetadataVersionRequest
+from tests.api.kafka.harness.messages import fetch, produce, produced
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.login.logins import create_user, handshake
-from tests.api.kafka.messages import fetch, produce, produced
-from tests.api.kafka.raw_client import RawClient
 from tests.clusters import LOOPBACK, RealCluster
 from tests.waiting import until
 from wire.errors import ErrorCode

@@ -7,9 +7,9 @@ import pytest
 
 from api.kafka.login import login_connection
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
+from tests.api.kafka.harness.messages import fetch, fetched, produce, produced, values
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.login.logins import authenticate, create_user, handshake, log_in
-from tests.api.kafka.messages import fetch, fetched, produce, produced, values
-from tests.api.kafka.raw_client import RawClient
 from tests.waiting import until
 from wire.errors import ErrorCode
 from wire.messages import ApiKey

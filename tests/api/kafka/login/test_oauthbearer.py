@@ -8,8 +8,8 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from broker.access.listener_security import ListenerSecurity, SaslMechanism
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.login.logins import authenticate, handshake
-from tests.api.kafka.raw_client import RawClient
 from tests.clusters import RealCluster
 from wire.errors import ErrorCode
 from wire.messages import ApiKey

@@ -5,8 +5,8 @@ import hashlib
 import pytest
 
 from metadata.access.credentials import ScramMechanism
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.login.logins import log_in
-from tests.api.kafka.raw_client import RawClient
 from wire.errors import ErrorCode
 from wire.messages import ApiKey
 from wire.messages.alter_user_scram_credentials import (

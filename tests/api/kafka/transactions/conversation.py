@@ -13,7 +13,7 @@ import tempfile
 from pathlib import Path
 
 from scripts.bench.peers.kafka_servers import kafka
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.raw_client import RawClient
 from tests.api.kafka.transactions.steps import Steps
 
 FOLDER = Path(__file__).with_name("conversations")

@@ -9,8 +9,8 @@ import asyncio
 from collections import Counter
 from typing import Any
 
-from tests.api.kafka.messages import batch, fetch, fetched, produce, produced
-from tests.api.kafka.raw_client import RawClient
+from tests.api.kafka.harness.messages import batch, fetch, fetched, produce, produced
+from tests.api.kafka.harness.raw_client import RawClient
 from wire.answer_errors import error_codes
 from wire.errors import ErrorCode
 from wire.messages import API, ApiKey

@@ -6,9 +6,9 @@ from structlog.testing import capture_logs
 from broker.transactions.transaction import HTTP_ID_PREFIX
 from metadata.access.acls import Operation, ResourceType
 from metadata.requests import SetMetadataVersionRequest
-from tests.api.kafka.messages import batch, produce
-from tests.api.kafka.raw_client import RawClient
-from tests.api.kafka.rights import CLOSED, allow, connect_as, coordinate, set_acls
+from tests.api.kafka.harness.messages import batch, produce
+from tests.api.kafka.harness.raw_client import RawClient
+from tests.api.kafka.harness.rights import CLOSED, allow, connect_as, coordinate, set_acls
 from tests.api.kafka.transactions.conversation import KRAFT_SETTINGS
 from tests.api.kafka.transactions.steps import Steps
 from tests.clusters import RealCluster

@@ -1,0 +1,161 @@
+"""Groups of KIP-848 at a real node: patterns and rights, and how both listeners show such a group."""
+
+from contextlib import closing
+from uuid import UUID
+
+import pytest
+from msgspec import structs
+
+from broker.transactions.calls import InitProducer
+from metadata.access.acls import Operation, ResourceType
+from tests.api.http.harness.real_groups import C, group_cluster
+from tests.api.kafka.harness.group_requests import commit, coordinator
+from tests.api.kafka.harness.raw_client import RawClient
+from tests.api.kafka.harness.rights import CLOSED, allow, connect_as, coordinate, set_acls
+from tests.clusters import RealCluster, create
+from wire.answer_errors import error_codes
+from wire.errors import ErrorCode
+from wire.messages import ApiKey
+from wire.messages.api_versions import ApiVersionsRequest
+from wire.messages.consumer_group_describe import ConsumerGroupDescribeRequest
+from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from wire.messages.delete_groups import DeleteGroupsRequest
+from wire.messages.describe_groups import DescribeGroupsRequest
+from wire.messages.list_groups import ListedGroup, ListGroupsRequest
+from wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from wire.messages.txn_offset_commit import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+)
+
+GROUPS = f"{C}/consumer-groups"
+
+
+async def beat(client, epoch=0, version=1, **fields):
+    if epoch == 0:
+        fields = {"rebalance_timeout_ms": 9_000, "topic_partitions": []} | fields
+    request = ConsumerGroupHeartbeatRequest(**({"group_id": "g", "member_id": "m/1", "member_epoch": epoch} | fields))
+    return await client.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, request, version)
+
+
+async def describe(client, group_id="g"):
+    return (await client.ask(ApiKey.CONSUMER_GROUP_DESCRIBE, ConsumerGroupDescribeRequest([group_id]))).groups[0]
+
+
+@pytest.fixture
+async def api(tmp_path):
+    async with group_cluster(tmp_path, size=1) as made:
+        await made.ready("t", 2)
+        with closing(await RawClient.connect(made.cluster.nodes[0].clients.port)) as made.kafka:
+            await coordinator(made.kafka)
+            yield made
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_both_listeners_show_the_group(api):
+    async def fields(path, *names):
+        body = (await api("GET", f"{GROUPS}{path}")).body
+        return [tuple(one[name] for name in names) for one in body.get("data", [body])]
+
+    kafka, epoch = api.kafka, (await beat(api.kafka, subscribed_topic_names=["t"])).member_epoch
+    await api.produce("t", 0, "a", "b", "c")
+    codes = [
+        await commit(kafka, 1, member="m/1", generation=epoch + more, version=v) for more, v in ((0, 9), (1, 9), (1, 8))
+    ]
+    assert [ErrorCode.NONE, ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.ILLEGAL_GENERATION] == codes
+    stale = await kafka.ask(ApiKey.OFFSET_FETCH, OffsetFetchRequest(groups=[OffsetFetchRequestGroup("g", "m/1", 9)]))
+    assert ErrorCode.STALE_MEMBER_EPOCH == stale.groups[0].error_code
+    assert [("CONSUMER", "STABLE", "uniform")] == await fields("?state=stable", "type", "state", "partition_assignor")
+    assert [("m/1", 45_000, "CONSUMER")] == await fields(
+        "/g/consumers", "consumer_id", "session_timeout_ms", "protocol"
+    )
+    assert [("m/1", 2), ("m/1", None)] == await fields("/g/lags", "consumer_id", "lag")
+    assert 409 == (await api("DELETE", f"{GROUPS}/g")).status
+    assert (
+        "stop its members"
+        in (await kafka.ask(ApiKey.DELETE_GROUPS, DeleteGroupsRequest(["g"]))).results[0].error_message
+    )
+    listed = await kafka.ask(ApiKey.LIST_GROUPS, ListGroupsRequest(types_filter=["Consumer"]))
+    assert [ListedGroup("g", "consumer", "Stable", "consumer")] == listed.groups
+    [member] = (await describe(kafka)).members
+    assert [("t", [0, 1])] == [(one.topic_name, one.partitions) for one in member.target_assignment.topic_partitions]
+    assert ErrorCode.GROUP_ID_NOT_FOUND == (await describe(kafka, "other")).error_code
+    second = await beat(kafka, version=0, member_id="", subscribed_topic_names=["t"])
+    [classic] = (await kafka.ask(ApiKey.DESCRIBE_GROUPS, DescribeGroupsRequest(["g"]))).groups
+    assert ("CompletingRebalance", second.member_id) == (classic.group_state, classic.members[1].member_id)
+    metrics = str((await api("GET", "/metrics")).body)
+    assert 'kraft_groups{type="consumer",state="Reconciling"} 1' in metrics
+    assert 'kafka_consumergroup_members{consumergroup="g"} 2' in metrics
+    partition = api.cluster.running_nodes[0].groups.partition_of("g")
+    path = f"{C}/topics/__consumer_offsets/partitions/{partition}/records?offset=0&format=decoded"
+    assert "ConsumerGroupCurrentMemberAssignment" in str((await api("GET", path)).body)
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_offsets_of_a_transaction_are_fenced_by_the_epoch_of_their_member(api):
+    async def send(version, epoch, topic_id=None):
+        topic = TxnOffsetCommitRequestTopic(
+            "t", topic_id or node.image.topic_ids["t"], [TxnOffsetCommitRequestPartition(1, 7)]
+        )
+        request = TxnOffsetCommitRequest("id", "g", *producer, epoch, "m/1", None, [topic])
+        return error_codes(await api.kafka.ask(ApiKey.TXN_OFFSET_COMMIT, request, version))
+
+    node = api.cluster.running_nodes[0]
+    await coordinate(node, transactions=True)
+    await node.transactions.init_producer(InitProducer("id", 60_000))
+    producer = node.transactions.describe("id").producer
+    epoch = (await beat(api.kafka, subscribed_topic_names=["t"])).member_epoch
+    assert [ErrorCode.ILLEGAL_GENERATION, ErrorCode.STALE_MEMBER_EPOCH] == await send(5, epoch - 1) + await send(
+        6, epoch - 1
+    )
+    assert [ErrorCode.UNKNOWN_TOPIC_ID] == await send(6, epoch, UUID(int=7))
+    assert [] == await send(6, epoch)
+    assert [("t", 1)] == [*node.groups.shard("g").offsets.unstable_partitions("g")]
+
+
+async def test_before_the_upgrade_a_member_learns_what_to_do(api, monkeypatch):
+    async def level():
+        features = (await api.kafka.ask(ApiKey.API_VERSIONS, ApiVersionsRequest("a", "1"))).finalized_features
+        return {one.name: one.max_version_level for one in features}.get("group.version")
+
+    node = api.cluster.running_nodes[0]
+    assert 1 == await level()
+    older = structs.replace(node.image, cluster_metadata_version=3)
+    with monkeypatch.context() as patch:
+        patch.setattr(type(node), "image", property(lambda _: older))
+        answer = await beat(api.kafka, subscribed_topic_names=["t"])
+        assert (ErrorCode.UNSUPPORTED_VERSION, None) == (answer.error_code, await level())
+    assert "kraft cluster upgrade" in answer.error_message
+
+
+async def test_a_pattern_matches_whole_names_that_the_member_may_describe(tmp_path):
+    def sees(*names):
+        topics = (allow("bob", Operation.DESCRIBE, ResourceType.TOPIC, name) for name in names)
+        return set_acls(node, allow("bob", Operation.READ, ResourceType.GROUP, "g"), *topics)
+
+    async def assigned():
+        nonlocal answer
+        owned = answer.assignment.topic_partitions
+        full = {"rebalance_timeout_ms": 9_000, "subscribed_topic_names": [], "topic_partitions": owned}
+        answer = await beat(bob, answer.member_epoch, **full)
+        return {node.image.topics[one.topic_id].name for one in answer.assignment.topic_partitions}
+
+    async with RealCluster(tmp_path, 1, [*CLOSED, "offsets.topic.num.partitions=1"]) as cluster:
+        (node,) = cluster.running_nodes
+        await coordinate(node)
+        for name in ("a1", "a2", "xa1"):
+            await create(node, name)
+        await sees("a1", "a3", "xa1")
+        with closing(await connect_as(cluster.nodes[0].clients, "bob")) as bob:
+            assert ErrorCode.INVALID_REGULAR_EXPRESSION == (await beat(bob, subscribed_topic_regex="(?=a)")).error_code
+            assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == (await beat(bob, subscribed_topic_names=["a2"])).error_code
+            answer = await beat(bob, subscribed_topic_regex=r"a\d")
+            assert {"a1"} == await assigned()
+            await create(node, "a3")
+            assert {"a1", "a3"} == await assigned()
+            await sees("a2", "a3")
+            assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == (await describe(bob)).error_code
+            assert [{"a3"}, {"a2", "a3"}] == [await assigned(), await assigned()]

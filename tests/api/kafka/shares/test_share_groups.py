@@ -1,0 +1,454 @@
+"""Share groups over Kafka's protocol: members, sessions, acknowledgements and offsets (Q1, Q3)."""
+
+import asyncio
+from contextlib import closing
+
+import pytest
+import pytest_asyncio
+
+from broker.fetches.large_batches import Turn
+from broker.groups.share import assignor
+from broker.replication.replica import ACKS_ALL
+from metadata.access.acls import Operation, ResourceType
+from tests.api.http.harness.queues import HttpQueue
+from tests.api.http.harness.real_groups import C, group_cluster
+from tests.api.kafka.harness.group_requests import joining
+from tests.api.kafka.harness.raw_client import RawClient
+from tests.api.kafka.harness.rights import CLOSED, allow, connect_as, coordinate, set_acls
+from tests.waiting import until
+from wire.errors import ErrorCode
+from wire.messages import ApiKey
+from wire.messages import alter_share_group_offsets as alter
+from wire.messages import delete_share_group_offsets as delete
+from wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from wire.messages.delete_groups import DeleteGroupsRequest
+from wire.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest, RequestGroup
+from wire.messages.list_groups import ListGroupsRequest
+from wire.messages.share_acknowledge import (
+    AcknowledgementBatch,
+    AcknowledgePartition,
+    AcknowledgeTopic,
+    ShareAcknowledgeRequest,
+)
+from wire.messages.share_fetch import ShareFetchRequest
+from wire.messages.share_group_describe import ShareGroupDescribeRequest
+from wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from wire.record_batch import Compression, build_batch, iterate_batches
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
+EARLIEST = {"share_auto_offset_reset": "earliest"}
+
+
+@pytest.fixture(autouse=True)
+def nothing_left_open():
+    """Members close their connections on this module's loop."""
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def node(tmp_path_factory):
+    async with group_cluster(tmp_path_factory.mktemp("shares"), size=1) as api:
+        await coordinate(api.cluster.running_nodes[0])
+        api.clients = []
+        yield api
+        for client in api.clients:
+            client.close()
+
+
+class Member:
+    def __init__(self, queue, client, name):
+        self.queue, self.client, self.name = queue, client, name
+        self.epoch = self.session_epoch = 0
+        self.partitions = []
+
+    async def heartbeat(self, epoch=None, topics=None):
+        request = ShareGroupHeartbeatRequest(
+            self.queue.name, self.name, self.epoch if epoch is None else epoch, None, topics
+        )
+        answer = await self.client.ask(ApiKey.SHARE_GROUP_HEARTBEAT, request)
+        if not answer.error_code:
+            self.epoch = answer.member_epoch
+        if answer.assignment is not None:
+            self.partitions = [index for one in answer.assignment.topic_partitions for index in one.partitions]
+        return answer
+
+    async def wait_for(self, count):
+        async with asyncio.timeout(60):
+            while len(self.partitions) != count:
+                assert 0 == (await self.heartbeat()).error_code
+                await asyncio.sleep(0.005)
+
+    def _fields(self, acknowledged, epoch):
+        batches = [AcknowledgementBatch(first, last, types) for first, last, *types in acknowledged]
+        is_named = batches or not self.session_epoch
+        named = [AcknowledgeTopic(self.queue.topic.topic_id, [AcknowledgePartition(0, batches)])] if is_named else []
+        self.session_epoch += epoch is None
+        return {
+            "group_id": self.queue.name,
+            "member_id": self.name,
+            "share_session_epoch": self.session_epoch - 1 if epoch is None else epoch,
+            "is_renew_ack": any(RENEW in one[2:] for one in acknowledged),
+            "topics": named,
+        }
+
+    async def ask(self, *acknowledged, count=100, wait_ms=0, epoch=None, **more):
+        request = ShareFetchRequest(max_records=count, max_wait_ms=wait_ms, **self._fields(acknowledged, epoch), **more)
+        return await self.client.ask(ApiKey.SHARE_FETCH, request)
+
+    async def fetch(self, *acknowledged, **options):
+        """Offset and delivery count of each record; the batches have no others."""
+        answer = await self.ask(*acknowledged, **options)
+        parts = [one for topic in answer.responses for one in topic.partitions]
+        assert not any([answer.error_code, *(one.error_code or one.acknowledge_error_code for one in parts)]), answer
+        ranges = [some for one in parts for some in one.acquired_records]
+        found = {at: one.delivery_count for one in ranges for at in range(one.first_offset, one.last_offset + 1)}
+        batches = [batch for one in parts for batch in iterate_batches(one.records)]
+        assert [*found] == [record.offset for batch in batches for record in batch.records()]
+        return found
+
+    async def acknowledge(self, *acknowledged, epoch=None):
+        request = ShareAcknowledgeRequest(**self._fields(acknowledged, epoch))
+        answer = await self.client.ask(ApiKey.SHARE_ACKNOWLEDGE, request)
+        return ErrorCode(answer.error_code or sum(one.error_code for t in answer.responses for one in t.partitions))
+
+
+async def join(queue, name="m", *, count=1, client=None):
+    client = client or await RawClient.connect(queue.api.cluster.nodes[0].clients.port)
+    getattr(queue.api, "clients", []).append(client)
+    member = Member(queue, client, name)
+    await member.heartbeat(topics=[queue.name])
+    await member.wait_for(count)
+    return member
+
+
+async def offsets(member):
+    request = DescribeShareGroupOffsetsRequest([RequestGroup(member.queue.name, None)])
+    (group,) = (await member.client.ask(ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, request)).groups
+    return [(one.start_offset, one.lag) for topic in group.topics for one in topic.partitions]
+
+
+async def test_latest_is_fixed_by_the_first_assignment_and_new_partitions_begin_at_0(node):
+    queue = await HttpQueue(node).create("old")
+    member = await join(queue)
+    await queue.produce("new")
+    assert 200 == (await node("PATCH", f"{C}/topics/{queue.name}", json={"partitions_count": 2})).status
+    await queue.produce("added", partition=1)
+    await member.wait_for(2)
+    assert [(1, 1), (0, 1)] == await offsets(member)
+    assert {1: 1} == await member.fetch()
+    assert [("added", {})] == [
+        (one["value"]["data"], (await queue.described())["presets"]) for one in await queue.acquire()
+    ]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_q8_a_member_gets_no_job_of_a_paused_queue_and_only_as_many_as_the_limit_allows(node):
+    queue = await HttpQueue(node).create("a", "b", "c", share_paused="true", share_rate_limit="1/h", **EARLIEST)
+    member = await join(queue)
+    assert {} == await member.fetch(wait_ms=20)
+    waiting = asyncio.ensure_future(member.fetch(wait_ms=30_000))
+    await queue.configure(share_paused="false")
+    assert {0: 1} == await waiting
+    async with asyncio.timeout(10):  # Q7: the response to the verdict does not wait for the next permit
+        assert {} == await member.fetch((0, 0, ACCEPT), wait_ms=30_000)
+    await queue.configure(share_rate_limit="1000/s")
+    async with asyncio.timeout(60):  # a member that never waits gets jobs too
+        while not (found := await member.fetch()):
+            pass
+    assert 1 == found[1]
+
+
+async def test_q9_a_member_gets_one_job_of_each_key_at_a_time(node):
+    queue = await HttpQueue(node).create(share_order="key", **EARLIEST)
+    await queue.produce_keyed("a1", "a2", "b1", "a3", "-", compression=Compression.GZIP)
+    member = await join(queue)
+    assert {0: 1, 2: 1, 4: 1} == await member.fetch(wait_ms=30_000)
+    assert {0: 2} == await member.fetch((0, 0, RELEASE))
+    assert {1: 1} == await member.fetch((0, 0, ACCEPT))
+
+
+@pytest.mark.long
+@pytest.mark.ci
+async def test_one_setting_gives_the_presets_to_new_groups_of_kafka_clients(node):
+    earlier, queue = await HttpQueue(node).create(), await HttpQueue(node).create("old")
+    await join(earlier)
+    setting = f"{C}/broker-configs/group.share.presets.enable"
+    assert 204 == (await node("PUT", setting, json={"value": True})).status
+    try:
+        announced = await node("GET", f"{C}/groups/{queue.name}/configs/share.auto.offset.reset")
+        assert "earliest" == announced.body["value"]
+        member = await join(queue)
+        await join(earlier, "second")
+        request = ShareGroupHeartbeatRequest("no topic's name", "m", 0, None, [queue.name])
+        refusal = await member.client.ask(ApiKey.SHARE_GROUP_HEARTBEAT, request)
+        assert ErrorCode.INVALID_GROUP_ID == refusal.error_code
+    finally:
+        await node("DELETE", setting)
+    assert {0: 1} == await member.fetch()
+    assert ErrorCode.NONE == await member.acknowledge((0, 0, REJECT))
+    await queue.described(dead_count=1)
+    assert ["old"] == await node.values(f"dlq.{queue.name}")
+    assert {} == (await earlier.described())["presets"]
+    assert node.cluster.running_nodes[0].image.topic(f"dlq.{earlier.name}") is None
+
+
+async def test_a_group_may_start_some_time_back(node):
+    queue, broker = (
+        await HttpQueue(node).create(share_auto_offset_reset="by_duration:PT1H"),
+        node.cluster.running_nodes[0],
+    )
+    batch = build_batch([(None, b"", (), broker.clock.wall_ms() - minutes * 60_000) for minutes in (90, 30, 0)])
+    await broker.replica(queue.topic.topic_id, 0).append(batch, acks=ACKS_ALL, timeout_ms=30_000)
+    assert {1: 1, 2: 1} == await (await join(queue)).fetch()
+
+
+async def test_a_member_gets_no_more_of_a_large_batch_than_it_asks_for(node):
+    queue = await HttpQueue(node).create(**EARLIEST)
+    batch = build_batch([(None, b"x" * 100, (), 1)] * 5000, compression=Compression.LZ4)
+    await node.cluster.running_nodes[0].replica(queue.topic.topic_id, 0).append(batch, acks=ACKS_ALL, timeout_ms=30_000)
+    one, other = await join(queue, "one"), await join(queue, "other")
+    assert dict.fromkeys(range(10), 1) == await one.fetch(count=10)
+    assert {} == await other.fetch(max_bytes=0)
+    assert {10: 1, 11: 1} == await other.fetch(max_bytes=300)
+    assert {1: 2, 4: 2, 5: 2, 12: 1} == await one.fetch(
+        (0, 3, ACCEPT, RELEASE, REJECT, ACCEPT), (4, 5, RELEASE), count=4
+    )
+    assert 1990 == len(await other.fetch(count=5000))
+    await queue.described(acquired_count=2000, dropped_count=1, lag=4997)
+
+
+async def test_the_acknowledgements_of_a_partition_count_all_or_none(node):
+    queue = await HttpQueue(node).create(*"abcd", **EARLIEST)
+    one, other = await join(queue, "one"), await join(queue, "other")
+    assert ({0: 1, 1: 1}, {2: 1}) == (await one.fetch(count=2), await other.fetch(count=1))
+    assert ErrorCode.INVALID_RECORD_STATE == await one.acknowledge((0, 0, ACCEPT), (2, 2, ACCEPT))
+    assert ErrorCode.INVALID_RECORD_STATE == await one.acknowledge((0, 2**62, ACCEPT))
+    twice = ShareAcknowledgeRequest(**one._fields([(0, 0, ACCEPT)], None))
+    twice.topics[0].partitions.append(AcknowledgePartition(0, [AcknowledgementBatch(2, 2, [ACCEPT])]))
+    assert (await one.client.ask(ApiKey.SHARE_ACKNOWLEDGE, twice)).responses[0].partitions[0].error_code
+    for invalid in [(1, 0, ACCEPT)], [(0, 1, 9)], [(0, 1)], [(0, 2, ACCEPT, ACCEPT)], [(1, 1, ACCEPT), (0, 0, ACCEPT)]:
+        assert ErrorCode.INVALID_REQUEST == await one.acknowledge(*invalid)
+    assert [(0, 4)] == await offsets(one)
+    assert {} == await one.fetch((0, 0, ACCEPT), (1, 1, RENEW)), "a fetch that renews acquires nothing"
+    assert ErrorCode.NONE == await one.acknowledge((0, 1, ACCEPT)), "offsets below the first unfinished one are ignored"
+    assert [(2, 2)] == await offsets(one)
+
+
+async def test_a_closed_session_or_connection_frees_its_records_at_once(node):
+    queue = await HttpQueue(node).create(*"ab", share_retry_delays_ms=600_000, **EARLIEST)
+    closing, dying, last = [await join(queue, name) for name in ("closing", "dying", "last")]
+    assert {0: 1, 1: 1} == await closing.fetch()
+    waiting = asyncio.create_task(dying.fetch(wait_ms=60_000))
+    await closing.heartbeat(epoch=-1)
+    assert ErrorCode.NONE == await closing.acknowledge((0, 0, ACCEPT), epoch=-1)
+    assert {1: 2} == await waiting
+    dying.client.close()
+    assert {1: 3} == await last.fetch(wait_ms=60_000)
+    assert ErrorCode.SHARE_SESSION_NOT_FOUND == await closing.acknowledge()
+    assert ErrorCode.INVALID_SHARE_SESSION_EPOCH == (await last.ask(epoch=7)).error_code
+    assert ErrorCode.INVALID_SHARE_SESSION_EPOCH == await last.acknowledge(epoch=0)
+    assert ErrorCode.INVALID_REQUEST == (await last.ask((1, 1, ACCEPT), epoch=0)).error_code
+
+
+async def test_members_are_fenced_and_expire_but_the_group_never_does(node):
+    queue = await HttpQueue(node).create("a", share_session_timeout_ms=60_000)
+    member = await join(queue)
+    assert (None, 5000) == ((quiet := await member.heartbeat()).assignment, quiet.heartbeat_interval_ms)
+    assert ErrorCode.FENCED_MEMBER_EPOCH == (await member.heartbeat(epoch=member.epoch + 1)).error_code
+    (group,) = (await member.client.ask(ApiKey.SHARE_GROUP_DESCRIBE, ShareGroupDescribeRequest([queue.name]))).groups
+    assert ("Stable", [[0]]) == (
+        group.group_state,
+        [one.partitions for one in group.members[0].assignment.topic_partitions],
+    )
+    listed = await member.client.ask(ApiKey.LIST_GROUPS, ListGroupsRequest(types_filter=["Share"]))
+    assert (queue.name, "share") in [(one.group_id, one.protocol_type) for one in listed.groups]
+    await queue.configure(share_session_timeout_ms=100)
+    await member.heartbeat()
+    await queue.described(state="EMPTY")
+    assert ErrorCode.UNKNOWN_MEMBER_ID == (await member.heartbeat()).error_code
+    shard = node.cluster.running_nodes[0].groups.shard(queue.name)
+    shard.execute(lambda core, now: core.offsets.expire([queue.name], now._replace(wall_ms=2**60)))
+    assert [(1, 0)] == await offsets(member)
+
+
+async def test_a_heartbeat_that_could_not_be_stored_is_refused(node):
+    queue = await HttpQueue(node).create()
+    member = await join(queue)
+    request, octets = ShareGroupHeartbeatRequest(queue.name, "?" * 20_000, 0, None, [queue.name]), b"\xff" * 20_000
+    answer = await member.client.ask(ApiKey.SHARE_GROUP_HEARTBEAT, request, instead=(b"?" * 20_000, octets))
+    assert ErrorCode.INVALID_REQUEST == answer.error_code, "each of these bytes is read as three"
+    names = [f"{number:0>30000}" for number in range(100)]
+    assert ErrorCode.INVALID_REQUEST == (await member.heartbeat(topics=names)).error_code
+    assert 0 == (await member.heartbeat()).error_code
+
+
+async def test_a_large_group_divides_its_partitions_so_that_each_has_a_member(node, monkeypatch):
+    monkeypatch.setattr(assignor, "PAIRS_MAX", 6)
+    queue = await HttpQueue(node).create(partitions=5)
+    members = [await join(queue, name, count=count) for name, count in (("a", 5), ("b", 3), ("c", 2))]
+    for member in members:
+        await member.wait_for(2)
+    assert {*range(5)} == {index for member in members for index in member.partitions}
+
+
+async def test_one_id_is_one_group_of_one_type(node):
+    queue, classic = await HttpQueue(node).create(), await HttpQueue(node).create()
+    member = await join(queue)
+    await node.commit(classic.name, {(classic.name, 0): 0})
+    assert (
+        ErrorCode.GROUP_ID_NOT_FOUND == (await Member(classic, member.client, "m").heartbeat(topics=["t"])).error_code
+    )
+    joined = await member.client.ask(ApiKey.JOIN_GROUP, joining(group=queue.name))
+    assert ErrorCode.INCONSISTENT_GROUP_PROTOCOL == joined.error_code
+    await member.heartbeat(epoch=-1)
+    beat = ConsumerGroupHeartbeatRequest(
+        queue.name, "m", rebalance_timeout_ms=1000, subscribed_topic_names=["t"], topic_partitions=[]
+    )
+    assert ErrorCode.GROUP_ID_NOT_FOUND == (await member.client.ask(ApiKey.CONSUMER_GROUP_HEARTBEAT, beat)).error_code
+
+
+async def test_offsets_are_altered_and_deleted_only_without_members(node):
+    queue = await HttpQueue(node).create(*"abc", **EARLIEST)
+    member = await join(queue)
+    await member.fetch()
+
+    async def change(offset):
+        topics = [alter.RequestTopic(queue.name, [alter.RequestPartition(0, offset)])]
+        requests = {
+            ApiKey.ALTER_SHARE_GROUP_OFFSETS: alter.AlterShareGroupOffsetsRequest(queue.name, topics),
+            ApiKey.DELETE_SHARE_GROUP_OFFSETS: delete.DeleteShareGroupOffsetsRequest(
+                queue.name, [delete.RequestTopic(queue.name)]
+            ),
+        }
+        key = ApiKey.DELETE_SHARE_GROUP_OFFSETS if offset is None else ApiKey.ALTER_SHARE_GROUP_OFFSETS
+        return (await member.client.ask(key, requests[key])).error_code
+
+    async def delete_group():
+        return (await member.client.ask(ApiKey.DELETE_GROUPS, DeleteGroupsRequest([queue.name]))).results[0].error_code
+
+    assert [ErrorCode.NON_EMPTY_GROUP] * 3 == [await change(1), await change(None), await delete_group()]
+    await member.heartbeat(epoch=-1)
+    assert (0, [(3, 0)]) == (await change(99), await offsets(member))
+    assert (0, [(1, 2)]) == (await change(1), await offsets(member))
+    assert ErrorCode.INVALID_RECORD_STATE == await member.acknowledge((1, 1, ACCEPT))
+    assert {1: 1, 2: 1} == await member.fetch()
+    assert (0, []) == (await change(None), await offsets(member))
+    (refused,) = (await member.ask(wait_ms=200)).responses[0].partitions
+    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == refused.error_code
+    assert [ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND] == [await delete_group(), await delete_group()]
+
+
+async def test_a_new_coordinator_has_members_and_states_and_forgets_deleted_topics(node):
+    queue, broker = await HttpQueue(node).create(*"ab", **EARLIEST), node.cluster.running_nodes[0]
+    member = await join(queue)
+    await member.fetch()
+    former = broker.groups.shard(queue.name)
+    former.resign()
+    assert ErrorCode.NONE == await member.acknowledge((0, 0, ACCEPT))
+    assert former is not broker.groups.shard(queue.name)
+    assert (0, None) == ((answer := await member.heartbeat()).error_code, answer.assignment)
+    assert [(1, 1)] == await offsets(member)
+    await node("DELETE", f"{C}/topics/{queue.name}")
+    await member.wait_for(0)
+    await broker.shares.coordinator.watch()
+    assert {} == broker.shares.coordinator.group(queue.name).states
+
+
+async def test_a_session_needs_the_right_to_read_at_every_request(tmp_path):
+    async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
+        queue, broker = await HttpQueue(api).create(), api.cluster.running_nodes[0]
+        await coordinate(broker)
+        reading = [allow("bob", Operation.READ, kind, queue.name) for kind in (ResourceType.GROUP, ResourceType.TOPIC)]
+        await set_acls(broker, *reading)
+        member = await join(queue, client=await connect_as(api.cluster.nodes[0].listener, "bob"))
+        waiting = asyncio.create_task(member.ask(wait_ms=60_000))
+        await until(lambda: broker.shares.leader.queue(queue.name, (queue.topic.topic_id, 0)).waiters)
+        await set_acls(broker, reading[0])
+        batch = build_batch([(None, b"secret", (), 1)])
+        await broker.replica(queue.topic.topic_id, 0).append(batch, acks=ACKS_ALL, timeout_ms=30_000)
+        for answer in await waiting, await member.ask():
+            assert [(ErrorCode.TOPIC_AUTHORIZATION_FAILED, b"")] == [
+                (one.error_code, one.records) for one in answer.responses[0].partitions
+            ]
+        assert ErrorCode.TOPIC_AUTHORIZATION_FAILED == await member.acknowledge((0, 0, ACCEPT))
+        member.client.close()
+
+
+async def test_a_share_group_shows_a_topic_only_to_who_may_describe_it(tmp_path):
+    async def shown(*acls):
+        await set_acls(broker, *acls)
+        (group,) = (await bob.ask(ApiKey.SHARE_GROUP_DESCRIBE, ShareGroupDescribeRequest([queue.name]))).groups
+        of_all_topics = DescribeShareGroupOffsetsRequest([RequestGroup(queue.name, None)])
+        (listed,) = (await bob.ask(ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, of_all_topics)).groups
+        return group.error_code, len(group.members), [topic.topic_name for topic in listed.topics]
+
+    async with group_cluster(tmp_path, size=1, settings=CLOSED) as api:
+        queue, broker = await HttpQueue(api).create(), api.cluster.running_nodes[0]
+        await coordinate(broker)
+        root, bob = [await connect_as(api.cluster.nodes[0].listener, user) for user in ("root", "bob")]
+        with closing(root), closing(bob):
+            await join(queue, client=root)
+            on_group = allow("bob", Operation.DESCRIBE, ResourceType.GROUP, queue.name)
+            on_topic = allow("bob", Operation.DESCRIBE, ResourceType.TOPIC, queue.name)
+            assert (ErrorCode.NONE, 1, [queue.name]) == await shown(on_group, on_topic)
+            assert (ErrorCode.TOPIC_AUTHORIZATION_FAILED, 0, []) == await shown(on_group)
+
+
+async def test_a_renewal_gives_the_lock_that_its_answer_names(node):
+    queue = await HttpQueue(node).create("a", share_record_lock_duration_ms=30_000, **EARLIEST)
+    member = await join(queue)
+    assert {0: 1} == await member.fetch(wait_ms=60_000)
+    await queue.configure(share_record_lock_duration_ms=60_000)
+    assert 60_000 == (await member.ask((0, 0, RENEW), count=0)).acquisition_lock_timeout_ms
+    opened = node.cluster.running_nodes[0].shares.leader.queue(queue.name, (queue.topic.topic_id, 0))
+    opened.skip_time(40_000)
+    assert {} == await member.fetch()
+    opened.skip_time(20_000)
+    assert {0: 2} == await member.fetch()
+
+
+async def test_partitions_with_jobs_take_equal_turns_in_a_session(node):
+    queue = await HttpQueue(node).create(partitions=8, **EARLIEST)
+    member = await join(queue, count=8)
+    for index in (6, 7):
+        await queue.produce(*"abcd", partition=index)
+    named = [AcknowledgeTopic(queue.topic.topic_id, [AcknowledgePartition(index, []) for index in range(8)])]
+    served = []
+    for epoch in range(6):
+        request = ShareFetchRequest(queue.name, member.name, epoch, max_records=1, max_wait_ms=60_000, topics=named)
+        (topic,) = (await member.client.ask(ApiKey.SHARE_FETCH, request)).responses
+        served += [part.partition_index for part in topic.partitions if part.acquired_records]
+    assert [6, 6, 6, 7, 7, 7] == sorted(served)
+
+
+async def test_the_bound_on_scattered_offsets_holds_for_all_partitions_of_a_fetch_together(node, monkeypatch):
+    queue = await HttpQueue(node).create(*"a-b-c", partitions=2, share_retry_delays_ms="")
+    await queue.produce(*"a-b-c", partition=1)
+    jobs = await queue.acquire(timeout=30_000)
+    await queue.acknowledge("accept", [job for job in jobs if job["offset"] % 2])
+    await queue.acknowledge("release", [job for job in jobs if not job["offset"] % 2])
+    member = await join(queue, count=2)
+    monkeypatch.setattr("broker.shares.budget.SPANS_MAX", 4)
+    named = [AcknowledgeTopic(queue.topic.topic_id, [AcknowledgePartition(index, []) for index in (0, 1)])]
+    counts = []
+    for epoch in 0, 1:
+        request = ShareFetchRequest(
+            group_id=queue.name, member_id=member.name, share_session_epoch=epoch, max_records=100, topics=named
+        )
+        (topic,) = (await member.client.ask(ApiKey.SHARE_FETCH, request)).responses
+        counts.append(sum(len(partition.acquired_records) for partition in topic.partitions))
+    assert [4, 2] == counts
+
+
+async def test_a_share_consumer_gets_a_large_job_only_in_its_turn(node, monkeypatch):
+    queue = await HttpQueue(node).create("x" * 200_000, **EARLIEST)
+    member, memory = await join(queue), node.cluster.context.bytes_in_flight
+    monkeypatch.setattr(memory.answers, "bytes_max", 1 << 20)
+    other = Turn(memory.large)
+    assert other.take(1 << 30)
+    fetching = asyncio.create_task(member.fetch(wait_ms=30_000))
+    await until(lambda: memory.large.waiting)
+    other.close()
+    assert {0: 1} == await fetching
+    await until(lambda: not memory.held_bytes)

@@ -1,0 +1,88 @@
+"""Every choice of a leader prefers a replica with space; a full one leads only if no other can (S19)."""
+
+import pytest
+
+from metadata.answers import HeartbeatAnswer
+from metadata.broker_reports import BrokerReport, FullDisk
+from metadata.requests import CreateTopicRequest, ElectLeadersRequest, LostReplicasRequest, PartitionName
+from tests.metadata.harness.world import World, outcome
+from wire.errors import ErrorCode
+
+BALANCED_MS = 310_000
+
+
+class Disks(World):
+    """Three brokers and the topic `t` on 1, 2 and 3; the brokers in `full` report a full disk."""
+
+    full: tuple[int, ...] = ()
+
+    def __init__(self, *full: int) -> None:
+        super().__init__(brokers=3)
+        self.create("t", (1, 2, 3))
+        self.fill(*full)
+
+    def fill(self, *full: int) -> None:
+        self.full = full
+        self.pass_time(500, alive=(1, 2, 3))
+
+    def beat(self, broker_id: int, **requests) -> HeartbeatAnswer:
+        disks = (FullDisk(broker_id=broker_id, path="/data", free_bytes=0),) if broker_id in self.full else ()
+        return super().beat(broker_id, report=BrokerReport(full_disks=disks), **requests)
+
+    def elect(self, election: str, leader: int | None = None) -> ErrorCode:
+        names = (PartitionName(topic_id=self.image.topic("t").topic_id, partition=0),)
+        return outcome(self.ask(ElectLeadersRequest(partitions=names, election=election, leader=leader)))
+
+
+def stop(world: Disks) -> None:
+    world.beat(1, wants_shutdown=True)
+    world.settle()
+
+
+def lose_replica(world: Disks) -> None:
+    replicas = ((world.image.topic("t").topic_id, 0),)
+    world.ask(LostReplicasRequest(broker_id=1, broker_epoch=world.epoch(1), loss="MISSING", replicas=replicas))
+
+
+@pytest.mark.parametrize("end_leadership", [lambda world: world.die(1), stop, lose_replica])
+@pytest.mark.parametrize(("full", "leader"), [((), 2), ((2,), 3), ((1, 2, 3), 2)])
+def test_the_next_leader_has_space_if_an_in_sync_replica_has(end_leadership, full, leader):
+    world = Disks(*full)
+    end_leadership(world)
+    assert [leader] == world.leaders("t")
+
+
+def test_a_full_replica_that_is_in_sync_leads_before_one_with_space_that_is_not():
+    world = Disks(2)
+    world.in_sync("t", 1, 2)
+    world.die(1)
+    assert [2] == world.leaders("t")
+
+
+def test_a_full_broker_gets_its_partitions_back_only_when_it_has_space():
+    world = Disks(1, 2)
+    assert (ErrorCode.NONE, [3]) == (world.elect("DESIGNATED"), world.leaders("t"))
+    assert ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE == world.elect("PREFERRED")
+    assert ErrorCode.INELIGIBLE_REPLICA == world.elect("DESIGNATED", 2)
+    world.pass_time(BALANCED_MS, alive=(1, 2, 3))
+    assert [3] == world.leaders("t")
+    world.fill()
+    world.pass_time(BALANCED_MS, alive=(1, 2, 3))
+    assert [1] == world.leaders("t")
+
+
+def test_an_operator_chooses_among_full_brokers():
+    world = Disks(1, 2, 3)
+    assert (ErrorCode.NONE, [3]) == (world.elect("DESIGNATED", 3), world.leaders("t"))
+    assert (ErrorCode.NONE, [1]) == (world.elect("PREFERRED"), world.leaders("t"))
+
+
+@pytest.mark.parametrize(
+    ("full", "factor", "holders", "leaders"),
+    [((2,), 1, {1, 3}, {1, 3}), ((2,), 3, {1, 2, 3}, {1, 3}), ((1, 2, 3), 1, {1, 2, 3}, {1, 2, 3})],
+)
+def test_a_new_topic_is_put_on_a_full_broker_only_if_the_others_are_too_few(full, factor, holders, leaders):
+    world = Disks(*full)
+    world.ask(CreateTopicRequest(name="new", partitions_count=6, replication_factor=factor))
+    assert holders == {replica for state in world.image.topic("new").partitions for replica in state.replicas}
+    assert leaders == set(world.leaders("new"))

@@ -1,0 +1,48 @@
+"""A run that is killed keeps its results, and the next run continues from them."""
+
+import signal
+
+import pytest
+
+from tests import results
+from tests.suite_runner.small_project import SmallProject
+
+pytestmark = [pytest.mark.long, pytest.mark.ci]
+
+TESTS = """
+    import os, pathlib, signal
+    import pytest
+
+    IS_FIXED = pathlib.Path("fixed").exists()
+
+    @pytest.fixture
+    def resource():
+        yield
+        assert IS_FIXED, "broken teardown"
+
+    def test_good(): assert not IS_FIXED, "ran again"
+    def test_bad(): assert IS_FIXED, "broken test"
+    def test_bad_teardown(resource): pass
+    def test_killed(): IS_FIXED or os.kill(os.getpid(), signal.SIGKILL)
+    def test_last(): pass
+"""
+
+
+@pytest.mark.parametrize("workers", [(), ("-pxdist.plugin", "-n2")], ids=["alone", "xdist"])
+def test_a_killed_run_is_resumed_with_the_tests_that_have_not_passed(tmp_path, workers):
+    project, file = SmallProject(tmp_path, "tests.results"), tmp_path / "results.jsonl"
+    project.write("test_it.py", TESTS)
+    assert -signal.SIGKILL == project.run(f"--results={file}")[0]
+    recorded = list(results.read(file).values())
+    assert ["passed", "failed", "failed"] == [result["outcome"] for result in recorded]
+    assert "broken test" in recorded[1]["details"]
+    assert "broken teardown" in recorded[2]["details"]
+
+    earlier = file.read_text().replace(recorded[0]["commit"], "the first commit")
+    file.write_text(earlier + '{"test": "test_it.py::test_last", "outcome": "pas')
+    project.write("fixed", "")
+    code, output = project.run(f"--results={file}", *workers)
+    assert 0 == code, output
+    assert "on the first commit: 1 passed\n" in output
+    assert ["passed"] * 5 == [result["outcome"] for result in results.read(file).values()]
+    assert 0 == project.run(f"--results={file}", *workers)[0], "nothing is left to run"

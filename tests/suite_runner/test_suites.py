@@ -1,0 +1,109 @@
+"""Each test belongs to exactly one suite, strict mode allows no skip, and series of seeds are checked as a whole."""
+
+import re
+import subprocess
+import sys
+from collections import Counter
+
+import pytest
+import yaml
+
+from tests.suite_runner.small_project import PROJECT, SmallProject
+from tests.suites import NAMED_SUITES, REGRESSION_SUITES
+
+MARKED = """
+    import pytest
+    def test_fast(): pass
+    @pytest.mark.long
+    def test_long(): pass
+    @pytest.mark.long
+    @pytest.mark.ci
+    def test_ci(): pass
+    @pytest.mark.long
+    @pytest.mark.suite("mutants")
+    @pytest.mark.parametrize("case", ["named", pytest.param("regression", marks=pytest.mark.regression)])
+    def test_marked(case): pass
+"""
+
+
+def sizes_in(output: str) -> Counter[str]:
+    return Counter({suite: int(size) for suite, size in re.findall(r"(?m)^suite (\w+): (\d+) tests$", output)})
+
+
+@pytest.mark.long
+@pytest.mark.regression
+def test_each_test_of_the_project_is_in_one_suite_and_no_suite_is_empty():
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q"]
+    output = subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=True).stdout
+    sizes = sizes_in(output)
+    assert {*REGRESSION_SUITES, *NAMED_SUITES} == sizes.keys()
+    assert len(re.findall(r"(?m)^tests/\S+\.py::", output)) == sizes.total()
+
+
+def test_each_suite_runs_every_night_and_is_described():
+    workflow = yaml.safe_load((PROJECT / ".github/workflows/nightly.yml").read_text(encoding="utf-8"))
+    assert ["long", *NAMED_SUITES] == workflow["jobs"]["suite"]["strategy"]["matrix"]["suite"]
+    page = (PROJECT / "docs/internals/reliability.md").read_text(encoding="utf-8")
+    assert [] == [suite for suite in NAMED_SUITES if f"\n| `{suite}` |" not in page]
+    assert f"for suite in long {' '.join(NAMED_SUITES)};" in (PROJECT / "docs/internals/releasing.md").read_text(
+        encoding="utf-8"
+    )
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_marks_and_folders_choose_the_suite_and_a_wrong_mark_is_refused(tmp_path):
+    project = SmallProject(tmp_path, "tests.suites")
+    project.write("tests/faults/test_one.py", MARKED)
+    project.write("tests/a_new_folder/test_another.py", MARKED)
+    frequent = Counter(fast=2, ci=2, regression=2)
+    assert frequent + Counter(mutants=2, faults=1, features=1) == sizes_in(project.run("--collect-only")[1])
+    assert frequent == sizes_in(project.run("--collect-only", "--suite=long")[1])
+    project.write("tests/faults/test_one.py", MARKED.replace("mutants", "mistyped"))
+    assert "names the suite mistyped" in project.run()[1]
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_strict_mode_fails_the_skips_that_an_installation_would_avoid(tmp_path):
+    project = SmallProject(tmp_path, "tests.strict")
+    tests = """
+        import pytest
+        from tests.programs import skip_without
+        def test_program(): skip_without("no-such-program")
+        @pytest.mark.skipif(True, reason="needs root")
+        def test_permission(): pass
+        def test_feature(): pytest.skip("not applicable: to this version")
+    """
+    project.write("test_it.py", tests)
+    assert "3 skipped" in project.run()[1]
+    code, output = project.run("--strict-skips")
+    assert 1 == code
+    assert "1 failed, 1 skipped, 1 error" in output
+    assert "needs the program no-such-program" in output
+
+
+@pytest.mark.long
+@pytest.mark.ci
+def test_a_series_is_checked_over_all_its_seeds_also_after_a_resume(tmp_path):
+    project = SmallProject(tmp_path, "tests.results", "tests.simulation.harness.series", "xdist.plugin")
+    tests = """
+        import pytest
+        from tests.simulation.harness.series import many
+        SERIES = many(range(3), occur={"rare", "never"}, means={"writes": 2, "reads": 2}, medians={"writes": 2})
+        @pytest.mark.parametrize("seed", SERIES)
+        def test_run(seed, record_counts): record_counts({"reads": 1, **({} if seed else {"rare": 1, "writes": 6})})
+    """
+    project.write("test_it.py", tests)
+    assert 0 == project.run("--results=results", "-k", "not 2")[0], "a part of a series is not checked"
+    code, output = project.run("--results=results", "-n1")
+    assert 1 == code
+    assert [
+        "no run had 'never'",
+        "the mean of 'reads' is 1, expected at least 2",
+        "the median of 'writes' is 0, expected at least 2",
+    ] == re.findall(r"from seed 0: (.*)", output)
+    project.write("test_it.py", tests.replace("many(range(3), ", "many(range(3))  # "))
+    code, output = project.run("--results=results")
+    assert 0 == code, "the seeds of the failed series run again"
+    assert "3 passed in" in output, "the seeds of the failed series run again"
